@@ -6,6 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 mod acls;
+pub(crate) mod behind_start;
 pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;

@@ -76,6 +76,8 @@ pub struct TopicStatus {
     /// The groups that the last copy left ahead of the source's, since they have consumed further
     /// here.
     pub groups_ahead: BTreeSet<String>,
+    /// The groups that are behind the start of the copy, and how many offsets each lacks.
+    pub groups_behind_start: BTreeMap<String, i64>,
     /// The groups whose copied offsets are kept here, although the source no longer reports them.
     pub groups_vanished: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.

@@ -13,7 +13,7 @@ mod numbers;
 
 pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault, TruncationCause};
 pub use mirror_status::MirrorStatus;
-pub use mirror_stop::{MirrorStop, PushBack};
+pub use mirror_stop::{Failover, MirrorStop, PushBack};
 
 #[cfg(test)]
 pub(crate) mod tests;

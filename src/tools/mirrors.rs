@@ -184,6 +184,10 @@ pub struct Arguments {
     /// Let --push-back give up equal offsets, which is much faster with many small transactions
     #[arg(long)]
     shift_offsets: bool,
+    /// Let --push-back go on without these topics, which are in no mirror and have changed since
+    /// the stop; names, comma-separated
+    #[arg(long, value_name = "LIST")]
+    leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     mirror: Option<String>,

@@ -524,6 +524,7 @@ fn row_of(
         stop_leader_epoch: last_stop
             .filter(|stop| stop.was_mirrored())
             .map_or(-1, |stop| stop.leader_epoch.0),
+        failover: last_stop.map(|stop| stop.failover.describe()).unwrap_or_default(),
         truncation_offset: stored.map_or(-1, |row| row.truncation_offset.0),
         copy_incomplete: lag.copy_incomplete,
         ..DescribedMirrorPartition::default()

@@ -11,9 +11,9 @@ use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 use crate::host::Host;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::sync::delayed_settings::DelayedSettings;
-use crate::mirrors::sync::join_errors;
 use crate::mirrors::sync::settings::{differences, effective};
 use crate::mirrors::sync::write_rights::NEEDS_WRITE;
+use crate::mirrors::sync::{behind_start, join_errors};
 
 pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
 
@@ -46,7 +46,11 @@ impl TopicNotes {
                     "offsets were not copied for groups that had members here: {groups}"
                 ));
             }
-            if let Err(groups) = join_errors(Vec::from_iter(status.groups_ahead)) {
+            let behind = &status.groups_behind_start;
+            problems.extend(behind_start::describe(behind));
+            // Their offsets are higher here only because they were raised to the log's start.
+            let ahead = status.groups_ahead.into_iter().filter(|name| !behind.contains_key(name));
+            if let Err(groups) = join_errors(Vec::from_iter(ahead)) {
                 problems.push(format!(
                     "groups have read further here than at the source; unless they have moved \
                      here, reset their offsets or they will skip records: {groups}"

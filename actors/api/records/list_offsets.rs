@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mirror::push_back::LAST_WRITE;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicIdPartition};
 use protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -160,7 +161,7 @@ async fn find(
 /// Whether a version supports this timestamp: the special values were added one by one.
 fn is_supported_in(timestamp: i64, version: i16) -> bool {
     match timestamp {
-        LATEST | EARLIEST => true,
+        LATEST | EARLIEST | LAST_WRITE => true,
         MAX_TIMESTAMP => version >= 7,
         EARLIEST_LOCAL => version >= 8,
         LATEST_TIERED => version >= 9,
@@ -189,12 +190,22 @@ async fn lookup(
         MAX_TIMESTAMP => {
             read(context, view, move |view, mode| view.max_timestamp(up_to, mode)).await
         }
+        LAST_WRITE => read(context, view, last_write).await,
         time => {
             let time = TimestampMs(time);
             read(context, view, move |view, mode| view.offset_for_timestamp(time, up_to, mode))
                 .await
         }
     }
+}
+
+/// The time of the last write, with the end of what was committed.
+fn last_write(view: &ReadView, mode: ReadMode) -> Result<Found, LogError> {
+    if matches!(mode, ReadMode::CachedOnly) {
+        return Err(LogError::WouldBlock);
+    }
+    let (offset, leader_epoch) = (view.high_watermark(), view.serving().leader_epoch);
+    Ok(view.last_write().map(|timestamp| TimestampedOffset { timestamp, offset, leader_epoch }))
 }
 
 /// Searches the page cache, or on a blocking thread if the data is not cached or takes long to

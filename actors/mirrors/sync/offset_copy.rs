@@ -52,6 +52,7 @@ async fn copy(
     let committed = offsets::commit(context, &source.offsets, &source.shares).await;
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
+        Box::pin(super::behind_start::note(context, image, &source.offsets)).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);

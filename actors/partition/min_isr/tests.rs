@@ -74,6 +74,7 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
         source_end: Offset(1),
         log_start: Offset::ZERO,
         log_end: Offset(2),
+        failover: raft::Failover::NONE,
         is_complete: false,
         push_back: None,
     };

@@ -14,7 +14,8 @@ use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, StopState};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, PartitionChange, Truncation,
+    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, PartitionChange,
+    Truncation,
 };
 
 impl MetadataImage {
@@ -67,12 +68,7 @@ impl MetadataImage {
             return Ok(Vec::new());
         }
         let (request, current) = (LeaderEpoch(stopped.leader_epoch), image.leader_epoch);
-        if request < current {
-            return Err(Error::FencedLeaderEpoch { request, current });
-        }
-        if request > current {
-            return Err(Error::AheadOfController { request: request.0, current: current.0 });
-        }
+        check_epoch(request, current)?;
         if image.leader != Some(sender) {
             let reason =
                 format!("broker {sender} reports a stop, but the leader is {}", image.leader_id());
@@ -100,6 +96,8 @@ impl MetadataImage {
         };
         let is_uncompared = Offset(stopped.last_mirrored_offset) == mirror::NEVER_COMPARED;
         let unchanged = repeated.or(image.stop.last().filter(|_| is_uncompared));
+        let (log_start, log_end) = (Offset(stopped.log_start), Offset(stopped.log_end));
+        let failover = Failover { time: now, log_start, log_end };
         let stop = MirrorStop {
             push_back: unchanged.and_then(|last| Some(last.push_back.as_ref()?.reopened())),
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
@@ -108,8 +106,9 @@ impl MetadataImage {
             last_mirror_epoch: LeaderEpoch(stopped.last_mirror_epoch),
             last_mirrored_offset: Offset(stopped.last_mirrored_offset),
             source_end: Offset(stopped.source_end),
-            log_start: Offset(stopped.log_start),
-            log_end: Offset(stopped.log_end),
+            log_start,
+            log_end,
+            failover: unchanged.map_or(failover, |last| last.failover),
             is_complete: membership.is_drained
                 && stopped.source_end <= stopped.last_mirrored_offset.saturating_add(1),
         };
@@ -118,6 +117,16 @@ impl MetadataImage {
         let raised = raise_epoch(topic_id, partition, current);
         Ok(vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)])
     }
+}
+
+fn check_epoch(request: LeaderEpoch, current: LeaderEpoch) -> Result<(), Error> {
+    if request < current {
+        return Err(Error::FencedLeaderEpoch { request, current });
+    }
+    if request > current {
+        return Err(Error::AheadOfController { request: request.0, current: current.0 });
+    }
+    Ok(())
 }
 
 /// The leader epoch of a mirror partition is already above every source epoch that is known here.

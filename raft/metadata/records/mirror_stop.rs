@@ -1,7 +1,8 @@
 //! What is recorded of a partition's stop, and of the push-back that may follow it.
 
 use mirror::push_back::{PushPhase, PushedRange};
-use protocol::ids::{LeaderEpoch, Offset};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::messages::describe_mirrors_response::FailoverPoint;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
@@ -29,6 +30,8 @@ pub struct MirrorStop {
     /// Where the log ended after the stop's control records. Everything below was committed;
     /// [`Offset::NONE`] for a partition that was never mirrored.
     pub log_end: Offset,
+    /// When clients could first write after the copy.
+    pub failover: Failover,
     /// Whether the log is known to have had all of the source's records.
     pub is_complete: bool,
     /// What has been pushed back to the source since.
@@ -41,6 +44,33 @@ impl MirrorStop {
     pub fn was_mirrored(&self) -> bool {
         self.leader_epoch != LeaderEpoch::NONE
             && self.last_mirrored_offset != mirror::NEVER_COMPARED
+    }
+}
+
+/// The moment at which a copy became writable. If a start leaves the log unchanged, the next stop
+/// keeps this moment, because what clients wrote in between is still there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    /// The controller's wall time.
+    pub time: TimestampMs,
+    /// Where the log started.
+    pub log_start: Offset,
+    /// Where the log ended after the stop's control records.
+    pub log_end: Offset,
+}
+
+impl Failover {
+    /// For a partition that was added after the stop.
+    pub const NONE: Failover =
+        Failover { time: TimestampMs::NONE, log_start: Offset::NONE, log_end: Offset::NONE };
+
+    /// As DescribeMirrors reports it.
+    pub fn describe(self) -> FailoverPoint {
+        FailoverPoint {
+            time_ms: self.time.0,
+            log_start_offset: self.log_start.0,
+            log_end_offset: self.log_end.0,
+        }
     }
 }
 

@@ -140,6 +140,11 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 source_end: Offset(101),
                 log_start: Offset(7),
                 log_end: Offset(103),
+                failover: Failover {
+                    time: TimestampMs(8),
+                    log_start: Offset(5),
+                    log_end: Offset(9),
+                },
                 is_complete: false,
                 push_back: None,
             },

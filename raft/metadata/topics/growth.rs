@@ -16,7 +16,7 @@ use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::internal_topics::is_internal;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{
-    MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
+    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
 };
 
 /// On whose behalf topics are changed.
@@ -178,6 +178,7 @@ fn new_partition_records(
                 source_end: Offset::NONE,
                 log_start: Offset::NONE,
                 log_end: Offset::NONE,
+                failover: Failover::NONE,
                 is_complete: false,
                 push_back: None,
             },

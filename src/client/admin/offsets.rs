@@ -25,6 +25,9 @@ pub enum OffsetSpec {
     /// That of the first record at or after this time, in milliseconds since 1970; -1 if there is
     /// no such record.
     Timestamp(i64),
+    /// Not an offset, but the time of the last write to the log, in milliseconds since 1970; -1 if
+    /// it is unknown. Only Heliograph reports it.
+    LastWrite,
 }
 
 impl Admin {
@@ -70,7 +73,8 @@ impl Admin {
             for result in topic.partitions {
                 let partition = TopicPartition::new(&topic.name, result.partition_index);
                 check(&partition, result.error_code, None)?;
-                offsets.insert(partition, result.offset);
+                let is_time = spec == OffsetSpec::LastWrite;
+                offsets.insert(partition, if is_time { result.timestamp } else { result.offset });
             }
         }
         Ok(offsets)
@@ -82,6 +86,7 @@ pub(crate) fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListO
         OffsetSpec::Earliest => (-2, Isolation::Uncommitted),
         OffsetSpec::Latest(isolation) => (-1, isolation),
         OffsetSpec::Timestamp(timestamp) => (timestamp, Isolation::Uncommitted),
+        OffsetSpec::LastWrite => (mirror::push_back::LAST_WRITE, Isolation::Uncommitted),
     };
     let requested = partitions.iter().map(|partition| {
         let partition_index = partition.partition.0;

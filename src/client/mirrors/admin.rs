@@ -504,6 +504,7 @@ fn partition_row(
         truncation_offset: partition.truncation_offset,
         copy_incomplete: partition.copy_incomplete,
         push_back: mirror::push_back::PushPhase::from_code(partition.push_back_phase),
+        failover: partition.failover,
         write_gap_ms: partition.write_gap_ms,
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         high_watermark: partition.high_watermark,

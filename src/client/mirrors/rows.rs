@@ -3,7 +3,9 @@
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
-use protocol::messages::describe_mirrors_response::{DescribedMirror, ForwardingStatus};
+use protocol::messages::describe_mirrors_response::{
+    DescribedMirror, FailoverPoint, ForwardingStatus,
+};
 use serde::{Serialize, Serializer};
 
 use super::check::Protection;
@@ -67,6 +69,9 @@ pub struct PartitionRow {
     /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_deletion: Option<DelayedDeletion>,
+    /// When the last stop made it writable, and the bounds of its log then.
+    #[serde(skip)]
+    pub failover: FailoverPoint,
     /// How far a stopped partition has been pushed back to its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub push_back: Option<PushPhase>,

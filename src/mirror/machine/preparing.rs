@@ -50,6 +50,9 @@ pub enum PreparingStep {
     Truncating {
         /// The new log end.
         to: Offset,
+        /// At most this many records count as truncated. Those that were pushed back do not,
+        /// because they are copied again from the source.
+        records_max: i64,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
     },
@@ -128,7 +131,7 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             let phrases = removal.phrases();
             // The operator may have accepted the loss meanwhile.
             if phrases.is_empty() || !context.keeps_records() {
-                return go(context, truncation_step(plan.to, log_end, source_epoch));
+                return go(context, truncation_step(plan, log_end, source_epoch));
             }
             let reason = match context.row.has_diverged && removal.local.count > 0 {
                 true => diverged::refusal(plan.to, removal.local),
@@ -137,13 +140,13 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             failed::for_good(context, reason)
         }
         (
-            PreparingStep::Truncating { source_epoch, .. },
+            PreparingStep::Truncating { records_max, source_epoch, .. },
             LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
+            let (end, records) = (log_end, records_truncated.min(records_max));
             if context.lead.desired == DesiredState::Stopped {
-                return stop_after_truncation(context, log_end, records_truncated);
+                return stop_after_truncation(context, end, records);
             }
-            let (end, records) = (log_end, records_truncated);
             go(
                 context,
                 PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
@@ -272,14 +275,16 @@ fn truncate_to(
     let step = if context.keeps_records() && may_lose_records {
         PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction }
     } else {
-        truncation_step(to, log_end, source_epoch)
+        truncation_step(plan, log_end, source_epoch)
     };
     go(context, step)
 }
 
-fn truncation_step(to: Offset, end: Offset, source_epoch: LeaderEpoch) -> PreparingStep {
+fn truncation_step(plan: StartPlan, end: Offset, source_epoch: LeaderEpoch) -> PreparingStep {
+    let StartPlan { to, local_from, .. } = plan;
     if to < end {
-        return PreparingStep::Truncating { to, source_epoch };
+        let records_max = if local_from > to { end.since(local_from).max(0) } else { i64::MAX };
+        return PreparingStep::Truncating { to, records_max, source_epoch };
     }
     PreparingStep::AwaitingFollowers { end, records: 0, starts_over: false, source_epoch }
 }

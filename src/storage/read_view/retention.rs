@@ -66,6 +66,15 @@ impl ReadView {
         newest.map_or(0, |newest| now.0.saturating_sub(newest.0))
     }
 
+    /// No record was appended to this replica after this wall time. `None` if the disk does not
+    /// know. May block.
+    #[must_use]
+    pub fn last_write(&self) -> Option<TimestampMs> {
+        let segments = self.segments();
+        let newest = segments.iter().rfind(|segment| segment.bytes() > 0).or(segments.last())?;
+        self.files.disk.modified(newest.path()).ok()
+    }
+
     /// Whether a mirror's truncation to `to` would empty the log, because compaction may have read
     /// what it removes.
     #[must_use]

@@ -153,7 +153,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 14] = {
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 15] = {
     use ActionName::{
         Create, Describe, Export, Pause, PushBack, Recover, Resume, Start, Stop, Verify,
     };
@@ -168,6 +168,7 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 14] = {
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
         ("export", |it| it.export.is_some() && !is_export(it), &[Start, PushBack]),
         ("shift-offsets", |it| it.shift_offsets, &[PushBack]),
+        ("leave-behind", |arguments| arguments.leave_behind.is_some(), &[PushBack]),
         ("wait", |it| it.wait, &[Start, Stop]),
         ("drain", |it| it.drain, &[Stop, PushBack]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
@@ -373,6 +374,7 @@ fn push_options(mirror: String, arguments: &Arguments) -> Result<push_back::Opti
         export: arguments.export.clone(),
         is_dry_run: arguments.dry_run,
         shifts_offsets: arguments.shift_offsets,
+        left_behind: arguments.leave_behind.as_deref().map(split_list).unwrap_or_default(),
         rate_mb: arguments.rate,
         drain: arguments.drain.then_some(drain),
         connection: servers.chain(login).collect(),

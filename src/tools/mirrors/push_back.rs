@@ -5,18 +5,23 @@
 //! 2. Count and export the records that only the source has (`survey`).
 //! 3. Push the committed records (`partition`); with `--drain`, until the topics are read-only.
 //! 4. Commit the groups' translated offsets at the source (`groups`).
+//!
+//! Steps 3 and 4 move positions, so both refuse while a topic would stay behind (`unmirrored`).
 
 mod checkpoint;
 mod drain;
 mod groups;
+mod mapping;
 mod meter;
 mod partition;
+mod placement;
 mod records;
 mod report;
 mod store;
 mod survey;
 mod topics;
 mod translate;
+mod unmirrored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -37,7 +42,7 @@ use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
 use net::Batcher;
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicId, TopicPartition};
 
 use self::checkpoint::{Checkpoint, Shift};
 use self::groups::Group;
@@ -73,6 +78,8 @@ pub struct Options {
     pub export: Option<PathBuf>,
     pub is_dry_run: bool,
     pub shifts_offsets: bool,
+    /// Topics in no mirror that may stay here although they have changed since the stop.
+    pub left_behind: Vec<String>,
     pub rate_mb: Option<u32>,
     pub drain: Option<Drain>,
     /// The options that lead to this cluster, for the commands that are suggested.
@@ -96,6 +103,10 @@ struct PushBack<'a> {
     names: Vec<String>,
     /// Sorted.
     partitions: Vec<Partition>,
+    /// Those of the selected topics that an earlier run has finished.
+    finished: Vec<Partition>,
+    /// For each topic here, whether it is in any mirror.
+    is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
     port_leads_here: bool,
     exported: u64,
@@ -110,7 +121,9 @@ pub(super) async fn run(admin: &MirrorAdmin, options: &Options) -> Result<Printo
     // The applications of finished topics may be running on the source.
     let unfinished = run.partitions.iter().filter(|it| it.phase != PushPhase::Finished);
     let unfinished: BTreeSet<_> = unfinished.map(|it| it.id.topic.clone()).collect();
-    run.partitions.retain(|it| unfinished.contains(&it.id.topic));
+    let selected = std::mem::take(&mut run.partitions).into_iter();
+    (run.partitions, run.finished) =
+        selected.partition(|partition| unfinished.contains(&partition.id.topic));
     run.note_unmirrored_topics().await?;
     run.note_expired_tombstones().await?;
     let failures = match options.is_dry_run {
@@ -183,24 +196,12 @@ impl<'a> PushBack<'a> {
             here,
             source,
             partitions,
+            finished: Vec::new(),
+            is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
             exported: 0,
             notes: Vec::new(),
         })
-    }
-
-    /// Applications may have created topics since the failover.
-    async fn note_unmirrored_topics(&mut self) -> Result<()> {
-        let rows = self.store.admin.describe(None).await?;
-        let mirrored: BTreeSet<&str> = rows.iter().map(|row| row.topic.as_str()).collect();
-        let all = self.here.all_topics().await?;
-        let names = all.iter().filter(|it| !it.is_internal).map(|it| it.name.as_str());
-        let names = Vec::from_iter(names.filter(|name| !mirrored.contains(name)));
-        if !names.is_empty() {
-            let names = some_of(&names);
-            self.notes.push(format!("These topics are in no mirror, and stay here: {names}."));
-        }
-        Ok(())
     }
 
     async fn note_expired_tombstones(&mut self) -> Result<()> {
@@ -228,7 +229,11 @@ impl<'a> PushBack<'a> {
     async fn preview(&mut self) -> Result<Vec<String>> {
         let refusals = self.survey(Duration::ZERO).await?;
         self.push_all().await?;
-        self.groups = self.find_groups(false).await?;
+        let mut groups = self.find_groups(false).await?;
+        if refusals.is_empty() {
+            Box::pin(self.move_groups(&mut groups)).await?;
+        }
+        self.groups = groups;
         Ok(refusals)
     }
 
@@ -257,6 +262,8 @@ impl<'a> PushBack<'a> {
             Box::pin(self.drain(drain)).await?;
         }
         let mut groups = self.find_groups(drain.is_some()).await?;
+        // After the offsets were read, so that it covers all that was written before them.
+        Box::pin(self.check_nothing_stays_behind()).await?;
         // A run that has been fenced must not move groups.
         self.store.save(&mut self.partitions).await?;
         let moved = with_spinner("Moving the groups", self.move_groups(&mut groups)).await;
@@ -277,8 +284,7 @@ impl<'a> PushBack<'a> {
     /// Gives new partitions their checkpoints. Returns the source's ends, and a sentence if a
     /// transaction is still open there after `patience`.
     async fn locate(&mut self, patience: Duration) -> Result<(Offsets, Option<String>)> {
-        let exists = |it: &&Partition| it.topic.source.listed_partitions().contains(&it.index());
-        let ids = Vec::from_iter(self.partitions.iter().filter(exists).map(|it| it.id.clone()));
+        let ids = self.ids_at_source();
         let latest = |isolation| offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
         let (began, mut has_said) = (Instant::now(), false);
         let (mut ends, open) = loop {
@@ -325,6 +331,8 @@ impl<'a> PushBack<'a> {
         }));
         let checkpoints = with_spinner("Reading the source", counting).await?;
         let mut refusals = Box::pin(self.missing_rights()).await?;
+        let staying = Box::pin(self.why_topics_stay_behind()).await?;
+        refusals.extend(staying.map(|reason| format!("Error: {reason}")));
         // The real run waits for the transaction.
         let lines = if self.options.is_dry_run { &mut self.notes } else { &mut refusals };
         lines.extend(open.map(|it| format!("{it} {OPEN_TRANSACTION_ADVICE}")));
@@ -370,7 +378,11 @@ impl<'a> PushBack<'a> {
         let (ids, store) = (self.ids(), Some(self.store).filter(|_| !self.options.is_dry_run));
         let ends = offsets(&self.here, &ids, OffsetSpec::Latest(Isolation::Committed)).await?;
         let behind = |it: &Partition| (ends[&it.id] - it.checkpoint.next).max(0);
-        let total = self.partitions.iter().map(behind).sum();
+        let total: i64 = self.partitions.iter().map(behind).sum();
+        if store.is_some() && total > 0 {
+            // Records can be positions too, as in Kafka Connect's topic of offsets.
+            Box::pin(self.check_nothing_stays_behind()).await?;
+        }
         let label = if store.is_some() { "pushed" } else { "counted" };
         let meter = Meter::new(label, total, self.options.rate_mb);
         let is_due = |it: &&mut Partition| {
@@ -401,6 +413,12 @@ impl<'a> PushBack<'a> {
 
     fn ids(&self) -> Vec<TopicPartition> {
         self.partitions.iter().map(|it| it.id.clone()).collect()
+    }
+
+    /// The partitions that the source had when this run began.
+    fn ids_at_source(&self) -> Vec<TopicPartition> {
+        let exists = |it: &&Partition| it.topic.source.listed_partitions().contains(&it.index());
+        self.partitions.iter().filter(exists).map(|it| it.id.clone()).collect()
     }
 }
 

@@ -69,6 +69,8 @@ class RoundTrip:
         self.cli, self.partitions = standby.mirrors(), 0
         self.config, self.file = directory / "kafka.properties", directory / "saved.jsonl"
         self.numbers, self.runs, self.groups = itertools.count(), [], {}
+        # For each partition, where its log ended before and after the stop's control records.
+        self.stop_ends = {}
         self.connect(kafka.bootstrap)
 
     def connect(self, address, **settings):
@@ -90,7 +92,9 @@ class RoundTrip:
 
     def stop(self):
         self.wait_copied()
+        copied = self.ends()
         self.must("--stop", "--wait")
+        self.stop_ends = dict(enumerate(zip(copied, ends(self.standby, self.topic, len(copied)))))
 
     def fail_over(self, *arguments, **options):
         self.mirror(*arguments, **options)
@@ -175,11 +179,12 @@ class RoundTrip:
         return run
 
     def assert_equal(self):
-        """Kafka has the same records at the same offsets, and ends with one."""
-        records = self.read(self.kafka)
-        assert records == self.read(self.standby)
-        last = {it.partition: it.offset for it in records}
-        assert self.ends() == [last.get(index, -1) + 1 for index in range(self.partitions)]
+        """Kafka has the same records at the same offsets, and the same ends. Only the control
+        records of a stop get no filler there."""
+        assert self.read(self.kafka) == self.read(self.standby)
+        ours = ends(self.standby, self.topic, self.partitions)
+        for index, (there, here) in enumerate(zip(self.ends(), ours)):
+            assert there == here or (there, here) == self.stop_ends.get(index), index
 
     def assert_shifted(self, own=()):
         """Besides its `own`, Kafka has the same records in the same order."""

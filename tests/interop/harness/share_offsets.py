@@ -32,7 +32,7 @@ class ShareGroup:
         reader.int32()
         return reader
 
-    def _code(self, key, version, body):
+    def code(self, key, version, body):
         def attempt():
             code = self._call(key, version, compact_string(self.name) + body).int16()
             return code not in RETRIABLE and [code]
@@ -43,7 +43,7 @@ class ShareGroup:
 
     def alter(self, offset):
         """Returns the error code."""
-        return self._code(ALTER_OFFSETS, 0, self._topics(struct.pack(">iq", 0, offset) + TAGS))
+        return self.code(ALTER_OFFSETS, 0, self._topics(struct.pack(">iq", 0, offset) + TAGS))
 
     def start(self):
         group = compact_string(self.name) + self._topics(bytes(4)) + TAGS
@@ -60,7 +60,7 @@ class ShareGroup:
         """One that joins, and fetches nothing."""
         def heartbeat(epoch):
             body = compact_string("idle") + struct.pack(">i", epoch) + compact_string(None)
-            return self._code(HEARTBEAT, 1, body + compact_array([compact_string(self.topic)]))
+            return self.code(HEARTBEAT, 1, body + compact_array([compact_string(self.topic)]))
         assert heartbeat(0) == 0
         yield
         assert heartbeat(-1) == 0

@@ -114,7 +114,7 @@ def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(t
     assert_cannot_become_standby(trip)
     report = trip.push(*DRAIN)
     assert report["partitions"] == preview["partitions"]
-    assert [total(report, it) for it in ("records", "fillers", "offsetsEqual")] == [14, 8, 2]
+    assert [total(report, it) for it in ("records", "fillers", "offsetsEqual")] == [14, 16, 2]
     trip.assert_equal()
     assert trip.read(trip.kafka, **{"isolation.level": "read_uncommitted"}) == trip.read(standby)
     trip.assert_groups_resume()
@@ -178,13 +178,16 @@ def test_batches_fit_the_topics_limit_even_if_a_record_does_so_only_compressed(t
 
 @pytest.mark.long
 @pytest.mark.parametrize("history", [0, 10])
-def test_partition_without_visible_new_records_gets_no_filler(trip, standby, history):
+@pytest.mark.parametrize("aborts", [False, True])
+def test_partition_without_visible_new_records_gets_fillers_only_if_a_client_wrote(
+        trip, standby, history, aborts):
     trip.fail_over(history=history)
-    trip.begin(standby).abort_transaction(30)
-    trip.wait_stable(standby)
+    if aborts:
+        trip.begin(standby).abort_transaction(30)
+        trip.wait_stable(standby)
     trip.place_groups([history + 4])
     trip.push(*DRAIN)
-    assert trip.ends() == [history]
+    assert trip.ends() == [history + 5 if aborts else history]
     trip.assert_groups_resume()
     trip.assert_standby_again()
 

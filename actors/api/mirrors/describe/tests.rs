@@ -16,6 +16,7 @@ fn stop() -> Arc<MirrorStop> {
         source_end: Offset(45),
         log_start: Offset::ZERO,
         log_end: Offset::NONE,
+        failover: raft::Failover::NONE,
         is_complete: false,
         push_back: None,
     })

@@ -153,7 +153,8 @@ impl Report {
             let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
             if truncated > 0 {
                 lines.push(format!(
-                    "Topic {topic}: mirroring has truncated {} here to agree with the source.",
+                    "Topic {topic}: at some earlier time, mirroring truncated {} here to agree \
+                     with the source. A stop truncates nothing.",
                     plural(truncated, "record")
                 ));
             }

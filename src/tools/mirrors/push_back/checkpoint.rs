@@ -71,6 +71,8 @@ pub struct Checkpoint {
     pub next: i64,
     /// The number of records pushed.
     pub records: i64,
+    /// The offset after the last pushed record here; `start` before the first.
+    pub after_last_here: i64,
     /// The source's end before the first run wrote anything.
     pub origin: i64,
     /// The offset after the last pushed record at the source; `origin` before the first.
@@ -87,13 +89,34 @@ pub struct Checkpoint {
     pub verified: Option<Verified>,
     /// The offsets of the records that may be on their way, as half-open ranges.
     pub planned: VecDeque<(i64, i64)>,
+    /// Whether fillers for the end of the log may be on their way.
+    pub is_filling_end: bool,
 }
 
 impl Checkpoint {
     /// For logs that part at `start`, where the source's goes on to `origin`.
     pub fn new(start: i64, origin: i64) -> Checkpoint {
-        let (next, source_end, equal_end, after_last) = (start, start, start, origin);
-        Checkpoint { start, next, origin, after_last, source_end, equal_end, ..Self::default() }
+        Checkpoint {
+            start,
+            next: start,
+            after_last_here: start,
+            origin,
+            after_last: origin,
+            source_end: start,
+            equal_end: start,
+            ..Self::default()
+        }
+    }
+
+    /// Whether a request of the run that stored it may still arrive at the source.
+    pub fn may_be_writing(&self) -> bool {
+        !self.planned.is_empty() || self.is_filling_end
+    }
+
+    /// Whether every position means the same on both clusters. That includes the log's end, where
+    /// an application waits for its next record.
+    pub fn has_equal_offsets(&self) -> bool {
+        self.shift.is_none() && self.next == self.source_end
     }
 
     /// The sequence of the next record.
@@ -162,6 +185,7 @@ impl Checkpoint {
             }
         }
         (self.records, self.after_last, self.source_end) = (self.records + count, end, end);
+        self.after_last_here = self.next;
         if self.shift.is_none() && self.next == end && contiguous_from <= base {
             (self.equal_end, self.equal_records) = (end, self.records);
         } else {
@@ -177,11 +201,13 @@ impl Checkpoint {
         } else if offset < self.equal_end {
             Some(offset.max(self.origin))
         } else {
-            (offset >= self.next || self.records == self.equal_records).then_some(self.tail())
+            // Between the tail and the source's end there are only markers.
+            (offset >= self.after_last_here || self.records == self.equal_records)
+                .then(|| offset.min(self.source_end).max(self.tail()))
         }
     }
 
-    /// Where a group resumes that has read everything here.
+    /// The offset after the last record at the source, whether that was pushed or exported.
     pub fn tail(&self) -> i64 {
         self.after_last.max(self.exported_end)
     }
@@ -272,5 +298,19 @@ mod tests {
         checkpoint.next = 14;
         let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(offset));
         assert_eq!(translated, [4, 11, 12, 13, 13].map(Some));
+    }
+
+    #[test]
+    fn offsets_are_equal_only_once_the_last_marker_has_its_filler() {
+        let mut checkpoint = planned(10, &[10, 11]);
+        assert!(checkpoint.confirm(&batch(10, 0, 2)));
+        checkpoint.next = 13;
+        assert!(!checkpoint.has_equal_offsets());
+        checkpoint.source_end += checkpoint.fillers_before(13, Fillers::Always);
+        assert!(checkpoint.has_equal_offsets());
+        assert_eq!(
+            [12, 13, 99].map(|offset| checkpoint.translate(offset)),
+            [12, 13, 13].map(Some)
+        );
     }
 }

@@ -6,14 +6,17 @@ use anyhow::{Context, Result};
 use client::admin::group::GroupListing;
 use client::admin::group::commits::{Commit, CommitMetadata, Commits, Committer};
 use client::admin::group::description::is_absent;
+use client::admin::offsets::OffsetSpec;
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
+use super::partition::Partition;
+use super::placement::{LogStarts, Placement, place};
 use super::translate::{Translation, translate};
-use super::{PushBack, concurrently};
+use super::{PushBack, concurrently, offsets};
 
 const PATTERN_KEYS: [&str; 2] = ["mirror.groups.include", "mirror.groups.exclude"];
 
@@ -51,8 +54,8 @@ pub struct Group {
     pub is_inexact: bool,
     /// The later offsets that it had at the source.
     pub replaced: Commits,
-    /// Whether it resumes in front of records that only the source has.
-    pub reads_exported: bool,
+    /// Where it resumes at the source. A dry run does not know the offsets of shifted records.
+    pub placements: BTreeMap<TopicPartition, Placement>,
 }
 
 impl Group {
@@ -62,8 +65,14 @@ impl Group {
     }
 }
 
-/// For each partition, the end of the source's own records, and the translated offsets.
-type Translations = BTreeMap<TopicPartition, (i64, BTreeMap<i64, Translation>)>;
+/// A partition, and the translations of the offsets that groups have committed in it.
+struct TranslatedPartition<'a> {
+    partition: &'a Partition,
+    starts: LogStarts,
+    offsets: BTreeMap<i64, Translation>,
+}
+
+type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
 
 impl PushBack<'_> {
     /// The groups as they are now. With `stable`, waits for offsets in open transactions.
@@ -116,31 +125,51 @@ impl PushBack<'_> {
         Ok(denied.await?.into_iter().flatten().collect())
     }
 
-    /// Commits the offsets of the groups without an obstacle.
+    /// Commits the offsets of the groups without an obstacle. A dry run only places the groups.
     pub(super) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
         let movable = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
-        let translations = concurrently(self.partitions.iter().map(async |it| {
-            let offsets = movable.iter().filter_map(|group| group.commits.get(&it.id));
-            let translated = translate(it, offsets.map(|commit| commit.offset).collect()).await;
-            let translated = translated.with_context(|| it.id.to_string())?;
-            Ok((it.id.clone(), (it.checkpoint.exported_end, translated)))
+        if movable.is_empty() {
+            return Ok(());
+        }
+        let translated = concurrently(self.partitions.iter().map(async |partition| {
+            let commits = movable.iter().filter_map(|group| group.commits.get(&partition.id));
+            let committed = commits.map(|commit| commit.offset).collect();
+            let translated = translate(partition, committed, self.options.is_dry_run).await;
+            translated.with_context(|| partition.id.to_string())
         }));
-        let translations = Translations::from_iter(translations.await?);
+        let translated = translated.await?;
+        // As late as possible, because the source's retention goes on.
+        let existing = self.ids_at_source();
+        let source_starts = offsets(&self.source, &existing, OffsetSpec::Earliest).await;
+        let source_starts = source_starts.context("at the source")?;
+        let mut translations = Translations::new();
+        for (partition, offsets) in self.partitions.iter().zip(translated) {
+            let source = source_starts.get(&partition.id).copied().unwrap_or(0);
+            let starts = LogStarts { source, copy: partition.failover.log_start_offset };
+            translations.insert(&partition.id, TranslatedPartition { partition, starts, offsets });
+        }
         let moves = movable.into_iter().map(|group| self.move_group(group, &translations));
         concurrently(moves).await.map(|_| ()).context("cannot move a group to the source")
     }
 
-    async fn move_group(&self, group: &mut Group, translations: &Translations) -> Result<()> {
+    async fn move_group(&self, group: &mut Group, translations: &Translations<'_>) -> Result<()> {
         let there = self.source.group(&group.id).of_type(&group.group_type);
-        let theirs = there.committed(true).await?;
-        let mut commits = Commits::new();
+        let theirs = there.committed(!self.options.is_dry_run).await?;
         for (id, ours) in &group.commits {
-            let (exported_end, translated) = &translations[id];
-            let Translation { offset, is_exact } = translated[&ours.offset];
+            let TranslatedPartition { partition, starts, offsets } = &translations[id];
+            let translation = offsets[&ours.offset];
+            let their_offset = theirs.get(id).map(|commit| commit.offset);
+            let placement = place(&partition.checkpoint, *starts, translation, their_offset);
+            group.is_inexact |= !translation.is_exact;
+            group.placements.insert(id.clone(), placement);
+        }
+        if self.options.is_dry_run {
+            return Ok(());
+        }
+        let mut commits = Commits::new();
+        for (id, &Placement { offset, .. }) in &group.placements {
             let later = theirs.get(id).filter(|it| it.offset > offset);
             group.replaced.extend(later.map(|it| (id.clone(), *it)));
-            group.reads_exported |= offset < *exported_end;
-            group.is_inexact |= !is_exact;
             // Our leader epochs are higher than any that the source knows.
             commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
         }

@@ -12,6 +12,7 @@ use client::topic::{Isolation, ReadSlot};
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
+use protocol::messages::describe_mirrors_response::FailoverPoint;
 
 use super::checkpoint::{Checkpoint, Fillers};
 use super::meter::Meter;
@@ -50,6 +51,7 @@ pub struct Partition {
     pub topic: Rc<TopicPair>,
     /// The leader epoch of the last mirrored batch, and the offset after it.
     pub stop: (i32, i64),
+    pub failover: FailoverPoint,
     pub checkpoint: Checkpoint,
     /// That of the stored checkpoint; 0 if there is none.
     pub version: i32,
@@ -64,6 +66,7 @@ impl Partition {
             id: TopicPartition::new(&row.topic, row.partition),
             topic,
             stop: (row.last_mirror_epoch, row.last_mirrored_offset + 1),
+            failover: row.failover.clone(),
             checkpoint: Checkpoint::default(),
             version: 0,
             phase: PushPhase::Writable,
@@ -140,31 +143,57 @@ impl Partition {
         meter.add(end - self.checkpoint.next, 0);
         self.checkpoint.next = self.checkpoint.next.max(end);
         self.checkpoint.planned.clear();
+        self.fill_end(store).await
+    }
+
+    /// Gives the source the same end as this log, so that an application that has stored this end
+    /// as its position gets the source's next record. A partition that only the stop has written
+    /// to stays as it was at the source.
+    async fn fill_end(&mut self, store: Option<Store<'_>>) -> Result<()> {
+        let next = self.checkpoint.next;
+        let end = if next > self.failover.log_end_offset { next } else { next.min(self.stop.1) };
+        if end > self.checkpoint.source_end && self.fillers_before(end) > 0 {
+            self.checkpoint.is_filling_end = true;
+            if let Some(store) = store {
+                self.save(store).await?;
+            }
+            while self.fill_towards(end, store).await? {}
+        }
+        self.checkpoint.is_filling_end = false;
         Ok(())
     }
 
-    /// Fillers are written only in front of a record, so that no partition ends with one.
+    fn fillers_before(&mut self, offset: i64) -> i64 {
+        let fillers = match self.topic.fillers {
+            Fillers::Always if self.totals.expired > 0 => Fillers::Limited,
+            fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
+        };
+        self.checkpoint.fillers_before(offset, fillers)
+    }
+
+    /// Writes the next of the fillers that are due below `offset`. Returns whether any were.
+    async fn fill_towards(&mut self, offset: i64, store: Option<Store<'_>>) -> Result<bool> {
+        let count = self.fillers_before(offset).min(FILLERS_MAX);
+        match store {
+            _ if count == 0 => return Ok(false),
+            Some(store) => self.fill(count, store).await?,
+            None => self.checkpoint.source_end += count,
+        }
+        self.totals.fillers += count;
+        Ok(true)
+    }
+
     async fn push_chunk(
         &mut self,
         chunk: &[LocalRecord],
         store: Option<Store<'_>>,
         meter: &Meter,
     ) -> Result<()> {
-        let fillers = match self.topic.fillers {
-            Fillers::Always if self.totals.expired > 0 => Fillers::Limited,
-            fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
-        };
         loop {
             let next = self.checkpoint.next;
             let rest = &chunk[chunk.partition_point(|it| it.offset() < next)..];
             let Some(first) = rest.first() else { return Ok(()) };
-            let gap = self.checkpoint.fillers_before(first.offset(), fillers).min(FILLERS_MAX);
-            if gap > 0 {
-                match store {
-                    Some(store) => self.fill(gap, store).await?,
-                    None => self.checkpoint.source_end += gap,
-                }
-                self.totals.fillers += gap;
+            if self.fill_towards(first.offset(), store).await? {
                 continue;
             }
             let batch = records::next_batch(rest, &self.checkpoint, self.topic.batch_bytes_max);

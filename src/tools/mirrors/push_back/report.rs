@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use client::mirrors::problems::some_of;
 use client::text::plural;
+use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
 
 use super::checkpoint::Shift;
 use super::groups::Group;
+use super::mapping::{self, MappedRange};
 use super::partition::Partition;
 use super::{PushBack, topics};
 use crate::layout::{columns, fit};
@@ -15,6 +17,10 @@ use crate::mirrors::Printout;
 use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
+const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
+const MAPPING_ADVICE: &str = "Groups need no action. If an application stores its own positions, \
+    as Spark and Flink do, change them as follows before it reads from the source. Otherwise it \
+    may skip records. Lower positions stay as they are.";
 
 impl PushBack<'_> {
     /// `failures` has the reasons why the run has ended early, or would be refused.
@@ -25,7 +31,8 @@ impl PushBack<'_> {
         let is_complete = is_complete && failures.is_empty();
         let redirect = if self.port_leads_here { " --redirect-clients" } else { "" };
         let next = is_complete.then(|| self.command(&format!("--start --wait{redirect}")));
-        let mut output = self.summary();
+        let mapping = if failures.is_empty() { self.mapping() } else { Vec::new() };
+        let mut output = self.summary() + &mapping_text(&mapping);
         if let Some(command) = &next {
             let text = if self.port_leads_here {
                 "Make this cluster the standby again, which also turns the bootstrap port.\n\
@@ -57,12 +64,22 @@ impl PushBack<'_> {
             "readOnly": is_read_only || is_complete,
             "partitions": Vec::from_iter(self.partitions.iter().map(partition_json)),
             "groups": Vec::from_iter(self.groups.iter().map(group_json)),
+            "offsetMapping": Vec::from_iter(mapping.iter().map(mapping_json)),
             "recordsExported": self.exported,
             "nextCommand": next,
         });
         let notes = [self.record_notes(), self.topic_notes(), self.group_notes()].concat();
         let notes = [notes, self.notes.clone()].concat();
         Printout { output, notes, failures, json, ..Printout::default() }
+    }
+
+    /// Includes finished topics, so that the operator can get it again by repeating the command.
+    fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
+        let mut all = Vec::new();
+        for Partition { id, checkpoint, .. } in self.finished.iter().chain(&self.partitions) {
+            all.extend(mapping::ranges(checkpoint).into_iter().map(|range| (id, range)));
+        }
+        all
     }
 
     fn command(&self, action: &str) -> String {
@@ -79,14 +96,20 @@ impl PushBack<'_> {
         }
         let rows = self.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|topic| {
             let totals = || topic.iter().map(|it| it.totals);
-            let shifts = topic.iter().any(|it| it.checkpoint.shift.is_some());
+            let offsets = if topic.iter().any(|it| it.checkpoint.shift.is_some()) {
+                "shifted"
+            } else if topic.iter().all(|partition| partition.checkpoint.has_equal_offsets()) {
+                "equal"
+            } else {
+                "ends differ"
+            };
             [
                 topic[0].id.topic.to_string(),
                 totals().map(|it| it.records).sum::<usize>().to_string(),
                 totals().map(|it| it.bytes).sum::<usize>().to_string(),
                 totals().map(|it| it.fillers).sum::<i64>().to_string(),
                 totals().map(|it| it.only_at_source).sum::<u64>().to_string(),
-                if shifts { "shifted" } else { "equal" }.to_owned(),
+                offsets.to_owned(),
             ]
         });
         let mut text = columns(HEADER, &Vec::from_iter(rows), &[0], terminal_width());
@@ -166,9 +189,12 @@ impl PushBack<'_> {
 
     fn group_notes(&self) -> Vec<String> {
         let texts = self.groups.iter().flat_map(|group| {
+            let reads_exported = group.placements.values().any(|at| at.reads_exported);
+            let skips_exported = group.placements.values().any(|at| at.skips_exported);
             let cases = [
-                (group.is_inexact, "may read records again, because of compaction since the push"),
-                (group.reads_exported, "are behind, and so will also read exported records"),
+                (group.is_inexact, "may read records again, because some were removed here"),
+                (reads_exported, "are behind, and so will also read exported records"),
+                (skips_exported, "resume after the exported records, and will not read them"),
             ];
             cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, group.id.clone()))
         });
@@ -179,8 +205,70 @@ impl PushBack<'_> {
             let (id, offsets) = (&group.id, Vec::from_iter(offsets).join(", "));
             format!("Group {id} was further at the source ({offsets}), and has been set back.")
         });
-        moved.chain(rewound).chain(blocked).collect()
+        let unavailable = self.groups.iter().filter_map(unavailable_note);
+        let held_back = self.groups.iter().filter_map(held_back_note);
+        moved.chain(unavailable).chain(held_back).chain(rewound).chain(blocked).collect()
     }
+}
+
+fn unavailable_note(group: &Group) -> Option<String> {
+    let affected = group.placements.iter().filter(|(_, placement)| placement.unavailable > 0);
+    let names = Vec::from_iter(affected.map(|(id, _)| id.to_string()));
+    let count: i64 = group.placements.values().map(|placement| placement.unavailable).sum();
+    (count > 0).then(|| {
+        format!(
+            "Warning: group {} cannot get up to {} that it has not read, because the source has \
+             deleted them. It resumes at the source's oldest record in {}. If this cluster still \
+             has them, read them here before you run --start.",
+            group.id,
+            plural(count, "record"),
+            some_of(&Vec::from_iter(names.iter().map(String::as_str)))
+        )
+    })
+}
+
+fn held_back_note(group: &Group) -> Option<String> {
+    let held_back = group.placements.iter().filter(|(_, at)| at.held_back_from.is_some());
+    let offsets = Vec::from_iter(held_back.map(|(id, at)| format!("{id}: {}", at.offset)));
+    (!offsets.is_empty()).then(|| {
+        format!(
+            "Warning: group {} is not moved forward ({}), because the source still has older \
+             records that the group had not read there, and that this cluster lacked at the \
+             stop. After those, it will read again what it has read here.",
+            group.id,
+            offsets.join(", ")
+        )
+    })
+}
+
+fn mapping_text(mapping: &[(&TopicPartition, MappedRange)]) -> String {
+    if mapping.is_empty() {
+        return String::new();
+    }
+    let span = |first: i64, last: i64| match first == last {
+        true => first.to_string(),
+        false => format!("{first} to {last}"),
+    };
+    let rows = mapping.iter().map(|(id, range)| {
+        [
+            id.to_string(),
+            span(range.first, range.last),
+            span(range.source_first, range.source_last),
+        ]
+    });
+    let table = columns(MAPPING_HEADER, &Vec::from_iter(rows), &[0], terminal_width());
+    format!("\n{}{table}", fit(MAPPING_ADVICE, terminal_width()))
+}
+
+fn mapping_json((id, range): &(&TopicPartition, MappedRange)) -> Value {
+    json!({
+        "topic": id.topic.as_str(),
+        "partition": id.partition.0,
+        "first": range.first,
+        "last": range.last,
+        "sourceFirst": range.source_first,
+        "sourceLast": range.source_last,
+    })
 }
 
 /// A phrase for each reason why groups cannot be moved.
@@ -209,19 +297,23 @@ fn partition_json(Partition { id, checkpoint, totals, .. }: &Partition) -> Value
         "bytes": totals.bytes,
         "fillers": totals.fillers,
         "recordsOnlyAtSource": totals.only_at_source,
-        "offsetsEqual": checkpoint.shift.is_none(),
+        "offsetsEqual": checkpoint.has_equal_offsets(),
         "shiftReason": checkpoint.shift.map(Shift::reason),
+        "endOffset": checkpoint.next,
         "sourceEndOffset": checkpoint.source_end,
     })
 }
 
 fn group_json(group: &Group) -> Value {
     let offsets = group.commits.iter().map(|(id, commit)| {
+        let placement = group.placements.get(id);
         json!({
             "topic": id.topic.as_str(),
             "partition": id.partition.0,
             "offset": commit.offset,
             "sourceOffset": group.moved.get(id).map(|it| it.offset),
+            "recordsUnavailable": placement.map(|placement| placement.unavailable),
+            "heldBackFrom": group.moved.get(id).and(placement).and_then(|at| at.held_back_from),
         })
     });
     let offsets = Vec::from_iter(offsets);

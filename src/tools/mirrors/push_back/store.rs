@@ -52,7 +52,7 @@ impl Store<'_> {
             let is_foreign = |it: &&mut Partition| it.version > 0 && it.checkpoint.run != run;
             let mut foreign = Vec::from_iter(partitions.iter_mut().filter(is_foreign));
             if foreign.is_empty() {
-                let writing = partitions.iter().filter(|it| !it.checkpoint.planned.is_empty());
+                let writing = partitions.iter().filter(|it| it.checkpoint.may_be_writing());
                 return Box::pin(wait_for_last_writes(&Vec::from_iter(writing))).await;
             }
             foreign.iter_mut().for_each(|it| it.checkpoint.run = run);
