@@ -97,7 +97,7 @@ impl MetadataImage {
         let is_uncompared = Offset(stopped.last_mirrored_offset) == mirror::NEVER_COMPARED;
         let unchanged = repeated.or(image.stop.last().filter(|_| is_uncompared));
         let (log_start, log_end) = (Offset(stopped.log_start), Offset(stopped.log_end));
-        let failover = Failover { time: now, log_start, log_end };
+        let earlier = unchanged.map(|last| last.failover).filter(|last| last.log_end < log_end);
         let stop = MirrorStop {
             push_back: unchanged.and_then(|last| Some(last.push_back.as_ref()?.reopened())),
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
@@ -108,7 +108,7 @@ impl MetadataImage {
             source_end: Offset(stopped.source_end),
             log_start,
             log_end,
-            failover: unchanged.map_or(failover, |last| last.failover),
+            failover: earlier.unwrap_or(Failover { time: now, log_start, log_end }),
             is_complete: membership.is_drained
                 && stopped.source_end <= stopped.last_mirrored_offset.saturating_add(1),
         };

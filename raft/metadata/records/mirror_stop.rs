@@ -47,8 +47,8 @@ impl MirrorStop {
     }
 }
 
-/// The moment at which a copy became writable. If a start leaves the log unchanged, the next stop
-/// keeps this moment, because what clients wrote in between is still there.
+/// The moment at which a copy became writable. If clients have written since, and a start has
+/// left their records in the log, the next stop keeps this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failover {
     /// The controller's wall time.

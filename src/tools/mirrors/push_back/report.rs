@@ -18,9 +18,9 @@ use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
-const MAPPING_ADVICE: &str = "Groups need no action. If an application stores its own positions, \
-    as Spark and Flink do, change them as follows before it reads from the source. Otherwise it \
-    may skip records. Lower positions stay as they are.";
+const MAPPING_ADVICE: &str = "Only the offsets of groups are translated for you. If an \
+    application stores its own positions, as Spark and Flink do, change them as follows before it \
+    reads from the source. Otherwise it may skip records. Lower positions stay as they are.";
 
 impl PushBack<'_> {
     /// `failures` has the reasons why the run has ended early, or would be refused.
