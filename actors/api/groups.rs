@@ -99,7 +99,11 @@ async fn call_coordinator(
 ) -> Result<GroupResponse, ErrorCode> {
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    match shard.call_for(context.sender(), command, deadline).await.map_err(|error| error.code())? {
+    match shard
+        .call_for(context.sender(), command, deadline)
+        .await
+        .map_err(|error| error.code())?
+    {
         GroupResponse::TooEarly => Err(ErrorCode::CoordinatorLoadInProgress),
         response => Ok(response),
     }

@@ -6,6 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 mod acls;
+pub(crate) mod behind_start;
 pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;
@@ -17,8 +18,8 @@ mod offsets;
 mod origins;
 mod partitions;
 mod quotas;
-pub(super) mod rounds;
 pub(crate) mod rewinds;
+pub(super) mod rounds;
 pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topic_ids;

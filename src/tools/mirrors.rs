@@ -187,6 +187,10 @@ pub struct Arguments {
     /// Whose offsets --push-back keeps for groups that have committed on both clusters
     #[arg(long, value_name = "CLUSTER")]
     prefer_offsets: Option<push_back::Cluster>,
+    /// Let --push-back go on without these topics, which are in no mirror and have changed since
+    /// the stop; names, comma-separated
+    #[arg(long, value_name = "LIST")]
+    leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     mirror: Option<String>,

@@ -61,17 +61,19 @@ impl MirrorFetcherState {
         })
     }
 
-    /// Leaves out the batches above the partition's limit. If there are any, the partition waits.
-    pub(super) fn below_copy_limit(&mut self, id: TopicIdPartition, records: &Bytes) -> Bytes {
+    /// Removes the batches above the partition's limit. Returns whether there were any, in which
+    /// case the partition waits.
+    pub(super) fn apply_copy_limit(&mut self, id: TopicIdPartition, records: &mut Bytes) -> bool {
         let (Some(limit), Some(assigned)) = (self.copy_limit(id), self.partitions.get(&id)) else {
-            return records.clone();
+            return false;
         };
-        let Some(length) = first_batch_above(records, limit) else { return records.clone() };
+        let Some(length) = first_batch_above(records, limit) else { return false };
         let (valid_from, since) = (assigned.valid_from, Instant::now());
         self.session.hold(id, true);
         self.short_until = self.short_until.max(since + SHORT_WAITS_FOR);
         self.check_limit_soon(AwaitedLimit { partition: id, valid_from, limit, since });
-        records.slice(..length)
+        records.truncate(length);
+        true
     }
 
     fn check_limit_soon(&self, awaited: AwaitedLimit) {

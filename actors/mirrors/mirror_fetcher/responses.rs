@@ -232,14 +232,14 @@ impl MirrorFetcherState {
             same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
         let gap = assigned.gap;
         self.note_fetch(id, &records, fetched_from, high_watermark);
+        let is_limited = self.apply_copy_limit(id, &mut records);
         if let Some(gap) = gap
             && let Some(batches) = gap.batches(&records, high_watermark)
             && let Some(assigned) = self.partitions.get_mut(&id)
         {
             (fetched_from, records, assigned.gap) = (gap.from, batches, None);
         }
-        let allowed = self.below_copy_limit(id, &records);
-        let seen = batches::inspect(&allowed, fetched_from, leader_epoch);
+        let seen = batches::inspect(&records, fetched_from, leader_epoch);
         // A source that never had the older records has not deleted them.
         let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
         if let Some((offset, last_fetched_epoch)) = seen.next {
@@ -247,7 +247,7 @@ impl MirrorFetcherState {
             self.session.mark_served(id);
         }
         let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
-        self.sizing.set_behind(id, reached < high_watermark && allowed.len() == records.len());
+        self.sizing.set_behind(id, reached < high_watermark && !is_limited);
         if seen.halt.is_some() {
             self.park(id);
         }

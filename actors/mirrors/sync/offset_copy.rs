@@ -86,6 +86,7 @@ async fn copy(
     note_groups_at_log_start(context, image, &committed, source.errors.is_empty());
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
+        Box::pin(super::behind_start::note(context, image, &source.offsets)).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);

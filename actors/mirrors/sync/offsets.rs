@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::groups::all_of;
 use super::locate::{START, locate_offsets};
-use super::rounds::Release;
 use super::origins::Origins;
+use super::rounds::Release;
 use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
@@ -115,9 +115,10 @@ pub(super) async fn commit(
     for (group, offsets) in &mut ready {
         // Consumers begin as soon as an awaited offset is stored, so it must not be clamped.
         offsets.retain(|id, found| {
-            located.offsets.get(&(*id, found.offset)).is_some_and(|here| {
-                here.offset >= found.offset || !is_awaited(group, *id)
-            })
+            located
+                .offsets
+                .get(&(*id, found.offset))
+                .is_some_and(|here| here.offset >= found.offset || !is_awaited(group, *id))
         });
     }
     let commits = ready
