@@ -171,7 +171,7 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 /// Selects the offsets to store. Metadata that is too long is refused for its partition only.
 fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
     let mut response = accept_all(&request);
-    let mut offsets = Vec::new();
+    let (stored, mut offsets) = (cx.offsets.finder(&request.group_id), Vec::new());
     for (topic, result) in request.topics.into_iter().zip(&mut response.topics) {
         for (partition, result) in topic.partitions.into_iter().zip(&mut result.partitions) {
             let metadata = partition.committed_metadata.unwrap_or_default();
@@ -185,7 +185,7 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                 let origin = if matches!(sender, Sender::Mirror) {
                     OffsetOrigin::of_copy(partition.committed_offset, cx.mirrored.stopped_at(id))
                 } else {
-                    let previous = cx.offsets.get(&request.group_id, &place);
+                    let previous = stored(&place);
                     let previous = previous.filter(|offset| offset.belongs_to(topic.topic_id));
                     let previous = previous.map(|offset| offset.origin).unwrap_or_default();
                     cx.mirrored.origin_after_commit(id, previous)

@@ -153,7 +153,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 15] = {
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 16] = {
     use ActionName::{
         Create, Describe, Export, Pause, PushBack, Recover, Resume, Start, Stop, Verify,
     };
