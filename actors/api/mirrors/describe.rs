@@ -408,6 +408,7 @@ async fn complete(
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);
             row.log_start_offset = reported.map_or(-1, |row| row.log_start_offset);
+            row.gaps = reported.map(|row| row.gaps.clone()).unwrap_or_default();
             row.push_back_phase = reported.map_or(0, |row| row.push_back_phase);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);

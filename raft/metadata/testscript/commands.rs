@@ -103,6 +103,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "mirror" => mirror(script, &args),
         "unmirror" => unmirror(script, &args),
         "source" => source(script, &args),
+        "source-id" => source_id(script, &args),
         "start" => start(script, &args),
         "stop" => stop(script, &args),
         "pause" => pause(script, &args),
@@ -564,6 +565,20 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     };
     let decision = script.image.decide_record_source_cluster_id(&request);
     finish(script, decision, |_| vec!["= known".to_owned()])
+}
+
+/// `source-id MIRROR TOPIC ID`.
+fn source_id(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let request = RecordMirrorStatusRequest {
+        mirror: args.word(0).to_owned(),
+        source_topic_ids: vec![record_mirror_status_request::SourceTopicId {
+            topic_id: topic_id(script, args.word(1)).0,
+            source_id: Uuid::from_u128(parse(args.word(2))),
+        }],
+        ..Default::default()
+    };
+    let decision = script.image.decide_record_mirror_status(&request);
+    finish(script, decision, |_| Vec::new())
 }
 
 /// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [offset=NAME:START…]
