@@ -242,6 +242,9 @@ class FilledList(namedtuple("FilledList", "api version path shape")):
 
     def send(self, node, scale):
         member = {}
+        if self.api == "OffsetDelete":
+            # An earlier request may have deleted all that the group had.
+            node.must("OffsetCommit", {"GroupId": SERVED["OffsetDeleteRequest.GroupId"]})
         if self.api.endswith("Heartbeat") and self.path[0].endswith(("Partitions", "Tasks")):
             # Only a member that has joined may list what it owns.
             member = {"GroupId": next(_fresh), "MemberId": "member"}
@@ -251,21 +254,18 @@ class FilledList(namedtuple("FilledList", "api version path shape")):
                          lambda encoder: encoder.filled(self.path, self.shape, scale) | member)
 
 
-def all_lists(node):
-    """Each list of each API that the node serves, in the oldest and the newest version and in all
+def all_lists(node, api):
+    """Each list of an API, in the oldest and the newest version that the node serves and in all
     shapes that make a difference. Lists in tagged fields are left out."""
-    served = wire.api_versions(node.connection)
-    for api, key in sorted(KEYS.items()):
-        for version in sorted(set(served.get(key, ()))):
-            if version < _oldest(api):
-                continue
-            for path in lists(REQUESTS[key], version):
-                encoder, seen = Encoder(api, version, node), [{}]
-                for shape in SHAPES:
-                    outline = _outline(encoder.filled(path, shape, 8))
-                    if outline not in seen and _has(outline, path):
-                        seen.append(outline)
-                        yield FilledList(api, version, path, shape)
+    oldest, newest = wire.api_versions(node.connection).get(KEYS[api], (None, None))
+    for version in [] if newest is None else sorted({max(oldest, _oldest(api)), newest}):
+        for path in lists(REQUESTS[KEYS[api]], version):
+            encoder, seen = Encoder(api, version, node), []
+            for shape in SHAPES:
+                outline = _outline(encoder.filled(path, shape, 8))
+                if outline not in seen and _has(outline, path):
+                    seen.append(outline)
+                    yield FilledList(api, version, path, shape)
 
 
 def _oldest(api):

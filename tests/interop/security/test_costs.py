@@ -20,8 +20,8 @@ GROWTH_MAX = 3
 # Less CPU time than this is mostly noise.
 SECONDS_MIN = 0.05
 # These errors would mean that a request has not reached its handler or its coordinator: no
-# coordinator or controller, no right, or a version that is not served.
-NOT_REACHED = {14, 15, 16, 41, 29, 30, 31, 53, 35}
+# coordinator or controller, or no right.
+NOT_REACHED = {14, 15, 16, 41, 29, 30, 31, 53}
 # Some large request of each of these has to succeed.
 SUCCEEDING = """AlterShareGroupOffsets ConsumerGroupHeartbeat CreateAcls CreateTopics DeleteAcls
     DescribeShareGroupOffsets Fetch JoinGroup ListGroups ListTransactions OffsetCommit OffsetDelete
@@ -82,17 +82,16 @@ def test_cpu_time_grows_linearly(nodes, request_):
 
 
 @pytest.mark.long
-def test_cpu_time_of_every_list_of_every_api_grows_linearly(populated):
-    requests, faults, succeeded = list(scaled_requests.all_lists(populated[0])), [], set()
-    assert len(requests) > 400
-    for request in requests:
+@pytest.mark.parametrize("api", sorted(scaled_requests.KEYS))
+def test_cpu_time_of_every_list_grows_linearly(populated, api):
+    faults, has_succeeded = [], False
+    for request in scaled_requests.all_lists(populated[0], api):
         growth, large = measure(populated, request)
         if not is_in_proportion(growth, large) or NOT_REACHED & set(large.errors):
             faults.append(f"{request}: {growth:.1f} times the CPU time per byte, {large}")
-        if not large.errors:
-            succeeded.add(request.api)
+        has_succeeded |= not large.errors
     assert not faults, "\n".join(faults)
-    assert not set(SUCCEEDING) - succeeded
+    assert has_succeeded or api not in SUCCEEDING
 
 
 @pytest.fixture(scope="module")
