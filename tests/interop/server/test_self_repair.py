@@ -54,7 +54,9 @@ def test_consumer_reads_everything_although_the_leader_is_damaged(cluster):
 @pytest.mark.parametrize("end", ["kill", "stop"])
 @pytest.mark.parametrize("byte", [5, 14], ids=["base_offset", "leader_epoch"])
 def test_damaged_header_of_the_last_batch_is_repaired_after_a_restart(cluster, end, byte):
-    topic = harness.create_topic(cluster, f"header-{end}-{byte}", 1)
+    # With a minimum of 1, only the replica that stops last would be eligible to lead.
+    topic = harness.create_topic(cluster, f"header-{end}-{byte}", 1,
+                                 **{"min.insync.replicas": "2"})
     produce(cluster, topic, RECORDS, **{"batch.num.messages": 100})
     cluster.wait_in_sync()
     directory, = segments.directories(cluster.data(harness.leader(cluster, topic)), topic, 0)
