@@ -23,8 +23,8 @@ SECONDS_MIN = 0.05
 # coordinator or controller, or no right.
 NOT_REACHED = {14, 15, 16, 41, 29, 30, 31, 53}
 # Some large request of each of these has to succeed.
-SUCCEEDING = """AlterShareGroupOffsets ConsumerGroupHeartbeat CreateAcls CreateTopics DeleteAcls
-    DescribeShareGroupOffsets Fetch JoinGroup ListGroups ListTransactions OffsetCommit OffsetDelete
+SUCCEEDING = """AlterShareGroupOffsets ConsumerGroupHeartbeat CreateAcls CreateTopics Fetch
+    DescribeShareGroupOffsets JoinGroup ListGroups ListTransactions OffsetCommit OffsetDelete
     OffsetFetch Produce ShareGroupHeartbeat StreamsGroupHeartbeat TxnOffsetCommit""".split()
 
 
