@@ -28,6 +28,9 @@ type Findings = Result<Vec<Finding>, String>;
 
 const LATE: &str = "the source did not answer in time";
 
+/// Not compared: it concerns only files that are deleted already, and `dev` and `drill` lower it.
+const DELETE_DELAY: &str = "file.delete.delay.ms";
+
 /// What every part of a comparison works with.
 struct Comparer<'a> {
     context: &'a SyncContext,
@@ -214,7 +217,11 @@ impl Comparer<'_> {
             let ours = values
                 .entry(explicit)
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
-            let counts = |key: &str| !config::is_never_mirrored(key) && !self.ignored.matches(key);
+            let counts = |key: &str| {
+                key != DELETE_DELAY
+                    && !config::is_never_mirrored(key)
+                    && !self.ignored.matches(key)
+            };
             // A stopped topic has its producers here already.
             let is_copy =
                 self.image.topics.by_name(&name).is_some_and(|topic| topic.is_read_only());

@@ -46,14 +46,12 @@ impl MirrorStop {
             && self.last_mirrored_offset != mirror::NEVER_COMPARED
     }
 
-    /// The offset from which the source's records were missing here at the stop. A stop that
-    /// cancels the start after a push-back keeps the pushed records, which lie past the copy.
+    /// The offset from which the source's records are known to have been missing at the stop. A
+    /// stop that cancels a start keeps the records that clients wrote here, and a push-back or a
+    /// failback may have taken those to the source.
     pub fn missing_from(&self) -> Offset {
-        let pushed = self.push_back.as_ref().map(|push_back| push_back.pushed);
-        let earlier = pushed
-            .filter(|range| range.source_epoch != LeaderEpoch::NONE && range.end <= self.log_end);
-        let copied_end = self.last_mirrored_offset.next();
-        earlier.map_or(copied_end, |range| range.end.max(copied_end))
+        let has_local_records = (Offset::ZERO..self.log_end).contains(&self.failover.log_end);
+        if has_local_records { self.log_end } else { self.last_mirrored_offset.next() }
     }
 }
 

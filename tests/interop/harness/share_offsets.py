@@ -57,7 +57,7 @@ class ShareGroup:
 
     def delete_offsets(self):
         """Returns the error code."""
-        return self._code(DELETE_OFFSETS, 0, compact_array([compact_string(self.topic) + TAGS]))
+        return self.code(DELETE_OFFSETS, 0, compact_array([compact_string(self.topic) + TAGS]))
 
     def delete(self):
         """Returns the error code."""

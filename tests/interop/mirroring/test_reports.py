@@ -29,9 +29,9 @@ def test_start_that_waits_fails_for_a_pattern_without_topics(source, single, uni
     orders, other = create_topic(source, f"{stem}-orders", 1), create_topic(source, stem, 1)
     cli.create(stem, source.bootstrap)
     start, typo = ("--start", "--mirror", stem, "--topics"), f"{stem}-order*"
-    for topics, option, code in [(typo, "--dry-run", 0), (typo, "--json", 0), (typo, "--wait", 1),
-                                 (f"{other},{typo}", "--wait", 1)]:
-        done = cli.run(*start, topics, option)
+    for arguments, code in [([typo, "--dry-run"], 0), ([typo], 0), ([typo, "--wait"], 1),
+                            ([f"{other},{typo}", "--wait"], 1)]:
+        done = cli.run(*start, *arguments)
         text = " ".join(done.stderr.split())
         assert done.returncode == code and "Did you mean" in text, done
         assert orders in text and f"try '{stem}-order.*'" in text, done
@@ -45,8 +45,8 @@ def test_stop_while_preparing_does_not_count_pushed_records_as_lost(single, uniq
         trip.write(single, 100)
         trip.push(*DRAIN)
         trip.write(origin, 10)
-        no_answer = {"error": "UNKNOWN_LEADER_EPOCH"}
-        origin.chaos("inject", api="OffsetForLeaderEpoch", effect=no_answer)
+        origin.chaos("inject", api="OffsetForLeaderEpoch", count=100_000,
+                     effect={"error": "UNKNOWN_LEADER_EPOCH"})
         # The tool's own start would compare the logs first.
         with wire.Connection(single.bootstrap) as connection:
             identity = wire.topic_id(connection, trip.topic)
@@ -77,8 +77,9 @@ def test_dry_run_estimates_the_size_of_a_tiered_topic(single):
 def test_dry_run_fails_for_a_record_of_an_old_format(single):
     with harness.Kafka() as kafka:
         topic, cli = create_topic(kafka, "ancient", 1), single.mirrors()
-        directory, = harness.eventually(lambda: segments.directories(kafka.data(), topic, 0))
-        kafka.kill()
+        produce(kafka, topic, 1)
+        directory, = segments.directories(kafka.data(), topic, 0)
+        kafka.stop_node(1)
         (directory / f"{0:020}.log").write_bytes(batches.message(1))
         kafka.restart()
         produce(kafka, topic, 10)
