@@ -113,7 +113,8 @@ async fn copy_across_the_gap(pair: &Pair, held: &mut Records) {
     held.extend(pair.source.records(0).await);
     pair.standby.cluster.to_source.heal();
     retry("the copy", async || pair.standby_holds(held)).await;
-    pair.row("no lag", |row| row.state == "MIRRORING" && row.lag == 0).await;
+    let end = pair.source.leader(0).await.1.log_end().0;
+    pair.row("the source's end", |row| row.high_watermark == end && row.lag == 0).await;
 }
 
 async fn expect_gaps(pair: &Pair, offsets: i64, first_offset: i64, end_offset: i64) {
