@@ -187,8 +187,8 @@ pub struct Arguments {
     /// Whose offsets --push-back keeps for groups that have committed on both clusters
     #[arg(long, value_name = "CLUSTER")]
     prefer_offsets: Option<push_back::Cluster>,
-    /// Let --push-back go on without these topics, which are in no mirror and have changed since
-    /// the stop; names, comma-separated
+    /// Let --push-back go on without these topics, which have changed since the stop but are in no
+    /// mirror or not in --topics; names, comma-separated
     #[arg(long, value_name = "LIST")]
     leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
+use protocol::offset_origin::OffsetOrigin;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
@@ -14,6 +15,7 @@ use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::settings::{differences, effective};
 use crate::mirrors::sync::write_rights::NEEDS_WRITE;
 use crate::mirrors::sync::{behind_start, join_errors};
+use crate::mirrors::sync_status::TopicStatus;
 
 pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
 
@@ -24,6 +26,10 @@ const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source
 const STILL_OUT_OF_TOUCH: &str = "it is compacted and has been out of touch with the source for \
     longer than its delete.retention.ms, so it may keep deleted keys, and serve aborted records \
     as committed if copying continues";
+
+const OWES_PUSHED_OFFSETS: &str = "groups that have read it here cannot resume until the mirror \
+    has copied the offsets that the push-back gave them; start the topic if it is stopped, and \
+    fix any problem of the sync of group offsets";
 
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
@@ -40,34 +46,8 @@ impl TopicNotes {
         let mut values: BTreeMap<&ExplicitSettings, ExplicitSettings> = BTreeMap::new();
         let mut notes = TopicNotes::default();
         for topic in image.mirror_topics(&mirror.name) {
-            let (status, mut problems) = (mirror.syncs.topic(topic.id), Vec::new());
-            if let Err(groups) = join_errors(Vec::from_iter(status.groups_in_use)) {
-                problems.push(format!(
-                    "offsets were not copied for groups that had members here: {groups}"
-                ));
-            }
-            let behind = &status.groups_behind_start;
-            problems.extend(behind_start::describe(behind));
-            // Their offsets are higher here only because they were raised to the log's start.
-            let ahead = status.groups_ahead.into_iter().filter(|name| !behind.contains_key(name));
-            if let Err(groups) = join_errors(Vec::from_iter(ahead)) {
-                problems.push(format!(
-                    "groups have read further here than at the source; unless they have moved \
-                     here, reset their offsets or they will skip records: {groups}"
-                ));
-            }
-            if let Err(groups) = join_errors(Vec::from_iter(status.groups_vanished)) {
-                problems.push(format!(
-                    "the source no longer reports the offsets of some groups, which keep them \
-                     here until they are deleted: {groups}"
-                ));
-            }
-            if let Err(groups) = join_errors(Vec::from_iter(status.groups_at_log_start)) {
-                problems.push(format!(
-                    "some groups begin at the log start here and will read all records again, \
-                     because their offsets wait for records that have not been copied: {groups}"
-                ));
-            }
+            let status = mirror.syncs.topic(topic.id);
+            let mut problems = group_problems(&status);
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);
@@ -84,6 +64,9 @@ impl TopicNotes {
                     problems.push(format!("the last attempt to copy settings failed: {error}"));
                 }
                 None => {}
+            }
+            if owes_pushed_offsets(image, topic) {
+                problems.push(OWES_PUSHED_OFFSETS.to_owned());
             }
             if status.is_write_denied && image.forwards_writes(topic.id) {
                 problems.push(NEEDS_WRITE.to_owned());
@@ -129,6 +112,41 @@ impl TopicNotes {
     pub(super) fn into_topics(self) -> Vec<DescribedMirrorTopic> {
         self.0.into_values().collect()
     }
+}
+
+/// What the last copy of offsets has found out about the topic's groups.
+fn group_problems(status: &TopicStatus) -> Vec<String> {
+    let kinds = [
+        (&status.groups_in_use, "offsets were not copied for groups that had members here"),
+        (
+            &status.groups_ahead,
+            "groups have read further here than at the source; unless they have moved here, \
+             reset their offsets or they will skip records",
+        ),
+        (
+            &status.groups_vanished,
+            "the source no longer reports the offsets of some groups, which keep them here until \
+             they are deleted",
+        ),
+        (
+            &status.groups_at_log_start,
+            "some groups begin at the log start here and will read all records again, because \
+             their offsets wait for records that have not been copied",
+        ),
+    ];
+    let problems = kinds.into_iter().filter_map(|(groups, text)| {
+        let names = join_errors(groups.iter().cloned().collect()).err()?;
+        Some(format!("{text}: {names}"))
+    });
+    problems.collect()
+}
+
+/// Whether the topic may keep consumers waiting after a push-back. They are told only to retry.
+fn owes_pushed_offsets(image: &MetadataImage, topic: &TopicImage) -> bool {
+    topic.partitions.keys().any(|partition| {
+        let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
+        image.mirror_owing_offset(id, OffsetOrigin::default()).is_some()
+    })
 }
 
 /// A sentence on the source's settings that the deletion delay holds back.

@@ -113,12 +113,13 @@ pub(super) async fn commit(
     committed.errors.extend(located.errors);
     let mut ready = due.clone();
     for (group, offsets) in &mut ready {
-        // Consumers begin as soon as an awaited offset is stored, so it must not be clamped.
+        // Consumers begin as soon as an awaited offset is stored, so it must be the final one.
         offsets.retain(|id, found| {
-            located
-                .offsets
-                .get(&(*id, found.offset))
-                .is_some_and(|here| here.offset >= found.offset || !is_awaited(group, *id))
+            let is_released = release.is_none_or(|release| release.offset(group, *id).is_some());
+            let here = located.offsets.get(&(*id, found.offset));
+            here.is_some_and(|here| {
+                !is_awaited(group, *id) || (is_released && here.offset >= found.offset)
+            })
         });
     }
     let commits = ready
@@ -129,13 +130,27 @@ pub(super) async fn commit(
         })
         .collect();
     let failed = send_all(context, commits, shares, &mut committed).await;
+    let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
+    ready.retain(|group, _| !failed.contains(group));
+    note_results(context, groups, &known, (&due, &ready), &mut committed);
+    committed
+}
+
+/// Remembers which of the source's offsets are dealt with: those that were not `due`, and those
+/// that were `sent` without an error.
+fn note_results(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    known: &LocalOffsets,
+    (due, sent): (&GroupOffsets, &GroupOffsets),
+    committed: &mut Committed,
+) {
     let (mut changes, now) =
         (context.shared.syncs.offset_changes.lock(), context.host.clock.now());
     for (group, offsets) in groups {
         let is_in_use = committed.in_use.contains(group);
         for (id, found) in offsets {
-            let is_sent = !failed.contains(group)
-                && ready.get(group).is_some_and(|sent| sent.contains_key(id));
+            let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 let is_refused = is_in_use && due[group].contains_key(id);
                 match known[group].get(id).filter(|here| is_refused && **here > found.offset) {
@@ -152,7 +167,6 @@ pub(super) async fn commit(
             }
         }
     }
-    committed
 }
 
 /// Sends each group's commit, and returns the groups that got an error.
@@ -222,16 +236,18 @@ fn hold_back(
 ) -> BTreeMap<TopicId, BTreeSet<String>> {
     let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (group, offsets) in due {
-        let released = release.round.as_ref().and_then(|round| round.offsets.get(group));
         offsets.retain(|id, found| {
             let here = known[group].get(id).copied();
-            // After a push-back, consumers wait for exactly the offset that it committed.
-            if here.is_some_and(|here| found.offset < here) || is_awaited(group, *id) {
+            if here.is_some_and(|here| found.offset < here) {
                 return true;
             }
-            if let Some(released) = released.and_then(|offsets| offsets.get(id)) {
+            if let Some(released) = release.offset(group, *id) {
                 found.clone_from(released);
                 return here.is_none_or(|here| here < found.offset);
+            }
+            // Its consumers are waiting, and would begin with any offset that is stored.
+            if is_awaited(group, *id) {
+                return true;
             }
             let start = release.log_starts.get(id).map_or(START, |start| start.0);
             if here.is_none_or(|here| here <= start) && start < found.offset {

@@ -51,7 +51,7 @@ pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewi
             let after = match source.get(group).and_then(|offsets| offsets.get(&id)) {
                 None => truncated,
                 // The push-back has translated the offset, so it stands for the same record.
-                Some(_) if !is_active && is_pushed_back(&image, id) => here,
+                Some(there) if !is_active && may_be_translated(&image, id, there.offset) => here,
                 Some(there) if is_active || (forwards && origins.has_moved(group, id)) => {
                     truncated.max(there.offset)
                 }
@@ -67,9 +67,13 @@ pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewi
     Ok(rewinds)
 }
 
-fn is_pushed_back(image: &MetadataImage, id: TopicIdPartition) -> bool {
+/// Whether a finished push-back may have translated a position here to this offset of the source.
+/// Below the end of the copy, both logs have the same offsets.
+fn may_be_translated(image: &MetadataImage, id: TopicIdPartition, offset: i64) -> bool {
     let role = image.mirror_of(id.topic_id, id.partition);
+    let stop = image.topics.partition(id).and_then(|partition| partition.stop.last());
     role.and_then(|role| role.push_phase()) == Some(PushPhase::Finished)
+        && stop.is_some_and(|stop| offset >= stop.last_mirrored_offset.next().0)
 }
 
 /// The offsets of all groups of this cluster.

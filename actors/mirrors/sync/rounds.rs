@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::groups::SourceGroups;
 use super::locate::{self, Located};
-use super::offsets::GroupOffsets;
+use super::offsets::{GroupOffsets, SourceOffset};
 use super::{SOURCE_DEADLINE, SyncContext, explain};
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, SurveyPlan};
@@ -37,7 +37,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 pub(in crate::mirrors) struct Round {
     /// The wall time before the offsets were read.
     began_at: TimestampMs,
-    pub(super) offsets: GroupOffsets,
+    offsets: GroupOffsets,
     /// Whether all groups could be read.
     is_complete: bool,
     /// The ends of the partitions of `mirror.offset.topics`.
@@ -50,7 +50,7 @@ pub(in crate::mirrors) struct Round {
 /// What one copy of offsets may commit.
 pub(super) struct Release {
     /// The newest round whose records are here.
-    pub(super) round: Option<Round>,
+    round: Option<Round>,
     /// What keeps the newest round from being released.
     pub(super) holdup: Option<Holdup>,
     /// When the round began that is pending now.
@@ -60,6 +60,11 @@ pub(super) struct Release {
 }
 
 impl Release {
+    /// The released offset of a group in a partition.
+    pub(super) fn offset(&self, group: &str, id: TopicIdPartition) -> Option<&SourceOffset> {
+        self.round.as_ref()?.offsets.get(group)?.get(&id)
+    }
+
     /// When the released offsets were read, if they are those of all groups.
     pub(super) fn offsets_read_at(&self) -> Option<TimestampMs> {
         self.round.as_ref().filter(|round| round.is_complete).map(|round| round.began_at)
@@ -225,7 +230,8 @@ fn is_stopped(topic: &TopicImage) -> bool {
 
 async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, String> {
     let plan = SurveyPlan { topics, mirrors_of: None };
-    source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await.map_err(explain)
+    let survey = source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await;
+    Ok(survey.map_err(explain)?.with_local_ids(&context.host.image()))
 }
 
 /// The high watermarks of all partitions that the source has of these mirror topics.

@@ -82,7 +82,7 @@ pub struct Options {
     pub shifts_offsets: bool,
     /// Whose offsets count for groups that have committed on both clusters.
     pub preferred_offsets: Option<Cluster>,
-    /// Topics in no mirror that may stay here although they have changed since the stop.
+    /// Topics that may stay here although they have changed since the stop.
     pub left_behind: Vec<String>,
     pub rate_mb: Option<u32>,
     pub drain: Option<Drain>,
@@ -109,6 +109,9 @@ struct PushBack<'a> {
     partitions: Vec<Partition>,
     /// Those of the selected topics that an earlier run has finished.
     finished: Vec<Partition>,
+    /// The stopped partitions of the mirror that are neither selected nor finished, each with the
+    /// end of its log at the failover.
+    unselected: BTreeMap<TopicPartition, i64>,
     /// For each topic here, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
@@ -183,7 +186,8 @@ impl<'a> PushBack<'a> {
         let admin = store.admin;
         let source = Admin::new(source_client(&options.config, "push-back")?, TIMEOUT);
         let source = source.with_notices(|text| say(&format!("The source: {text}")));
-        let rows = topics::selected(options, admin.describe(Some(store.mirror)).await?)?;
+        let all_rows = admin.describe(Some(store.mirror)).await?;
+        let rows = topics::selected(options, all_rows.clone())?;
         if !source.wait_for_brokers().await.context("cannot reach the source")? {
             bail!("no broker of the source is ready");
         }
@@ -201,6 +205,7 @@ impl<'a> PushBack<'a> {
             source,
             partitions,
             finished: Vec::new(),
+            unselected: unmirrored::unselected(&all_rows, &rows),
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
             exported: 0,

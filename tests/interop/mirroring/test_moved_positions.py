@@ -84,12 +84,18 @@ def mapped(report, position):
     return position
 
 
-def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted(trip, standby):
+@pytest.mark.parametrize("is_copied", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted(
+        trip, standby, is_copied):
     trip.mirror(history=100, settings={"mirror.deletion.delay.ms": 3_600_000})
     readers = Readers(trip)
+    if is_copied:
+        readers.move(trip.kafka, 50)
+        harness.eventually(lambda: readers.offsets(standby) == {50}, what="the copied offsets")
     delete_records(trip.kafka, trip.topic, 100)
     trip.stop()
-    readers.move(standby, 50)
+    if not is_copied:
+        readers.move(standby, 50)
     trip.write(standby, 20)
     preview, report = trip.push("--dry-run"), trip.push(*DRAIN)
     assert readers.offsets(trip.kafka) == {100}
@@ -283,6 +289,23 @@ def test_topic_that_would_stay_behind_prevents_the_push_back_until_it_is_named(
     assert trip.position(*trip.groups).offset < 0
     assert "--topics" in str(trip.push("--leave-behind", trip.topic, code=1)["errors"])
     assert written in str(trip.push(*DRAIN, "--leave-behind", written)["notes"])
+    trip.assert_groups_resume()
+
+
+@pytest.mark.long
+def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
+    output = create_topic(trip.kafka, f"{trip.topic}-output", 1)
+    produce(trip.kafka, output, 5)
+    trip.fail_over()
+    for action in ("--start", "--stop"):
+        trip.cli.must(action, "--wait", "--mirror", trip.topic, "--topics", output)
+    trip.write(standby, 5)
+    trip.push("--dry-run")
+    produce(standby, output, 1)
+    trip.place_groups([16])
+    assert trip.push(*DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {output}")
+    assert trip.position(*trip.groups).offset < 0
+    trip.push(*DRAIN, "--leave-behind", output)
     trip.assert_groups_resume()
 
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actors::runtime::entropy::Entropy;
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -19,6 +20,7 @@ use super::clients::{GROUP, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, accepted, retry};
+use crate::harness::client::Client;
 use crate::harness::simulation::{Crash, seeds};
 
 /// Long enough for several copies of the offsets.
@@ -191,4 +193,39 @@ fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
             assert_eq!(join(&pair.standby).await, ErrorCode::MemberIdRequired);
         });
     }
+}
+
+#[test]
+fn offset_that_consumers_await_after_a_push_back_also_waits_for_the_output() {
+    run(1, async |pair| {
+        pair.standby.commit(0, 20).await;
+        fail_over(pair).await;
+        pair.write(10).await;
+        pair.source.commit(0, 30).await;
+        finish_push_back(&pair.standby).await;
+        // The mirror never takes over a topic that exists here, so this one holds offsets back.
+        for cluster in [&pair.source.cluster, &pair.standby.cluster] {
+            let admin = Client::new("admin", &cluster.running, Entropy::seeded(0), &cluster.trace);
+            admin.create("output", 1, -1, &[]).await;
+        }
+        let set = async |key, value| pair.standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
+        set("mirror.groups.sync.after.records", "true").await;
+        set("mirror.topics.include", "output").await;
+        assert_eq!(offset_after_start(pair).await, Some(20));
+        let problems = pair.standby.topic_problems().await.unwrap();
+        assert!(problems.contains("cannot resume until the mirror has copied"), "{problems}");
+
+        set("mirror.topics.include", "").await;
+        assert_eq!(retry("a position", async || position(&pair.standby).await).await, 30);
+    });
+}
+
+#[test]
+fn start_after_a_push_back_announces_the_rewind_to_an_offset_that_was_not_moved() {
+    run(1, async |pair| {
+        pair.standby.commit(0, 20).await;
+        fail_over(pair).await;
+        finish_push_back(&pair.standby).await;
+        assert_eq!(announced_rewind(&pair.standby).await, Some(10));
+    });
 }

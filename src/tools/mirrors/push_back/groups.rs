@@ -165,10 +165,16 @@ impl PushBack<'_> {
     async fn move_group(&self, group: &mut Group, translations: &Translations<'_>) -> Result<()> {
         let there = self.source.group(&group.id).of_type(&group.group_type);
         let theirs = there.committed(!self.options.is_dry_run).await?;
-        for (id, ours) in group.commits.iter().filter(|(id, _)| !group.left_alone.contains(id)) {
+        for (id, ours) in &group.commits {
             let TranslatedPartition { partition, starts, offsets } = &translations[id];
-            let translation = offsets[&ours.offset];
             let their_offset = theirs.get(id).map(|commit| commit.offset);
+            let translation = match (group.left_alone.contains(id), their_offset) {
+                (false, _) => offsets[&ours.offset],
+                // The source's own offset must be inside its log too, or consumers reset it.
+                (true, Some(offset)) if offset < starts.source => Translation::exact(offset),
+                (true, _) => continue,
+            };
+            group.left_alone.remove(id);
             let placement = place(&partition.checkpoint, *starts, translation, their_offset);
             group.is_inexact |= !translation.is_exact;
             group.placements.insert(id.clone(), placement);

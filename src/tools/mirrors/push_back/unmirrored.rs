@@ -1,16 +1,35 @@
 //! Finds the topics that a push-back would leave behind. An application's position says that its
 //! output has been written, so the position must not reach the source without that output.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail};
 use client::admin::offsets::{OffsetSpec, topic_names};
 use client::admin::topics::TopicDescription;
 use client::mirrors::problems::some_of;
+use client::mirrors::rows::PartitionRow;
 use client::topic::Isolation;
+use mirror::MirroringState;
+use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 
 use super::PushBack;
+
+/// The stopped partitions among `all` that are not `selected` and have not been pushed back, each
+/// with the end of its log at the failover.
+pub fn unselected(
+    all: &[PartitionRow],
+    selected: &[PartitionRow],
+) -> BTreeMap<TopicPartition, i64> {
+    let selected = BTreeSet::from_iter(selected.iter().map(|row| &row.topic));
+    let others = all.iter().filter(|row| {
+        row.is(MirroringState::Stopped)
+            && row.push_back != Some(PushPhase::Finished)
+            && !selected.contains(&row.topic)
+    });
+    let end = |row: &PartitionRow| row.failover.log_end_offset.max(0);
+    others.map(|row| (TopicPartition::new(row.topic.as_str(), row.partition), end(row))).collect()
+}
 
 impl PushBack<'_> {
     /// Names the topics that are in no mirror, whether they have changed or not.
@@ -18,8 +37,8 @@ impl PushBack<'_> {
         if let Some(name) = self.options.left_behind.iter().find(|name| self.names.contains(name))
         {
             bail!(
-                "--leave-behind is for topics that are in no mirror. To leave out {name}, select \
-                 the other topics with --topics."
+                "--leave-behind is for topics that are not pushed back. To leave out {name}, also \
+                 select the other topics with --topics."
             );
         }
         let topics = self.unmirrored_topics().await?;
@@ -44,7 +63,7 @@ impl PushBack<'_> {
         topics.retain(|topic| !self.options.left_behind.contains(&topic.name));
         let changed = self.changed_since_stop(&topics).await?;
         if changed.is_empty() {
-            return Ok(None);
+            return Box::pin(self.why_unselected_topics_stay_behind()).await;
         }
         let names = some_of(&Vec::from_iter(changed.iter().map(String::as_str)));
         let option = [self.options.left_behind.clone(), changed].concat().join(",");
@@ -55,6 +74,29 @@ impl PushBack<'_> {
              these topics, so no group is moved. Keep the applications here, or copy the topics \
              to the source yourself. To go on without them, add --leave-behind {option}"
         )))
+    }
+
+    /// The same for the topics of the mirror that `--topics` leaves out.
+    async fn why_unselected_topics_stay_behind(&self) -> Result<Option<String>> {
+        let consented = &self.options.left_behind;
+        let mut ids = Vec::from_iter(self.unselected.keys().cloned());
+        ids.retain(|id| !consented.iter().any(|name| name == id.topic.as_str()));
+        if ids.is_empty() {
+            return Ok(None);
+        }
+        let ends = self.here.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+        ids.retain(|id| ends.get(id).is_none_or(|end| *end > self.unselected[id]));
+        let written = topic_names(&ids);
+        let names = some_of(&Vec::from_iter(written.iter().map(String::as_str)));
+        let option = [consented.clone(), written].concat().join(",");
+        Ok((!ids.is_empty()).then(|| {
+            format!(
+                "these topics of the mirror have been written here since the stop, but --topics \
+                 leaves them out: {names}. Applications would resume at the source without what \
+                 they wrote to these topics, so no group is moved. Add them to --topics. To go \
+                 on without them, add --leave-behind {option}"
+            )
+        }))
     }
 
     async fn unmirrored_topics(&mut self) -> Result<Vec<TopicDescription>> {
