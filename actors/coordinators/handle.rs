@@ -77,7 +77,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         command: M::Command,
         deadline: Duration,
     ) -> Result<M::Response, Error> {
-        let sender = sender.map(|sender| sender.with_entries(M::entries(&command)));
+        let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
             let gone = || Error::from(Refusal::NotCoordinator);
             let permit = Arc::clone(&self.requests).acquire_owned().await.map_err(|_| gone())?;

@@ -29,6 +29,24 @@ const SLOW_PERIOD_FACTOR: u32 = 10;
 /// Slow commands do not extend that period further ahead than this.
 const SLOW_PERIOD_MAX: Duration = Duration::from_secs(60);
 
+/// What is known about the work for a command before it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// It never waits for a turn, which would cost more than the command.
+    Small,
+    /// It depends on the coordinator's state.
+    Unknown,
+    /// It always waits for a turn.
+    Large,
+}
+
+impl Effort {
+    /// This effort, unless the command has so many list entries that it is large.
+    pub(super) fn unless_large(self, entries: usize) -> Effort {
+        if entries >= LARGE_ENTRIES { Effort::Large } else { self }
+    }
+}
+
 /// Counts time towards a quota.
 pub(crate) type TimeMeter = Box<dyn FnOnce(Duration) + Send>;
 
@@ -64,7 +82,7 @@ pub struct Sender {
     accounts: Arc<SlowAccounts>,
     owner: Owner,
     meter: Option<TimeMeter>,
-    is_large: bool,
+    effort: Effort,
     turn: Option<OnlyPermit>,
 }
 
@@ -74,17 +92,20 @@ impl Sender {
         owner: Owner,
         meter: Option<TimeMeter>,
     ) -> Self {
-        Sender { accounts, owner, meter, is_large: false, turn: None }
+        Sender { accounts, owner, meter, effort: Effort::Unknown, turn: None }
     }
 
-    /// The sender of a command with this many list entries.
-    pub(super) fn with_entries(self, entries: usize) -> Sender {
-        Sender { is_large: entries >= LARGE_ENTRIES, ..self }
+    pub(super) fn with_effort(self, effort: Effort) -> Sender {
+        Sender { effort, ..self }
     }
 
     /// Whether the command needs [`Sender::wait_for_turn`] first.
     pub(super) fn must_wait(&self) -> bool {
-        self.turn.is_none() && (self.is_large || self.accounts.contains(&self.owner))
+        match self.effort {
+            Effort::Small => false,
+            Effort::Unknown => self.turn.is_none() && self.accounts.contains(&self.owner),
+            Effort::Large => self.turn.is_none(),
+        }
     }
 
     pub(super) async fn wait_for_turn(&mut self) {
@@ -124,6 +145,7 @@ mod tests {
         let must_wait = || ["a", "b"].map(|name| sender(&accounts, name).must_wait());
         accounts.add(Owner::Principal("a".into()), SLOW);
         assert_eq!(must_wait(), [true, false]);
+        assert!(!sender(&accounts, "a").with_effort(Effort::Small).must_wait());
         tokio::time::advance(SLOW * SLOW_PERIOD_FACTOR).await;
         assert_eq!(must_wait(), [false, false]);
     }
@@ -132,7 +154,7 @@ mod tests {
     async fn large_commands_of_one_account_run_one_at_a_time() {
         let accounts = Arc::<SlowAccounts>::default();
         let gets_turn = |name| sender(&accounts, name).wait_for_turn().now_or_never().is_some();
-        let mut first = sender(&accounts, "a").with_entries(LARGE_ENTRIES);
+        let mut first = sender(&accounts, "a").with_effort(Effort::Large);
         assert!(first.must_wait());
         first.wait_for_turn().await;
         assert!(!first.must_wait());

@@ -17,6 +17,7 @@ use ractor::Message;
 
 use super::ShardKind;
 use super::current_image::CurrentImage;
+use super::sender::Effort;
 use super::stale::{self, Stale};
 use crate::host::Host;
 use crate::runtime::clock::{millis, wire_millis};
@@ -34,9 +35,9 @@ pub trait ShardMachine:
     /// An empty state machine with this node's settings.
     fn start(host: &Arc<Host>) -> Self;
 
-    /// About how many entries the lists of a client's command have. Cheap to compute.
-    fn entries(_command: &Self::Command) -> usize {
-        0
+    /// What is known about the work for a client's command.
+    fn effort(_command: &Self::Command) -> Effort {
+        Effort::Unknown
     }
 
     /// The command that removes stale data, if this machine may have any.
@@ -91,8 +92,8 @@ impl ShardMachine for GroupMachine {
         GroupMachine::new(limits, image(), image())
     }
 
-    fn entries(command: &GroupCommand) -> usize {
-        match command {
+    fn effort(command: &GroupCommand) -> Effort {
+        let entries = match command {
             GroupCommand::JoinGroup { request, .. } => request.protocols.len(),
             GroupCommand::SyncGroup(request) => request.assignments.len(),
             GroupCommand::LeaveGroup { request, .. } => request.members.len(),
@@ -104,11 +105,17 @@ impl ShardMachine for GroupMachine {
             | GroupCommand::CommitInTransaction { request, .. } => {
                 request.topics.iter().map(|topic| topic.partitions.len()).sum()
             }
+            // One request sends many of the next kinds at once. Their work follows from the
+            // offsets that they return or delete.
             GroupCommand::FetchOffsets(group) | GroupCommand::FetchStableOffsets(group) => {
-                group.topics.iter().flatten().map(|topic| 1 + topic.partition_indexes.len()).sum()
+                let topics = group.topics.iter().flatten();
+                let entries = topics.map(|topic| 1 + topic.partition_indexes.len()).sum();
+                return Effort::Small.unless_large(entries);
             }
+            GroupCommand::DeleteGroup { .. } => return Effort::Small,
             _ => 0,
-        }
+        };
+        Effort::Unknown.unless_large(entries)
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
