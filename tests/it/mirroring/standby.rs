@@ -2,7 +2,7 @@
 //! retention, producer ids of its own, and the offsets of the real groups.
 
 use actors::host::peers::LinkMode;
-use actors::mirrors::sync_status::UncopiedOffsets;
+use actors::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use futures_util::future::join_all;
 use mirror::describe::NO_GROUPS;
 use protocol::error_code::ErrorCode;
@@ -97,8 +97,10 @@ impl Pair {
         let mirror = self.standby.any().mirrors.get(MIRROR).unwrap();
         let mut offset = -1;
         eventually("the offsets are copied", async || {
-            let is_copied =
-                mirror.copy_offsets(PATIENCE).await.is_ok_and(|left| left.partitions.is_empty());
+            let is_copied = mirror
+                .copy_offsets(CopyPurpose::Start, PATIENCE)
+                .await
+                .is_ok_and(|left| left.partitions.is_empty());
             offset = self.standby.committed(group, "t").await.0;
             is_copied && offset >= 0
         })
@@ -390,7 +392,10 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
         join(source, group, protocol_type).await;
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
-    assert_eq!(mirror.copy_offsets(PATIENCE).await, Ok(UncopiedOffsets::default()));
+    assert_eq!(
+        mirror.copy_offsets(CopyPurpose::Start, PATIENCE).await,
+        Ok(UncopiedOffsets::default())
+    );
     let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;
     assert_eq!(copied_at().await, NO_GROUPS.0, "no group is included");
 
