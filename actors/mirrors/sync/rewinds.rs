@@ -47,11 +47,13 @@ pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewi
         for (&id, &here) in offsets {
             let Some(topic) = image.topics.by_id(id.topic_id) else { continue };
             let is_active = topic.is_active_in(context.mirror());
+            let pushed_from = first_pushed_offset(&image, id).filter(|_| !is_active);
             let truncated = start.truncations.get(&id).map_or(here, |end| here.min(*end));
             let after = match source.get(group).and_then(|offsets| offsets.get(&id)) {
                 None => truncated,
                 // The push-back has translated the offset, so it stands for the same record.
-                Some(there) if !is_active && may_be_translated(&image, id, there.offset) => here,
+                Some(there) if pushed_from.is_some_and(|first| there.offset >= first) => here,
+                Some(there) if pushed_from.is_some() => there.offset,
                 Some(there) if is_active || (forwards && origins.has_moved(group, id)) => {
                     truncated.max(there.offset)
                 }
@@ -67,13 +69,11 @@ pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewi
     Ok(rewinds)
 }
 
-/// Whether a finished push-back may have translated a position here to this offset of the source.
-/// Below the end of the copy, both logs have the same offsets.
-fn may_be_translated(image: &MetadataImage, id: TopicIdPartition, offset: i64) -> bool {
-    let role = image.mirror_of(id.topic_id, id.partition);
-    let stop = image.topics.partition(id).and_then(|partition| partition.stop.last());
-    role.and_then(|role| role.push_phase()) == Some(PushPhase::Finished)
-        && stop.is_some_and(|stop| offset >= stop.last_mirrored_offset.next().0)
+/// Where the copy ended, if a push-back has finished. Below that, both logs have the same offsets.
+fn first_pushed_offset(image: &MetadataImage, id: TopicIdPartition) -> Option<i64> {
+    let stop = image.topics.partition(id)?.stop.last()?;
+    let phase = image.mirror_of(id.topic_id, id.partition)?.push_phase()?;
+    (phase == PushPhase::Finished).then(|| stop.last_mirrored_offset.next().0)
 }
 
 /// The offsets of all groups of this cluster.
