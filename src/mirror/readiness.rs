@@ -217,7 +217,7 @@ pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
 }
 
-/// The age of the groups' offsets and the partition that holds them back, if they wait for records.
+/// If offsets wait for records: their age, and the partition that holds them back.
 #[must_use]
 pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let remarks =

@@ -5,24 +5,27 @@
 //! receiver knows itself. Clients that send none of our tags query every broker, and get each
 //! partition from exactly one.
 
+mod rows;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::describe::{Lag, LagTracker};
-use mirror::{MirroringState, NEVER_COMPARED, StoredState};
+use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
-use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::error_code::MirrorErrorCode;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic, MirrorSync,
 };
 use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 use ractor::RpcReplyPort;
-use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
+use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
+use self::rows::{row_of, stored_row};
 use super::topic_notes::TopicNotes;
 use super::{source_ends, write_gaps};
 use crate::coordinators::{locate, mirror_states};
@@ -450,107 +453,6 @@ fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) ->
 /// A leader that is still loading does not know its state, and one that is STOPPED keeps no row.
 fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
     row.state != MirroringState::Unknown.name() && row.state != MirroringState::Stopped.name()
-}
-
-fn stored_row(
-    at: TopicIdPartition,
-    role: &MirrorRole,
-    stored: Option<&Result<StoredState, ErrorCode>>,
-    reported: Option<&DescribedMirrorPartition>,
-) -> DescribedMirrorPartition {
-    let lag = reported.map_or_else(LagTracker::unknown, |row| Lag {
-        source_offset: row.source_offset,
-        destination_offset: row.destination_offset,
-        lag: row.lag,
-        lag_ms: row.lag_ms,
-        source_offset_age_ms: row.source_offset_age_ms,
-        copy_incomplete: row.copy_incomplete,
-        // A leader that does not know its state yet fetches nothing.
-        fetching_ended: true,
-    });
-    match stored {
-        Some(Ok(stored)) => row_of(at.partition, role, stored.state, Some(stored), lag),
-        Some(Err(code)) => {
-            let mut row = row_of(at.partition, role, MirroringState::Unknown, None, lag);
-            if row.state == MirroringState::Unknown.name() {
-                row.reason = Some(format!("its state cannot be read: {}", code.message()));
-            }
-            row
-        }
-        None => row_of(at.partition, role, MirroringState::Unknown, None, lag),
-    }
-}
-
-/// One partition's row. The controller's record of a stop overrides the coordinator: a partition
-/// is STOPPED once it takes writes, and no longer depends on `__mirror_state`.
-fn row_of(
-    index: PartitionIndex,
-    role: &MirrorRole,
-    state: MirroringState,
-    stored: Option<&StoredState>,
-    lag: Lag,
-) -> DescribedMirrorPartition {
-    let last_stop = match role {
-        MirrorRole::Ordinary { last_stop } | MirrorRole::Mirroring { last_stop, .. } => {
-            last_stop.as_ref()
-        }
-        MirrorRole::Stopped { stop, .. } => Some(stop),
-    };
-    let shown = match role {
-        MirrorRole::Stopped { .. } => MirroringState::Stopped,
-        MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. }
-            if state == MirroringState::Stopped =>
-        {
-            MirroringState::Stopping
-        }
-        MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => state,
-    };
-    let lag = match role {
-        MirrorRole::Stopped { stop, .. } if lag.source_offset < 0 => lag_at_stop(lag, stop),
-        MirrorRole::Stopped { .. }
-        | MirrorRole::Mirroring { .. }
-        | MirrorRole::Ordinary { .. } => lag,
-    };
-    let stored_epoch = stored.map(|row| row.last_mirror_epoch.0).filter(|epoch| *epoch >= 0);
-    let stored_offset = stored.map(|row| row.last_mirrored_offset.0).filter(|last| *last >= 0);
-    let (stop_epoch, stop_offset) = last_stop
-        .map_or((-1, -1), |stop| (stop.last_mirror_epoch.0, stop.last_mirrored_offset.0.max(-1)));
-    DescribedMirrorPartition {
-        partition_index: index.0,
-        source_offset: lag.source_offset,
-        destination_offset: lag.destination_offset,
-        lag: lag.lag,
-        state: shown.name().to_owned(),
-        last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch),
-        // Rows distinguish why a failure is not retried.
-        attempt: stored.map_or(0, |row| row.attempt.max(-1)),
-        reason: stored.and_then(|row| row.reason.clone()),
-        last_mirrored_offset: stored_offset.unwrap_or(stop_offset),
-        records_truncated: stored.map_or(0, |row| row.records_truncated),
-        aborted_producers: stored
-            .map(|row| row.aborted_producers.iter().map(|id| id.0).collect())
-            .unwrap_or_default(),
-        lag_ms: lag.lag_ms,
-        source_offset_age_ms: lag.source_offset_age_ms,
-        stop_leader_epoch: last_stop
-            .filter(|stop| stop.was_mirrored())
-            .map_or(-1, |stop| stop.leader_epoch.0),
-        failover: last_stop.map(|stop| stop.failover.describe()).unwrap_or_default(),
-        truncation_offset: stored.map_or(-1, |row| row.truncation_offset.0),
-        copy_incomplete: lag.copy_incomplete,
-        ..DescribedMirrorPartition::default()
-    }
-}
-
-/// What a partition lacked when it was stopped, if that was known: the leader of that time may
-/// have restarted.
-fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
-    if stop.source_end == Offset::NONE || stop.last_mirrored_offset == NEVER_COMPARED {
-        return lag;
-    }
-    let lacks = stop.source_end.since(stop.missing_from()).max(0);
-    let lag_ms = if lacks == 0 { 0 } else { -1 };
-    Lag { source_offset: stop.source_end.0, lag: lacks, lag_ms, ..lag }
 }
 
 fn flat(response: DescribeMirrorsResponse) -> (Rows, Overviews) {

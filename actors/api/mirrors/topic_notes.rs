@@ -116,10 +116,13 @@ impl TopicNotes {
 
 /// What the last copy of offsets has found out about the topic's groups.
 fn group_problems(status: &TopicStatus) -> Vec<String> {
+    let behind = &status.groups_behind_start;
+    // Their offsets are higher here only because they were raised to the log's start.
+    let ahead = status.groups_ahead.iter().filter(|name| !behind.contains_key(*name));
     let kinds = [
         (&status.groups_in_use, "offsets were not copied for groups that had members here"),
         (
-            &status.groups_ahead,
+            &ahead.cloned().collect(),
             "groups have read further here than at the source; unless they have moved here, \
              reset their offsets or they will skip records",
         ),
@@ -138,7 +141,7 @@ fn group_problems(status: &TopicStatus) -> Vec<String> {
         let names = join_errors(groups.iter().cloned().collect()).err()?;
         Some(format!("{text}: {names}"))
     });
-    problems.collect()
+    problems.chain(behind_start::describe(behind)).collect()
 }
 
 /// Whether the topic may keep consumers waiting after a push-back. They are told only to retry.

@@ -11,6 +11,7 @@
 mod checkpoint;
 mod drain;
 mod groups;
+mod known_offsets;
 mod mapping;
 mod meter;
 mod partition;
@@ -47,9 +48,9 @@ use protocol::ids::{TopicId, TopicPartition};
 
 use self::checkpoint::{Checkpoint, Shift};
 use self::groups::Group;
+pub use self::known_offsets::Cluster;
 use self::meter::Meter;
 use self::partition::Partition;
-pub use self::source_offsets::Cluster;
 use self::store::Store;
 use self::survey::Tail;
 use super::Printout;

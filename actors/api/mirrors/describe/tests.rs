@@ -1,8 +1,9 @@
 //! What DescribeMirrors shows when controller, coordinator and leader know different things.
 
 use mirror::describe::LagTracker;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset};
-use raft::{MirrorName, MirrorStop};
+use raft::{MirrorDesired, MirrorName, MirrorStop};
 
 use super::*;
 

@@ -12,7 +12,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::Sequence;
 use serde::{Deserialize, Serialize};
 
-use super::source_offsets::KnownOffsets;
+use super::known_offsets::KnownOffsets;
 
 /// Fillers that a log with gaps may take, and how many more each record allows.
 const FILLERS_FREE: i64 = 10_000;
