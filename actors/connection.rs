@@ -193,6 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let node = Arc::clone(&broker);
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         context.session = Arc::new(session);
+        let evicted = pin!(until_evicted(&broker, &context, &traffic));
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
         let mut frames =
             FrameReader::new(reading, frame_bytes_max, cost::request_account(&context));
@@ -231,11 +232,31 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             biased;
             ended = pacing.run(&broker.time_slices, timed) => ended,
             () = closed.cancelled() => Ok(()),
+            () = evicted => Ok(()),
             () = broker.host.stopped.cancelled() => Ok(()),
         };
         if let Err(error) = ended {
             tracing::debug!(%peer, %error, "connection closed");
         }
+    }
+}
+
+/// Completes if the client is anonymous, and a full port needs its connection for another address.
+fn until_evicted<'a>(
+    broker: &'a Broker,
+    context: &RequestContext,
+    traffic: &Arc<Traffic>,
+) -> impl Future<Output = ()> + use<'a> {
+    let (name, address) = (Arc::clone(&context.listener_name), context.session.address);
+    let is_anonymous = matches!(context.session.owner(), net::Owner::Address(_))
+        && !broker.sasl_listeners.contains_key(&*name);
+    let traffic = Arc::clone(traffic);
+    async move {
+        if !is_anonymous {
+            return std::future::pending().await;
+        }
+        let clock = &broker.host.clock;
+        broker.pending_logins.until_anonymous_evicted(&name, address, traffic, clock).await;
     }
 }
 

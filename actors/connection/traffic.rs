@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::request::pending_logins::Usage;
+
 /// Checks per idle timeout.
 const CHECKS: u32 = 4;
 
@@ -43,6 +45,12 @@ impl Traffic {
             tokio::time::sleep(idle_max / CHECKS).await;
             idle_checks = if self.total() == seen { idle_checks + 1 } else { 0 };
         }
+    }
+}
+
+impl Usage for Traffic {
+    fn bytes_received(&self) -> u64 {
+        self.read()
     }
 }
 

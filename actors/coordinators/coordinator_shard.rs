@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
+use net::Grant;
 use protocol::ids::{LeaderEpoch, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::appends::{self, Outcome, Reports};
 use super::load::{self, LoadSource};
@@ -48,7 +48,7 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         /// `None` for the cluster's own commands.
         sender: Option<Sender>,
         /// Admission, held until the response.
-        permit: OwnedSemaphorePermit,
+        permit: Grant,
         /// Receives the response, at once or much later.
         reply: ShardReply<M>,
     },
@@ -146,7 +146,7 @@ struct Serving<M: ShardMachine> {
 struct PendingRequest<M: ShardMachine> {
     reply: ShardReply<M>,
     /// Counts against the shard's request limit.
-    _permit: OwnedSemaphorePermit,
+    _permit: Grant,
 }
 
 impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
@@ -224,13 +224,7 @@ fn start_load<M: ShardMachine>(
 
 impl<M: ShardMachine> CoordinatorShardState<M> {
     /// Has a request return once it is its sender's turn. The shard serves others meanwhile.
-    fn defer(
-        &self,
-        command: M::Command,
-        mut sender: Sender,
-        permit: OwnedSemaphorePermit,
-        reply: ShardReply<M>,
-    ) {
+    fn defer(&self, command: M::Command, mut sender: Sender, permit: Grant, reply: ShardReply<M>) {
         let myself = self.myself.clone();
         self.host.runtimes.spawn_data(async move {
             sender.wait_for_turn().await;
@@ -246,12 +240,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         });
     }
 
-    fn on_request(
-        &mut self,
-        command: M::Command,
-        permit: OwnedSemaphorePermit,
-        reply: ShardReply<M>,
-    ) {
+    fn on_request(&mut self, command: M::Command, permit: Grant, reply: ShardReply<M>) {
         let Phase::Serving(serving) = &mut self.phase else {
             return respond(reply, Err(Refusal::CoordinatorLoading.into()));
         };

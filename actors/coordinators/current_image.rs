@@ -48,7 +48,7 @@ impl MirroredPartitions for CurrentImage {
         self.stopped_at(id)
     }
 
-    fn awaits_pushed_offset(
+    fn owes_pushed_offset(
         &self,
         id: TopicIdPartition,
         group_id: &str,

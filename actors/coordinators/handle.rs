@@ -7,10 +7,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::BoxFuture;
+use net::{BoxFuture, Budget, Owner};
 use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
-use tokio::sync::Semaphore;
 
 use super::appends::InFlight;
 use super::coordinator_shard::CoordinatorShardMsg;
@@ -20,13 +19,14 @@ use super::stale::Stale;
 use crate::error::{Error, Refusal};
 use crate::runtime::mailbox;
 
-/// Maximum concurrent requests per shard, waiting joins and syncs included.
-const SHARD_REQUESTS_MAX: usize = 16_384;
+/// Maximum concurrent requests of one account per shard, including those that wait for their turn
+/// and waiting joins and syncs. An account that has them all leaves room for others.
+pub(super) const SHARD_REQUESTS_MAX: usize = 16_384;
 
 /// A cheap handle to a running shard.
 pub struct CoordinatorShardHandle<M: ShardMachine> {
     actor: ActorRef<CoordinatorShardMsg<M>>,
-    requests: Arc<Semaphore>,
+    requests: Budget,
     in_flight: InFlight,
 }
 
@@ -34,7 +34,7 @@ impl<M: ShardMachine> Clone for CoordinatorShardHandle<M> {
     fn clone(&self) -> Self {
         CoordinatorShardHandle {
             actor: self.actor.clone(),
-            requests: Arc::clone(&self.requests),
+            requests: self.requests.clone(),
             in_flight: self.in_flight.clone(),
         }
     }
@@ -52,7 +52,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         actor: ActorRef<CoordinatorShardMsg<M>>,
         in_flight: InFlight,
     ) -> CoordinatorShardHandle<M> {
-        let requests = Arc::new(Semaphore::new(SHARD_REQUESTS_MAX));
+        let requests = Budget::new(SHARD_REQUESTS_MAX);
         CoordinatorShardHandle { actor, requests, in_flight }
     }
 
@@ -80,7 +80,9 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
             let gone = || Error::from(Refusal::NotCoordinator);
-            let permit = Arc::clone(&self.requests).acquire_owned().await.map_err(|_| gone())?;
+            let owner = sender.as_ref().map_or(Owner::Process, |sender| sender.owner().clone());
+            let mut permit = self.requests.account(owner).grant();
+            permit.grow(1).await;
             let message = |reply| CoordinatorShardMsg::Request { command, sender, permit, reply };
             mailbox::call(&self.actor, None, message).await.unwrap_or_else(|_gone| Err(gone()))
         };

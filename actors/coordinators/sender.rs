@@ -69,7 +69,7 @@ impl SlowAccounts {
         self.slow_until.lock().get(owner).is_some_and(|until| *until > Instant::now())
     }
 
-    fn add(&self, owner: Owner, took: Duration) {
+    pub(super) fn add(&self, owner: Owner, took: Duration) {
         let (mut slow_until, now) = (self.slow_until.lock(), Instant::now());
         slow_until.retain(|_, until| *until > now);
         let until = slow_until.entry(owner).or_insert(now);
@@ -97,6 +97,10 @@ impl Sender {
 
     pub(super) fn with_effort(self, effort: Effort) -> Sender {
         Sender { effort, ..self }
+    }
+
+    pub(super) fn owner(&self) -> &Owner {
+        &self.owner
     }
 
     /// Whether the command needs [`Sender::wait_for_turn`] first.

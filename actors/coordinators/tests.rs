@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{GroupCommand, GroupResponse};
+use futures_util::FutureExt;
 use mirror::states::MirroringState;
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
@@ -37,6 +38,8 @@ use protocol::messages::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::handle::SHARD_REQUESTS_MAX;
+use super::sender::Sender;
 use super::{ShardHandle, ShardId, ShardKind, Shards, locate, mirror_states, served_states};
 use crate::api;
 use crate::host::controller_client::{self, Forwarding};
@@ -738,5 +741,33 @@ async fn killed_coordinators_restart_their_shards() {
         cluster.chaos().execute(chaos::Command::Kill { actors }).await.unwrap();
         assert_eq!(committed(&cluster).await, BTreeMap::from([(("t".to_owned(), 0), offset)]));
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = start("full-shard", LinkMode::Local, dir.path()).await;
+    // Waits until the shard has loaded.
+    committed(&cluster).await;
+    let node = coordinator(&cluster).await;
+    let shard = locate::group_shard(&node.shards, GROUP).unwrap();
+    let owner = |name: &str| net::Owner::Principal(name.into());
+    let sender = |name: &str| Sender::new(Arc::clone(&node.slow_accounts), owner(name), None);
+    let describe = |name: &str, deadline: Duration| {
+        let command = GroupCommand::DescribeGroup { group_id: GROUP.to_owned(), api_version: 5 };
+        Box::pin(shard.call_for(Some(sender(name)), command, deadline))
+    };
+    node.slow_accounts.add(owner("slow"), PATIENCE);
+    let mut running = sender("slow");
+    running.wait_for_turn().await;
+    let mut backlog = Vec::new();
+    for _ in 0..SHARD_REQUESTS_MAX + 10 {
+        let mut waiting = describe("slow", PATIENCE * 3);
+        assert!(tokio::task::unconstrained(waiting.as_mut()).now_or_never().is_none());
+        backlog.push(waiting);
+    }
+    assert!(describe("other", PATIENCE).await.is_ok());
+    drop((backlog, running));
     cluster.stop().await;
 }

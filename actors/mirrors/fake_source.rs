@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use net::{Client, ClientOptions};
+use net::{Client, ClientOptions, ResponseLimits};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::frame::response_frame;
@@ -34,6 +34,15 @@ pub async fn start(
     topics: impl Fn(&str) -> MetadataResponseTopic + Send + Sync + 'static,
     handler: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static,
 ) -> Client {
+    start_with(ResponseLimits::default(), topics, handler).await
+}
+
+/// The same, for a client with these limits.
+pub async fn start_with(
+    limits: ResponseLimits,
+    topics: impl Fn(&str) -> MetadataResponseTopic + Send + Sync + 'static,
+    handler: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static,
+) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let source = FakeSource { port, topics: Box::new(topics), handler: Box::new(handler) };
@@ -43,7 +52,9 @@ pub async fn start(
             tokio::spawn(Arc::clone(&source).serve(stream));
         }
     });
-    Client::new(ClientOptions::new(vec![format!("127.0.0.1:{port}")], "test", 1))
+    let mut options = ClientOptions::new(vec![format!("127.0.0.1:{port}")], "test", 1);
+    options.connection.responses = limits;
+    Client::new(options)
 }
 
 impl FakeSource {

@@ -1,22 +1,21 @@
 //! Requests to a mirror's source, each run by a task of the mirror or of a fetcher. Chooses the
 //! API for each query; keeps no state.
 
+pub(crate) mod allowance;
 pub(crate) mod common_epoch;
 pub(crate) mod copy_ranges;
 pub(crate) mod loops;
 pub(crate) mod survey;
+mod topic_settings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use net::{Client, ClientOptions, Owner, ResponseLimits, TcpConnector, TlsConnector};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
-use protocol::messages::describe_configs_request::DescribeConfigsResource;
-use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -25,35 +24,23 @@ use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, DescribeMirrorsResponse, FetchRequest,
-    FetchResponse, ListMirrorsRequest, ListMirrorsResponse, ListOffsetsRequest,
-    ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochRequest,
+    DescribeMirrorsResponse, FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse,
+    ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use raft::ExplicitSettings;
 use storage::epochs::EpochStart;
 
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
-use super::sync::write_rules::add_implied_limits;
+pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::limits::admission::SOURCE_PARTS_BYTES_MAX;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::runtimes::run_slow;
 
-/// DescribeConfigs' resource type of topics.
-const TOPIC: i8 = 2;
-
-/// DescribeConfigs' source of settings that are explicitly set on the topic.
-const SET_ON_TOPIC: i8 = 1;
-
 /// ListOffsets' timestamps for the start and the end of a log.
 pub(super) const EARLIEST: i64 = -2;
 pub(super) const LATEST: i64 = -1;
-
-/// Maximum topics per DescribeConfigs request, and such requests in flight.
-const CONFIGS_BATCH: usize = 500;
-const CONFIGS_IN_FLIGHT: usize = 4;
 
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
@@ -206,7 +193,9 @@ pub async fn survey(
         }
     }
     let mut survey = Survey::new(metadata);
-    survey.refuse_left_out(plan.topics.as_deref().unwrap_or_default());
+    if let Some(requested) = &plan.topics {
+        survey.restrict_to(requested);
+    }
     confirm_missing(&client, &mut survey, deadline).await;
     let Some(ours) = plan.mirrors_of else {
         return Ok(survey);
@@ -496,99 +485,6 @@ fn check_partition(api: &str, partition: &SourcePartition, code: i16) -> Result<
         code if code.is_retriable() => Err(CallError::Source(SourceError::NotLeader)),
         code => Err(CallError::other(format!("{api} of {topic}-{partition}: {}", code.message()))),
     }
-}
-
-/// A topic's settings at the source.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SourceSettings {
-    /// Those that are explicitly set on the topic.
-    pub explicit: ExplicitSettings,
-    /// The values in force of all settings.
-    pub effective: ExplicitSettings,
-}
-
-/// The settings of topics, or why the source does not show them.
-pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
-
-/// The settings of topics. Sensitive ones are missing, because the source does not reveal them.
-///
-/// # Errors
-/// The source did not respond.
-pub async fn topic_configs(
-    client: Client,
-    topics: Vec<TopicName>,
-    deadline: Duration,
-) -> Result<TopicSettings, CallError> {
-    let mut results = describe_topics(&client, &topics, deadline).await?;
-    let is_unknown = |result: &DescribeConfigsResult| {
-        result.error_code == ErrorCode::UnknownTopicOrPartition.code()
-    };
-    let unknown = results.iter().filter(|result| is_unknown(result));
-    let unknown: Vec<TopicName> =
-        unknown.map(|result| TopicName::from(result.resource_name.as_str())).collect();
-    if !unknown.is_empty() {
-        // That broker may not know a new topic yet.
-        tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        results.retain(|result| !is_unknown(result));
-        results.extend(describe_topics(&client, &unknown, deadline).await?);
-    }
-    let settings = results.into_iter().map(|result| {
-        let name = TopicName::from(result.resource_name.as_str());
-        let settings = settings_of(&name, result);
-        (name, settings)
-    });
-    Ok(settings.filter(|(name, _)| topics.contains(name)).collect())
-}
-
-async fn describe_topics(
-    client: &Client,
-    topics: &[TopicName],
-    deadline: Duration,
-) -> Result<Vec<DescribeConfigsResult>, CallError> {
-    let mut results = Vec::new();
-    for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
-        let calls = round.chunks(CONFIGS_BATCH).map(|names| {
-            let resources = names.iter().map(|name| DescribeConfigsResource {
-                resource_type: TOPIC,
-                resource_name: name.to_string(),
-                configuration_keys: None,
-            });
-            let resources = resources.collect();
-            client.call_any(DescribeConfigsRequest { resources, ..Default::default() }, deadline)
-        });
-        for response in try_join_all(calls).await? {
-            results.extend(DescribeConfigsResponse::try_from(response)?.results);
-        }
-    }
-    Ok(results)
-}
-
-fn settings_of(
-    name: &TopicName,
-    result: DescribeConfigsResult,
-) -> Result<SourceSettings, SourceError> {
-    match ErrorCode::from_code(result.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
-            let right = format!("DESCRIBE_CONFIGS on topic {name}");
-            return Err(SourceError::NotAuthorized { right });
-        }
-        code => {
-            let reason =
-                format!("DescribeConfigs of topic {name} at the source: {}", code.message());
-            return Err(SourceError::Other { reason });
-        }
-    }
-    let mut settings = SourceSettings::default();
-    for config in result.configs {
-        let Some(value) = config.value else { continue };
-        settings.effective.insert(config.name.clone(), value.clone());
-        if config.config_source == SET_ON_TOPIC {
-            settings.explicit.insert(config.name, value);
-        }
-    }
-    add_implied_limits(&mut settings.effective, &settings.explicit);
-    Ok(settings)
 }
 
 #[cfg(test)]

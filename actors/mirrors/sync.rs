@@ -10,6 +10,7 @@ pub(crate) mod behind_start;
 pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;
+pub(super) mod group_parts;
 mod group_settings;
 pub(super) mod groups;
 mod locate;

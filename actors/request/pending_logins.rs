@@ -4,12 +4,18 @@
 //!
 //! A full port closes the oldest such connection of the address that has the most. A flood thus
 //! displaces its own connections, and others still get in.
+//!
+//! On a listener without logins, anonymous clients stay strangers. Their connections are bounded
+//! only by `max.connections`, and are closed in the same way at that limit, silent ones first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use net::Room;
 use parking_lot::Mutex;
 use storage::OpenFiles;
 use tokio::sync::oneshot;
@@ -25,55 +31,89 @@ pub(crate) fn limit() -> usize {
     (OpenFiles::of_process().limit() / 8).clamp(1, PENDING_MAX)
 }
 
-/// The connections of a node or an HTTP port that have yet to authenticate.
+/// Shows how much a connection is used.
+pub(crate) trait Usage: Debug + Send + Sync {
+    /// How many bytes its client has sent.
+    fn bytes_received(&self) -> u64;
+}
+
+/// The connections of a node or an HTTP port that have not authenticated.
 #[derive(Debug)]
 pub struct PendingLogins {
     /// For each listener.
     limit: usize,
-    listeners: Mutex<BTreeMap<Arc<str>, Pending>>,
+    pools: Mutex<BTreeMap<PoolName, Pool>>,
+    arrivals: AtomicU64,
     evictions: LogLimit,
 }
 
-/// Those of one listener.
-#[derive(Debug, Default)]
-struct Pending {
-    /// By address and order of arrival. Dropping a sender evicts its connection.
-    connections: BTreeMap<IpAddr, BTreeMap<u64, oneshot::Sender<()>>>,
-    count: usize,
-    arrivals: u64,
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct PoolName {
+    listener: Arc<str>,
+    /// Whether its connections are served without a login, so that the limit does not apply.
+    is_anonymous: bool,
 }
 
-/// The connection to close first.
-struct Victim {
-    address: IpAddr,
-    number: u64,
-    /// How many connections its address has.
-    of_address: usize,
+/// Connections of one listener.
+#[derive(Debug, Default)]
+struct Pool {
+    /// By address and order of arrival.
+    connections: BTreeMap<IpAddr, BTreeMap<u64, Stranger>>,
+    count: usize,
+}
+
+/// Dropping it evicts its connection.
+#[derive(Debug)]
+struct Stranger {
+    _keep: oneshot::Sender<()>,
+    /// Only for an anonymous connection.
+    usage: Option<Arc<dyn Usage>>,
 }
 
 /// Removes a connection when it is dropped.
 struct Registration<'a> {
     logins: &'a PendingLogins,
-    listener: &'a str,
+    pool: PoolName,
     address: IpAddr,
     number: u64,
 }
 
 impl PendingLogins {
     pub(crate) fn new(limit: usize) -> PendingLogins {
-        PendingLogins { limit, listeners: Mutex::default(), evictions: LogLimit::default() }
+        let (pools, arrivals) = (Mutex::default(), AtomicU64::new(0));
+        PendingLogins { limit, pools, arrivals, evictions: LogLimit::default() }
     }
 
     /// Counts a connection as pending until this future is dropped. Completes if it has to close.
     pub async fn until_evicted(&self, listener: &Arc<str>, address: IpAddr, clock: &Clock) {
-        let ((sender, evicted), address) = (oneshot::channel(), address.to_canonical());
-        let number = self
-            .listeners
-            .lock()
-            .entry(Arc::clone(listener))
-            .or_default()
-            .add(address, sender, self.limit);
-        let _registration = Registration { logins: self, listener, address, number };
+        self.register(listener, address, None, clock).await;
+    }
+
+    /// The same for a connection that is served without a login.
+    pub(crate) async fn until_anonymous_evicted(
+        &self,
+        listener: &Arc<str>,
+        address: IpAddr,
+        usage: Arc<dyn Usage>,
+        clock: &Clock,
+    ) {
+        self.register(listener, address, Some(usage), clock).await;
+    }
+
+    async fn register(
+        &self,
+        listener: &Arc<str>,
+        address: IpAddr,
+        usage: Option<Arc<dyn Usage>>,
+        clock: &Clock,
+    ) {
+        let ((keep, evicted), address) = (oneshot::channel(), address.to_canonical());
+        let pool = PoolName { listener: Arc::clone(listener), is_anonymous: usage.is_some() };
+        let limit = if pool.is_anonymous { usize::MAX } else { self.limit };
+        let number = self.arrivals.fetch_add(1, Ordering::Relaxed);
+        let stranger = Stranger { _keep: keep, usage };
+        self.pools.lock().entry(pool.clone()).or_default().add(address, number, stranger, limit);
+        let _registration = Registration { logins: self, pool, address, number };
         // Nothing is ever sent.
         let _ = evicted.await;
         self.evictions.admit(clock.now(), |suppressed| {
@@ -85,39 +125,55 @@ impl PendingLogins {
         });
     }
 
-    /// Closes a connection of the address that has the most on one of the `selected` listeners. An
-    /// address with a single one is no flood, and keeps it.
-    pub(crate) fn evict_one(&self, selected: impl Fn(&str) -> bool) {
-        let mut listeners = self.listeners.lock();
-        let candidates = listeners.iter_mut().filter(|(name, _)| selected(name));
-        let victims = candidates.filter_map(|(_, pending)| Some((pending.victim()?, pending)));
-        if let Some((victim, pending)) = victims.max_by_key(|(victim, _)| victim.of_address)
-            && victim.of_address > 1
-        {
-            pending.remove(victim.address, victim.number);
+    /// Closes a connection of the address that has the most on the `selected` listeners, provided
+    /// that it keeps at least as many as the `newcomer` gets. So an address with a single one
+    /// keeps it, and two busy addresses do not displace each other in turn.
+    pub(crate) fn make_room(&self, newcomer: IpAddr, selected: impl Fn(&str) -> bool) -> Room {
+        let mut all = self.pools.lock();
+        let pools = all.iter_mut().filter(|(name, _)| selected(&name.listener));
+        let mut pools: Vec<&mut Pool> = pools.map(|(_, pool)| pool).collect();
+        let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        for (address, own) in pools.iter().flat_map(|pool| &pool.connections) {
+            *counts.entry(*address).or_default() += own.len();
         }
+        let of_newcomer = counts.get(&newcomer.to_canonical()).copied().unwrap_or(0);
+        let largest = counts.into_iter().max_by_key(|(_, count)| *count);
+        let Some((address, most)) = largest.filter(|(_, count)| *count > 1) else {
+            return Room::Unavailable;
+        };
+        if most <= of_newcomer + 1 {
+            return Room::OnlyForOthers;
+        }
+        let strangers = pools.iter().filter_map(|pool| pool.connections.get(&address)).flatten();
+        let least_used = strangers.min_by_key(|(number, stranger)| {
+            (stranger.usage.as_ref().map_or(0, |usage| usage.bytes_received()), **number)
+        });
+        if let Some(number) = least_used.map(|(number, _)| *number) {
+            for pool in &mut pools {
+                pool.remove(address, number);
+            }
+        }
+        Room::Made
     }
 }
 
-impl Pending {
-    fn add(&mut self, address: IpAddr, sender: oneshot::Sender<()>, limit: usize) -> u64 {
-        self.arrivals += 1;
+impl Pool {
+    fn add(&mut self, address: IpAddr, number: u64, stranger: Stranger, limit: usize) {
         self.count += 1;
-        self.connections.entry(address).or_default().insert(self.arrivals, sender);
+        self.connections.entry(address).or_default().insert(number, stranger);
         if self.count > limit
-            && let Some(victim) = self.victim()
+            && let Some((address, number)) = self.victim()
         {
-            self.remove(victim.address, victim.number);
+            self.remove(address, number);
         }
-        self.arrivals
     }
 
     /// The oldest connection of the address that has the most.
-    fn victim(&self) -> Option<Victim> {
-        let oldest = self.connections.iter().filter_map(|(address, own)| {
-            Some(Victim { address: *address, number: *own.keys().next()?, of_address: own.len() })
-        });
-        oldest.max_by_key(|victim| (victim.of_address, Reverse(victim.number)))
+    fn victim(&self) -> Option<(IpAddr, u64)> {
+        let addresses = self.connections.iter();
+        let (address, own) =
+            addresses.max_by_key(|(_, own)| (own.len(), Reverse(own.keys().next().copied())))?;
+        Some((*address, *own.keys().next()?))
     }
 
     fn remove(&mut self, address: IpAddr, number: u64) {
@@ -131,8 +187,8 @@ impl Pending {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        if let Some(pending) = self.logins.listeners.lock().get_mut(self.listener) {
-            pending.remove(self.address, self.number);
+        if let Some(pool) = self.logins.pools.lock().get_mut(&self.pool) {
+            pool.remove(self.address, self.number);
         }
     }
 }

@@ -558,6 +558,7 @@ impl Machine for GroupMachine {
 
 #[cfg(test)]
 mod tests {
+    mod awaited_offsets;
     mod properties;
     mod scripted;
     mod shard;

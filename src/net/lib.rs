@@ -48,7 +48,7 @@ pub use http::serve_http;
 pub use http_client::JsonApi;
 pub use jitter::Jitter;
 pub use listener::{
-    AcceptLimits, Accepted, BoundListener, BoundSocket, host_name, host_name_blocking,
+    AcceptLimits, Accepted, BoundListener, BoundSocket, Room, host_name, host_name_blocking,
 };
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::Reconnecting;

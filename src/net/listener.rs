@@ -1,6 +1,7 @@
 //! Binds listening sockets and runs their accept loops, which admit connections but never read
 //! from them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,6 +22,20 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// How many free IPv4 ports to try in search of one that is free for IPv6 too.
 const PORT_ATTEMPTS_MAX: usize = 16;
+
+/// How many connections a listener keeps waiting while it lets those of other addresses overtake.
+const OVERTAKEN_MAX: usize = 128;
+
+/// What was done for a new connection at a full port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    /// Another connection is being closed.
+    Made,
+    /// Its address has enough connections, but room could be made for another address.
+    OnlyForOthers,
+    /// No connection can be closed for anyone.
+    Unavailable,
+}
 
 /// Limits how many connections a listener accepts. Listeners that use clones of it share the
 /// limit.
@@ -46,7 +61,8 @@ impl AcceptLimits {
         self.connections.send_modify(|it| it.max = max);
     }
 
-    async fn acquire(&self, make_room: impl Fn()) -> ConnectionPermit {
+    /// Waits for a permit. `None` if there is room only for other addresses.
+    async fn acquire(&self, make_room: impl Fn() -> Room) -> Option<ConnectionPermit> {
         let mut changes = self.connections.subscribe();
         let take = |it: &mut Connections| {
             let has_room = it.open < it.max;
@@ -54,12 +70,64 @@ impl AcceptLimits {
             has_room
         };
         while !self.connections.send_if_modified(take) {
-            make_room();
+            if make_room() == Room::OnlyForOthers {
+                return None;
+            }
             // A connection that could be closed may only appear later.
             let _ = tokio::time::timeout(ACCEPT_PAUSE, changes.changed()).await;
         }
-        ConnectionPermit(self.clone())
+        Some(ConnectionPermit(self.clone()))
     }
+
+    /// Passes on the connections that get a permit, oldest first, and returns the others.
+    async fn admit(
+        &self,
+        waiting: Vec<Newcomer>,
+        make_room: &(impl Fn(IpAddr) -> Room + Sync),
+        on_accept: &mut impl FnMut(Accepted),
+    ) -> Vec<Newcomer> {
+        let (mut overtaken, mut refused) = (Vec::new(), BTreeSet::new());
+        for Newcomer { stream, peer } in waiting {
+            if !refused.contains(&peer.ip())
+                && let Some(permit) = self.acquire(|| make_room(peer.ip())).await
+            {
+                on_accept(Accepted { stream, peer, permit });
+            } else {
+                refused.insert(peer.ip());
+                overtaken.push(Newcomer { stream, peer });
+            }
+        }
+        if overtaken.len() > OVERTAKEN_MAX {
+            close_one(&mut overtaken);
+        }
+        overtaken
+    }
+}
+
+/// A connection that has no permit yet.
+struct Newcomer {
+    stream: TcpStream,
+    peer: SocketAddr,
+}
+
+/// Closes the newest connection of the address that has the most.
+fn close_one(waiting: &mut Vec<Newcomer>) {
+    let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    for newcomer in waiting.iter() {
+        *counts.entry(newcomer.peer.ip()).or_default() += 1;
+    }
+    if let Some(at) = (0..waiting.len()).max_by_key(|at| counts[&waiting[*at].peer.ip()]) {
+        let Newcomer { stream, peer } = waiting.remove(at);
+        tracing::debug!(%peer, "the port is full, and too many connections of this address wait");
+        reset(stream, peer);
+    }
+}
+
+fn reset(stream: TcpStream, peer: SocketAddr) {
+    if let Err(error) = socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)) {
+        tracing::debug!(%peer, %error, "the connection was closed already");
+    }
+    drop(stream);
 }
 
 /// Counts a connection towards its listener's limit until it is dropped.
@@ -87,9 +155,7 @@ impl Accepted {
     /// Closes the connection with a reset. Some clients take an orderly close before the first
     /// response for a wrong security protocol, and do not retry.
     pub fn reset(self) {
-        if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
-            tracing::debug!(peer = %self.peer, %error, "the connection was closed already");
-        }
+        reset(self.stream, self.peer);
     }
 
     /// Has another runtime than the one that accepted the socket wait for its events.
@@ -201,25 +267,34 @@ impl BoundListener {
         on_accept: impl FnMut(Accepted) + Send + 'static,
     ) -> JoinHandle<()> {
         tokio::spawn(async move {
-            token.run_until_cancelled(self.accept(limits, || {}, on_accept)).await;
+            token.run_until_cancelled(self.accept(limits, |_| Room::Unavailable, on_accept)).await;
         })
     }
 
     /// Accepts until dropped, and passes each connection to `on_accept`, which must not block.
     ///
-    /// While a connection waits for its permit, `make_room` is called, to close another if it can.
+    /// While a connection waits for its permit, `make_room` is called with its address, to close
+    /// another if it can. Those for which it will not are overtaken, so a flood hides nobody.
     pub async fn accept(
         &self,
         limits: AcceptLimits,
-        make_room: impl Fn() + Sync,
+        make_room: impl Fn(IpAddr) -> Room + Sync,
         mut on_accept: impl FnMut(Accepted),
     ) -> Infallible {
         let mut listeners: Vec<&TcpListener> = self.listeners.iter().collect();
+        let (mut waiting, mut changes) = (Vec::new(), limits.connections.subscribe());
         loop {
+            changes.mark_unchanged();
+            // Not before the accept, because the limit may change while that waits.
+            waiting = limits.admit(waiting, &make_room, &mut on_accept).await;
             // They take turns, so that a busy one does not starve the other.
             listeners.rotate_left(1);
             let accepts = listeners.iter().map(|listener| Box::pin(listener.accept()));
-            let (accepted, ..) = select_all(accepts).await;
+            let (accepted, ..) = tokio::select! {
+                biased;
+                accepted = select_all(accepts) => accepted,
+                _ = changes.changed(), if !waiting.is_empty() => continue,
+            };
             match accepted {
                 Ok((stream, peer)) => {
                     // Frees the connection of a vanished client even without an idle timeout.
@@ -228,9 +303,7 @@ impl BoundListener {
                         tracing::debug!(%peer, %error, "connection closed before it was accepted");
                         continue;
                     }
-                    // Not before the accept, because the limit may change while that waits.
-                    let permit = limits.acquire(&make_room).await;
-                    on_accept(Accepted { stream, peer, permit });
+                    waiting.push(Newcomer { stream, peer });
                 }
                 Err(error) => {
                     tracing::warn!(local = %self.local, %error, "accept failed");

@@ -289,7 +289,12 @@ impl MirrorState {
             let missing = survey.missing(topic);
             self.surveys.record(topic, missing);
         }
-        self.surveys.latest = Some(survey.with_local_ids(&self.host.image()));
+        let image = self.host.image();
+        // A topic that exists here may be surveyed only now and then, when it is queried.
+        let matters =
+            |topic: &TopicName| survey.covers(topic) || image.topics.id_of(topic).is_some();
+        self.surveys.missing.retain(|topic, _| matters(topic));
+        self.surveys.latest = Some(survey.with_local_ids(&image));
         for query in queries {
             self.respond_to(query);
         }

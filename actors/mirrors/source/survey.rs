@@ -1,7 +1,7 @@
 //! A snapshot of a mirror's source (cluster id, topics, leaders, last mirror epochs) and what it
 //! means for each partition. It sends no requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
@@ -134,9 +134,11 @@ impl Survey {
         Survey { cluster_id: metadata.cluster_id, topics, has_any, ..Survey::default() }
     }
 
-    /// Refuses topics that were requested but are missing from the response: only a faulty source
-    /// omits them, and an immediate retry would not help.
-    pub fn refuse_left_out(&mut self, requested: &[TopicName]) {
+    /// Drops topics that were not requested, and refuses those that the response omits: only a
+    /// faulty source does that, and an immediate retry would not help.
+    pub fn restrict_to(&mut self, requested: &[TopicName]) {
+        let names = BTreeSet::from_iter(requested);
+        self.topics.retain(|name, _| names.contains(name));
         for name in requested {
             self.topics.entry(name.clone()).or_insert_with(|| {
                 let reason = format!("the source's metadata says nothing about topic {name}");

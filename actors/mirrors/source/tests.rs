@@ -4,8 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::api::Request;
+use protocol::messages::DescribeConfigsResponse;
+use protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use protocol::messages::metadata_response::MetadataResponseTopic;
 
+use super::topic_settings::TOPIC;
 use super::*;
 use crate::mirrors::fake_source;
 use crate::test_nodes::PATIENCE;
@@ -53,4 +58,31 @@ async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
         let found = topic_configs(client, vec![topic.clone()], PATIENCE).await.unwrap();
         assert_eq!(found[&topic].is_err(), is_missing, "{found:?}");
     }
+}
+
+#[tokio::test]
+async fn unrequested_and_repeated_topics_are_dropped() {
+    let other = |_: &str| MetadataResponseTopic {
+        name: Some("other".to_owned()),
+        ..MetadataResponseTopic::default()
+    };
+    let result = |(name, value): (&str, &str)| DescribeConfigsResult {
+        resource_name: name.to_owned(),
+        configs: vec![DescribeConfigsResourceResult {
+            name: "retention.ms".to_owned(),
+            value: Some(value.to_owned()),
+            ..DescribeConfigsResourceResult::default()
+        }],
+        ..DescribeConfigsResult::default()
+    };
+    let handler = move |_: &Request| {
+        let results = [("other", "1"), (TOPIC_NAME, "2"), (TOPIC_NAME, "3")].map(result).to_vec();
+        Some(DescribeConfigsResponse { results, ..Default::default() }.into())
+    };
+    let (client, topic) = (fake_source::start(other, handler).await, TopicName::from(TOPIC_NAME));
+    let found = survey_for_start(client.clone(), Some(vec![topic.clone()]), PATIENCE).await;
+    assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
+    let found = topic_configs(client, vec![topic.clone()], PATIENCE).await.unwrap();
+    assert_eq!(found.len(), 1);
+    assert_eq!(found[&topic].as_ref().unwrap().effective["retention.ms"], "2");
 }

@@ -28,6 +28,8 @@ use protocol::{Message, Reader};
 use tokio::time::timeout_at;
 
 use super::{OFFSETS_TOPIC, SourceChecker, Topics};
+use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::sync::group_parts::keep_listed;
 use crate::mirrors::sync::groups::fetch;
 use crate::mirrors::sync::share_groups;
 
@@ -51,10 +53,11 @@ impl SourceChecker<'_> {
         if lacks_coordinator(metadata) {
             return Err("some of the source's groups have no coordinator".to_owned());
         }
+        let allowance = Allowance::default();
         let queries: Vec<_> = metadata
             .brokers
             .iter()
-            .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics))
+            .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics, &allowance))
             .collect();
         let groups = timeout_at(self.until, try_join_all(queries)).await;
         Ok(groups.map_err(|_| "the source did not describe its groups in time")??.concat())
@@ -66,6 +69,7 @@ impl SourceChecker<'_> {
         included: &TopicPatterns,
         metadata: &MetadataResponse,
         topics: &Topics,
+        allowance: &Allowance,
     ) -> Result<Vec<SourceGroupStatus>, String> {
         let list: ListGroupsResponse =
             self.call(broker, ListGroupsRequest::default().into()).await?;
@@ -74,6 +78,10 @@ impl SourceChecker<'_> {
             return Err(format!("the source did not list its groups: {reason}"));
         }
         let mut listed = list.groups;
+        let is_relevant = |group: &ListedGroup| {
+            group.protocol_type == CONNECT || included.matches(&group.group_id)
+        };
+        keep_listed(&mut listed, is_relevant, allowance)?;
         let mut statuses = self.connect_groups(broker, &listed, &included.exclude).await?;
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
@@ -87,11 +95,13 @@ impl SourceChecker<'_> {
         // Sources before Kafka 2.6 list no states, so all their groups are described.
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
         let subscribed = self.subscribed(broker, listed, topics).await?;
-        let mut committed = fetch(&self.client, broker, &names).await?;
+        let mut committed = fetch(&self.client, broker, &names, &|_| true, allowance).await?;
         let pending = self.with_pending_offsets(broker, &committed, metadata, topics).await?;
         let is_selected = |name: &str| topics.contains_key(name);
-        committed
-            .extend(share_groups::fetch(&self.client, broker, &shares, &is_selected, None).await?);
+        committed.extend(
+            share_groups::fetch(&self.client, broker, &shares, &is_selected, None, allowance)
+                .await?,
+        );
         let ids: BTreeSet<TopicId> = topics.values().copied().collect();
         statuses.extend(committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));

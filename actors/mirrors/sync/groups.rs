@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
 use mirror::patterns::TopicPatterns;
 use net::Client;
 use protocol::api::ApiKey;
@@ -22,10 +23,15 @@ use protocol::messages::{
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
+use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::offsets::{GroupOffsets, SourceOffset};
 use super::{SOURCE_DEADLINE, expect, share_groups};
+use crate::mirrors::source::allowance::Allowance;
 
-/// Groups per OffsetFetch request.
+/// Brokers that are queried at a time.
+const BROKERS_IN_FLIGHT: usize = 64;
+
+/// Groups per OffsetFetch request, unless their response is too large.
 const GROUPS_MAX: usize = 100;
 
 /// Groups whose offsets are requested from one broker at a time.
@@ -39,6 +45,10 @@ const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 
 pub(super) const HIDDEN: &str =
     "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
+
+/// Selects the topics whose offsets are kept.
+pub(in crate::mirrors) type TopicFilter<'a> =
+    &'a (dyn Fn(&OffsetFetchResponseTopics) -> bool + Sync);
 
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
@@ -72,13 +82,18 @@ pub(super) async fn read(
         return Ok(groups);
     }
     let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
-    let lists = join_all(brokers.iter().map(|broker| list(client, *broker))).await;
+    let allowance = &Allowance::default();
+    let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
+    let lists = in_turns(lists.collect()).await;
+    let ids = BTreeSet::from_iter(topics.values().map(|id| id.0));
+    let is_wanted: TopicFilter<'_> =
+        &|topic| topics.contains_key(topic.name.as_str()) || ids.contains(&topic.topic_id);
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_note(listed);
-        sees_groups |= !listed.is_empty();
+        sees_groups |= listed.has_any;
         let (mut names, mut shares) = (Vec::new(), Vec::new());
-        for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
+        for group in listed.selected {
             if share_groups::has_offsets(client, broker, &group) {
                 groups.shares.insert(group.group_id.clone());
                 shares.push(group.group_id);
@@ -91,12 +106,13 @@ pub(super) async fn read(
         fetches.push(async move {
             let is_mirrored = |name: &str| topics.contains_key(name);
             [
-                fetch(client, broker, &names).await,
-                share_groups::fetch(client, broker, &shares, &is_mirrored, floors).await,
+                fetch(client, broker, &names, is_wanted, allowance).await,
+                share_groups::fetch(client, broker, &shares, &is_mirrored, floors, allowance)
+                    .await,
             ]
         });
     }
-    for fetched in join_all(fetches).await.into_iter().flatten() {
+    for fetched in in_turns(fetches).await.into_iter().flatten() {
         for group in groups.or_note(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {
@@ -123,9 +139,14 @@ pub(super) async fn read(
     Ok(groups)
 }
 
+/// Runs a query for each broker, a limited number at a time.
+async fn in_turns<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
+    stream::iter(queries).buffered(BROKERS_IN_FLIGHT).collect().await
+}
+
 impl SourceGroups {
     /// Notes a broker's failure, which does not keep the other brokers' groups from being copied.
-    fn or_note<T>(&mut self, result: Result<Vec<T>, String>) -> Vec<T> {
+    fn or_note<T: Default>(&mut self, result: Result<T, String>) -> T {
         result.map_err(|error| self.errors.push(error)).unwrap_or_default()
     }
 }
@@ -134,56 +155,93 @@ impl SourceGroups {
 /// offsets are refused, even those of a group that does not exist.
 async fn are_groups_hidden(client: &Client) -> Result<bool, String> {
     let Some(broker) = client.view().brokers.into_keys().next() else { return Ok(false) };
-    let groups = fetch(client, broker, &["heliograph".to_owned()]).await?;
+    let (names, allowance) = (["heliograph".to_owned()], Allowance::default());
+    let groups = fetch(client, broker, &names, &|_| false, &allowance).await?;
     let refused = ErrorCode::GroupAuthorizationFailed.code();
     Ok(groups.iter().any(|group| group.error_code == refused))
 }
 
 /// The groups that a broker coordinates.
-async fn list(client: &Client, broker: i32) -> Result<Vec<ListedGroup>, String> {
+#[derive(Default)]
+struct Listed {
+    /// Those that match the mirror's patterns.
+    selected: Vec<ListedGroup>,
+    has_any: bool,
+}
+
+async fn list(
+    client: &Client,
+    broker: i32,
+    patterns: &TopicPatterns,
+    allowance: &Allowance,
+) -> Result<Listed, String> {
     let response = client.call(broker, ListGroupsRequest::default(), SOURCE_DEADLINE).await;
     let response: ListGroupsResponse = expect(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         code => return Err(format!("ListGroups at the source: {}", code.message())),
     }
-    Ok(response.groups)
+    let (has_any, mut selected) = (!response.groups.is_empty(), response.groups);
+    keep_listed(&mut selected, |group| patterns.matches(&group.group_id), allowance)?;
+    Ok(Listed { selected, has_any })
 }
 
-/// Everything that groups committed, from their coordinator.
+/// What groups committed in the wanted topics, from their coordinator.
 pub(in crate::mirrors) async fn fetch(
     client: &Client,
     broker: i32,
     names: &[String],
+    is_wanted: TopicFilter<'_>,
+    allowance: &Allowance,
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
     let connection = client.reconnecting(broker, 0).open_connection();
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
     let at_once = if version >= Some(MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
     for round in names.chunks(GROUPS_IN_FLIGHT) {
-        let parts = round.chunks(at_once).map(|part| fetch_part(client, broker, part, at_once));
+        let parts = round
+            .chunks(at_once)
+            .map(|part| fetch_part(client, broker, part, at_once, is_wanted, allowance));
         groups.extend(try_join_all(parts).await?.into_iter().flatten());
     }
     Ok(groups)
 }
 
-/// Sends one request to a broker that takes `at_once` groups in each.
+/// Sends one request to a broker that takes `at_once` groups in each, and smaller ones if the
+/// response is too large.
 async fn fetch_part(
     client: &Client,
     broker: i32,
     names: &[String],
     at_once: usize,
+    is_wanted: TopicFilter<'_>,
+    allowance: &Allowance,
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
-    let call = |request: OffsetFetchRequest| client.call(broker, request, SOURCE_DEADLINE);
-    if let ([name], 1) = (names, at_once) {
-        let group_id = name.clone();
-        let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
-        return Ok(vec![of_one(name, expect(call(request).await)?)]);
+    let (mut groups, mut parts) = (Vec::new(), Parts::new(names, at_once));
+    while let Some(part) = parts.next() {
+        let only = part.first().filter(|_| at_once == 1);
+        let request = match only.cloned() {
+            Some(group_id) => OffsetFetchRequest { group_id, topics: None, ..Default::default() },
+            None => OffsetFetchRequest { groups: all_of(part), ..Default::default() },
+        };
+        let response = client.call(broker, request, SOURCE_DEADLINE).await;
+        if parts.split_if_too_large(part, &response)? {
+            continue;
+        }
+        let response: OffsetFetchResponse = expect(response)?;
+        let mut found = match only {
+            Some(name) => vec![of_one(name, response)],
+            None => response.groups,
+        };
+        keep_requested(&mut found, part, |group| &group.group_id);
+        for group in &mut found {
+            group.topics.retain(is_wanted);
+            group.topics.shrink_to_fit();
+        }
+        count_offsets(&found, allowance)?;
+        groups.extend(found);
     }
-    let request = OffsetFetchRequest { groups: all_of(names), ..Default::default() };
-    let mut response: OffsetFetchResponse = expect(call(request).await)?;
-    response.groups.retain(|group| names.contains(&group.group_id));
-    Ok(response.groups)
+    Ok(groups)
 }
 
 /// Requests all offsets of some groups.
@@ -259,9 +317,11 @@ fn group_error(right: &str, name: &str, code: ErrorCode) -> String {
 
 #[cfg(test)]
 mod tests {
+    use protocol::api::Request;
     use uuid::Uuid;
 
     use super::*;
+    use crate::mirrors::fake_source::{self, BROKER};
 
     #[test]
     fn only_offsets_of_mirrored_topics_count() {
@@ -288,5 +348,39 @@ mod tests {
             .map(|(id, found)| (id.topic_id, id.partition.0, found.offset))
             .collect();
         assert_eq!(offsets, [(orders, 0, 7), (payments, 4, 1)]);
+    }
+
+    /// Responds with 1,000 offsets in each of two topics for each group, and then repeats a group
+    /// and adds one that was not requested.
+    fn respond(request: &Request) -> Option<protocol::api::Response> {
+        let Request::OffsetFetch(request) = request else {
+            return Some(ListGroupsResponse::default().into());
+        };
+        let topic = |name: &str| OffsetFetchResponseTopics {
+            name: name.to_owned(),
+            partitions: vec![OffsetFetchResponsePartitions::default(); 1_000],
+            topic_id: Uuid::from_u128(name.len().try_into().unwrap()),
+        };
+        let names = request.groups.iter().map(|group| group.group_id.as_str());
+        let groups = names.chain(["0", "unrequested"]).map(|name| OffsetFetchResponseGroup {
+            group_id: name.to_owned(),
+            topics: vec![topic("a"), topic("bb")],
+            error_code: 0,
+        });
+        Some(OffsetFetchResponse { groups: groups.collect(), ..Default::default() }.into())
+    }
+
+    #[tokio::test]
+    async fn large_groups_are_fetched_in_parts_and_only_what_is_wanted_is_kept() {
+        let limits = net::ResponseLimits { parts_bytes_max: 1 << 20, ..Default::default() };
+        let client = fake_source::start_with(limits, |_| Default::default(), respond).await;
+        // Opens the connection, which shows the versions.
+        client.call(BROKER, ListGroupsRequest::default(), SOURCE_DEADLINE).await.unwrap();
+        let names = Vec::from_iter((0..30).map(|number| number.to_string()));
+        let is_wanted: TopicFilter<'_> = &|topic| topic.topic_id == Uuid::from_u128(1);
+        let found =
+            fetch(&client, BROKER, &names, is_wanted, &Allowance::default()).await.unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|group| group.group_id.clone())), names);
+        assert!(found.iter().all(|group| group.topics.len() == 1));
     }
 }

@@ -24,12 +24,14 @@ use protocol::messages::{
 use raft::MetadataImage;
 use tokio::time::Instant;
 
+use super::group_parts::{Parts, count_offsets, keep_requested};
 use super::{SOURCE_DEADLINE, expect};
 use crate::mirrors::source;
+use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::survey::{Survey, metadata_request};
 use crate::partition::mirror::services::SourcePartition;
 
-/// Groups per request.
+/// Groups per request, unless their response is too large.
 const GROUPS_MAX: usize = 1_000;
 
 /// What each group adds to the deadline of a request. Kafka can take 16 ms for one.
@@ -70,6 +72,14 @@ struct Start<'a> {
 }
 
 impl Floors {
+    /// Forgets old floors, and those that exceed what a pass may keep.
+    fn prune(&self) {
+        let allowance = Allowance::default();
+        self.0.lock().retain(|(group, _), floor| {
+            floor.seen_at.elapsed() < FLOOR_MEMORY && allowance.take(group.len()).is_ok()
+        });
+    }
+
     /// A floor holds only while the source reports the same offset.
     fn of(&self, start: &Start<'_>) -> Option<i64> {
         let floor = *self.0.lock().get(&(start.group.to_owned(), start.partition.id()))?;
@@ -103,32 +113,48 @@ pub(in crate::mirrors) async fn fetch(
     names: &[String],
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
     floors: Option<&Floors>,
+    allowance: &Allowance,
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
     let (mut groups, no_floors) = (Vec::new(), Floors::default());
     let floors = floors.unwrap_or(&no_floors);
-    for part in names.chunks(GROUPS_MAX) {
+    floors.prune();
+    let mut parts = Parts::new(names, GROUPS_MAX);
+    while let Some(part) = parts.next() {
         let count = u32::try_from(part.len()).unwrap_or(u32::MAX);
         let deadline = SOURCE_DEADLINE + TIME_PER_GROUP * count;
         let describe = || client.call_on(broker, LANE, all_of(part), deadline);
-        let mut response = expect(describe().await)?;
+        let first = describe().await;
+        if parts.split_if_too_large(part, &first)? {
+            continue;
+        }
+        let mut response = requested_in(expect(first)?, part);
         let idle = select(&starts(&mut response, is_wanted), |it| it.lag == 0);
         let before = log_ends(client, broker, &idle).await?;
         if !idle.is_empty() {
-            response = expect(describe().await)?;
+            response = requested_in(expect(describe().await)?, part);
         }
         let starts = starts(&mut response, is_wanted);
         let doubtful = select(&starts, |it| it.lag > 0 && floors.of(it).is_some());
         let after = log_ends(client, broker, &doubtful).await?;
         for mut start in starts {
             let id = start.partition.id();
+            // A floor has a copy of the name of its group.
+            allowance.take(start.group.len())?;
             floors.raise(&mut start, before.get(&id).copied(), after.get(&id).copied());
         }
-        groups.extend(
-            as_commits(response, is_wanted).into_iter().filter(|it| part.contains(&it.group_id)),
-        );
+        let commits = as_commits(response, is_wanted);
+        count_offsets(&commits, allowance)?;
+        groups.extend(commits);
     }
-    floors.0.lock().retain(|_, floor| floor.seen_at.elapsed() < FLOOR_MEMORY);
     Ok(groups)
+}
+
+fn requested_in(
+    mut response: DescribeShareGroupOffsetsResponse,
+    names: &[String],
+) -> DescribeShareGroupOffsetsResponse {
+    keep_requested(&mut response.groups, names, |group| &group.group_id);
+    response
 }
 
 fn starts<'a>(

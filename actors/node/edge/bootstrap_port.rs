@@ -162,7 +162,7 @@ impl BootstrapPortArgs {
                 self.until_changed(Some(redirected)).await;
             }
         };
-        let make_room = || self.sockets.make_room(&self.broker, kind);
+        let make_room = |address| self.sockets.make_room(&self.broker, kind, address);
         let accepting = listener.accept(self.sockets.limits(host, kind), make_room, on_accept);
         tokio::select! {
             biased;

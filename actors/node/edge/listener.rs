@@ -103,7 +103,7 @@ async fn accept(
     let limits = sockets.limits(&broker.host, socket.kind());
     let closed = sockets.closed().clone();
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
-    let make_room = || sockets.make_room(&broker, kind);
+    let make_room = |address| sockets.make_room(&broker, kind, address);
     let serve = |accepted: Accepted| {
         let runtimes = &broker.host.runtimes;
         let accepted = match kind {

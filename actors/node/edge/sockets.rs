@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use config::{BrokerConfig, HostPort, SecurityProtocol};
-use net::{AcceptLimits, BoundListener, BoundSocket};
+use net::{AcceptLimits, BoundListener, BoundSocket, Room};
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use tokio::sync::mpsc;
@@ -196,13 +197,18 @@ impl Sockets {
     }
 
     /// During a flood, closes a stranger's connection that counts towards [`Sockets::limits`].
-    pub(super) fn make_room(&self, broker: &Broker, kind: ListenerPurpose) {
+    pub(super) fn make_room(
+        &self,
+        broker: &Broker,
+        kind: ListenerPurpose,
+        newcomer: IpAddr,
+    ) -> Room {
         let config = &broker.host.config;
-        broker.pending_logins.evict_one(|name| {
+        broker.pending_logins.make_room(newcomer, |name| {
             // Other names are those of bootstrap ports.
             let other = self.get(name).map_or(ListenerPurpose::Client, |socket| socket.kind);
             limited_as(config, other) == limited_as(config, kind)
-        });
+        })
     }
 
     /// The login threads of a listener.

@@ -9,6 +9,7 @@
 use std::fmt::Debug;
 
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
@@ -45,7 +46,7 @@ pub trait MirroredPartitions: Debug + Send {
 
     /// Whether the mirror has yet to replace a group's offset of this origin with the one that a
     /// push-back has committed at the source.
-    fn awaits_pushed_offset(
+    fn owes_pushed_offset(
         &self,
         _partition: TopicIdPartition,
         _group_id: &str,
@@ -73,7 +74,12 @@ impl GroupMachine {
     /// until the mirror has stored the group's offsets after a push-back. It would otherwise read
     /// the pushed records again, and as a member keep the mirror from committing.
     pub(super) fn is_too_early(&self, command: &GroupCommand) -> bool {
-        let Some(group_id) = consuming_group(command) else { return false };
+        if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
+            command
+        {
+            return !self.groups.has_members(&request.group_id) && self.names_awaited(request);
+        }
+        let Some(group_id) = joining_group(command) else { return false };
         if self.groups.has_members(group_id) {
             return false;
         }
@@ -85,13 +91,28 @@ impl GroupMachine {
         let shared = share_group.flat_map(|group| group.partitions_with_state());
         let shared = shared.map(|(id, index)| (partition_id(id, index), OffsetOrigin::default()));
         let mut offsets = committed.chain(shared);
-        offsets.any(|(id, origin)| self.mirrored.awaits_pushed_offset(id, group_id, origin))
+        offsets.any(|(id, origin)| self.mirrored.owes_pushed_offset(id, group_id, origin))
+    }
+
+    /// Whether a fetch names an offset that the mirror has yet to replace. A consumer names its
+    /// partitions, while tools and mirrors fetch all offsets of a group, and never wait.
+    fn names_awaited(&self, request: &OffsetFetchRequestGroup) -> bool {
+        let find = self.offsets.finder(&request.group_id);
+        request.topics.iter().flatten().any(|topic| {
+            let mut place = (topic.name.clone(), 0);
+            topic.partition_indexes.iter().any(|index| {
+                place.1 = *index;
+                find(&place).is_some_and(|committed| {
+                    let id = partition_id(committed.topic_id, *index);
+                    self.mirrored.owes_pushed_offset(id, &request.group_id, committed.origin)
+                })
+            })
+        })
     }
 }
 
-/// The group, if this is a request with which a consumer can begin to read. Tools and mirrors
-/// fetch all offsets of a group, while a consumer names its partitions.
-fn consuming_group(command: &GroupCommand) -> Option<&str> {
+/// The group, if this is a request with which a consumer can join it.
+fn joining_group(command: &GroupCommand) -> Option<&str> {
     if let GroupCommand::JoinGroup { request, .. } = command {
         Some(&request.group_id)
     } else if let GroupCommand::ConsumerHeartbeat(heartbeat) = command {
@@ -100,10 +121,6 @@ fn consuming_group(command: &GroupCommand) -> Option<&str> {
         Some(&heartbeat.request.group_id)
     } else if let GroupCommand::Share(group_id, ShareCommand::Heartbeat(..)) = command {
         Some(group_id)
-    } else if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
-        command
-    {
-        request.topics.is_some().then_some(request.group_id.as_str())
     } else {
         None
     }

@@ -158,14 +158,14 @@ impl GroupMachine {
         &self,
         request: &OffsetFetchRequestGroup,
     ) -> OffsetFetchResponseGroup {
-        let open = self.offsets.transactional.of(&request.group_id);
-        let mut unstable = BTreeSet::from_iter(open.map(|(place, _)| place));
+        let is_open = self.offsets.transactional.finder(&request.group_id);
+        let mut appending = BTreeSet::new();
         for pending in self.pending.values() {
             if let Pending::Offsets { group_id, commit, .. } = pending
                 && commit.producer_id.is_some()
                 && *group_id == request.group_id
             {
-                unstable.extend(commit.places().cloned());
+                appending.extend(commit.places());
             }
         }
         let mut response = self.fetch_offsets(request);
@@ -173,7 +173,7 @@ impl GroupMachine {
             let mut place = (topic.name.clone(), 0);
             for partition in &mut topic.partitions {
                 place.1 = partition.partition_index;
-                if unstable.contains(&place) {
+                if is_open(&place) || appending.contains(&place) {
                     *partition = partition_response(place.1, None);
                     partition.error_code = ErrorCode::UnstableOffsetCommit.code();
                 }

@@ -107,7 +107,10 @@ impl Context<'_> {
             | Pending::Removal { .. } => Vec::new(),
         });
         let transactional = self.offsets.transactional.iter();
-        transactional.map(|(name, offset)| (name.clone(), offset)).chain(offsets).collect()
+        let named = transactional.map(|(group_id, (topic, partition), offset)| {
+            ((group_id.clone(), topic.clone(), *partition), offset)
+        });
+        named.chain(offsets).collect()
     }
 
     fn pending_names(&self) -> BTreeSet<OffsetName> {

@@ -17,7 +17,8 @@ impl GroupMachine {
     #[must_use]
     pub fn topics_with_offsets(&self) -> BTreeSet<(String, Uuid)> {
         let committed = self.offsets.iter().map(|(_, (topic, _), offset)| (topic, offset));
-        let pending = self.offsets.transactional.iter().map(|(name, offset)| (&name.1, offset));
+        let pending =
+            self.offsets.transactional.iter().map(|(_, (topic, _), offset)| (topic, offset));
         let topics =
             committed.chain(pending).map(|(topic, offset)| (topic.clone(), offset.topic_id));
         topics.chain(self.groups.share.values().flat_map(|it| it.topics_with_state())).collect()

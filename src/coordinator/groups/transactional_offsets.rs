@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::ProducerId;
 
 use super::OffsetName;
-use super::offset_store::{CommittedOffset, Place, first_name_of};
+use super::offset_store::{CommittedOffset, Place};
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct TransactionalOffsets {
-    /// Oldest first, at most one for each producer. No list is empty.
-    by_name: BTreeMap<OffsetName, Vec<Entry>>,
+    /// Oldest first, at most one for each producer. No map or list is empty.
+    by_group: BTreeMap<String, BTreeMap<Place, Vec<Entry>>>,
     /// May still list offsets that were deleted.
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetName>>,
 }
@@ -27,23 +27,37 @@ struct Entry {
 
 impl TransactionalOffsets {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.by_group.is_empty()
+    }
+
+    /// Tells whether an open transaction has an offset of one group for a partition. The group's
+    /// id may be long, and is compared only once.
+    pub(super) fn finder<'a>(&'a self, group_id: &str) -> impl Fn(&Place) -> bool + use<'a> {
+        let open = self.by_group.get(group_id);
+        move |place| open.is_some_and(|open| open.contains_key(place))
     }
 
     /// The partitions for which an open transaction has an offset of this group, each with whether
     /// a marker can still commit one.
     pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (Place, bool)> {
-        let from = self.by_name.range(first_name_of(group_id)..);
-        from.take_while(move |((id, ..), _)| id == group_id).map(|((_, topic, index), entries)| {
-            ((topic.clone(), *index), entries.iter().any(|entry| entry.offset.is_some()))
+        self.by_group.get(group_id).into_iter().flatten().map(|(place, entries)| {
+            (place.clone(), entries.iter().any(|entry| entry.offset.is_some()))
         })
     }
 
-    /// The offsets that a marker can still commit; those of one partition oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&OffsetName, &CommittedOffset)> {
-        self.by_name.iter().flat_map(|(name, entries)| {
-            entries.iter().filter_map(move |entry| Some((name, entry.offset.as_ref()?)))
+    /// The offsets that a marker can still commit, each with its group; those of one partition
+    /// oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Place, &CommittedOffset)> {
+        self.by_group.iter().flat_map(|(group_id, places)| {
+            places.iter().flat_map(move |(place, entries)| {
+                let offsets = entries.iter().filter_map(|entry| entry.offset.as_ref());
+                offsets.map(move |offset| (group_id, place, offset))
+            })
         })
+    }
+
+    fn entries(&mut self, (group_id, topic, index): &OffsetName) -> Option<&mut Vec<Entry>> {
+        self.by_group.get_mut(group_id)?.get_mut(&(topic.clone(), *index))
     }
 
     pub(super) fn insert(
@@ -53,19 +67,25 @@ impl TransactionalOffsets {
         offset: CommittedOffset,
     ) {
         self.by_producer.entry(producer_id).or_default().insert(name.clone());
-        let entries = self.by_name.entry(name).or_default();
+        let (group_id, topic, index) = name;
+        let entries =
+            self.by_group.entry(group_id).or_default().entry((topic, index)).or_default();
         entries.retain(|entry| entry.producer_id != producer_id);
         entries.push(Entry { producer_id, offset: Some(offset) });
     }
 
     /// Notes a commit outside of a transaction.
     pub(super) fn supersede(&mut self, name: &OffsetName) {
-        self.by_name.get_mut(name).into_iter().flatten().for_each(|entry| entry.offset = None);
+        self.entries(name).into_iter().flatten().for_each(|entry| entry.offset = None);
     }
 
     /// Applies a tombstone.
-    pub(super) fn remove(&mut self, name: &OffsetName) {
-        self.by_name.remove(name);
+    pub(super) fn remove(&mut self, (group_id, topic, index): &OffsetName) {
+        let Some(places) = self.by_group.get_mut(group_id) else { return };
+        places.remove(&(topic.clone(), *index));
+        if places.is_empty() {
+            self.by_group.remove(group_id);
+        }
     }
 
     /// Removes a transaction's offsets. If it commits, returns those that take effect.
@@ -76,7 +96,7 @@ impl TransactionalOffsets {
     ) -> Vec<(OffsetName, CommittedOffset)> {
         let mut committed = Vec::new();
         for name in self.by_producer.remove(&producer_id).unwrap_or_default() {
-            let Some(entries) = self.by_name.get_mut(&name) else { continue };
+            let Some(entries) = self.entries(&name) else { continue };
             let Some(at) = entries.iter().position(|entry| entry.producer_id == producer_id)
             else {
                 continue;
@@ -86,7 +106,7 @@ impl TransactionalOffsets {
                 entries[..at].iter_mut().for_each(|earlier| earlier.offset = None);
             }
             if entries.is_empty() {
-                self.by_name.remove(&name);
+                self.remove(&name);
             }
             committed.extend(offset.map(|offset| (name, offset)));
         }

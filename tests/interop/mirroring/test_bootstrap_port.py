@@ -236,10 +236,13 @@ def test_full_port_closes_connections_of_the_address_that_has_the_most(main, set
         older = stack.enter_context(wire.Connection(address))
         assert wire.metadata(older).cluster_id == main.cluster_id
         silent = [stack.enter_context(connect_from("127.0.0.2", address)) for _ in range(45)]
-        harness.eventually(lambda: sum(map(is_open, silent)) < limit, what="room for others")
         assert behind(address) == main.cluster_id
         assert wire.metadata(older).cluster_id == main.cluster_id
-        assert limit // 2 < sum(map(is_open, silent)) < limit
+        if settings:
+            # Beyond max.connections they wait, and one is closed for each of another address.
+            assert limit // 2 < sum(map(is_open, silent)) < len(silent)
+        else:
+            harness.eventually(lambda: limit // 2 < sum(map(is_open, silent)) < limit)
 
 
 def test_idle_relayed_connection_is_closed(main):

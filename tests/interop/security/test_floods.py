@@ -2,9 +2,11 @@
 
 import collections
 import contextlib
+import select
 import selectors
 import signal
 import socket
+import struct
 from pathlib import Path
 
 import harness
@@ -107,3 +109,23 @@ def test_silent_connections_make_room_for_a_health_check():
         cluster.signal(signal.SIGCONT)
         assert node.get("/healthz") == (200, "ok\n")
         harness.eventually(lambda: "the port is full" in cluster.processes[1].logged(), 10)
+
+
+@pytest.mark.parametrize("count", [60, 300])
+def test_full_plaintext_port_closes_silent_connections_only_for_another_address(count):
+    with harness.Heliograph(1, BACKLOG | {"max.connections": 50}) as cluster, \
+            contextlib.ExitStack() as stack:
+        def connect():
+            address = cluster.bootstrap.split(":")
+            return stack.enter_context(socket.create_connection(address, 20, ("127.0.0.2", 0)))
+
+        def is_served(connection):
+            connection.sendall(struct.pack(">ihhih", 10, wire.API_VERSIONS, 0, 1, 0))
+            return len(connection.recv(4096)) > 0
+        busy = connect()
+        assert is_served(busy)
+        silent = [connect() for _ in range(count)]
+        with wire.Connection(cluster.bootstrap, 20) as bystander:
+            assert wire.api_versions(bystander)
+            assert is_served(busy)
+            assert 1 <= len(select.select(silent[:55], [], [], 0)[0]) < 5

@@ -1,6 +1,7 @@
 """A mirror's source responds with far more than it should. The node's memory stays bounded."""
 
 import contextlib
+import itertools
 import socketserver
 import struct
 import threading
@@ -28,18 +29,22 @@ def metadata(brokers=0, topics=0):
 
 @contextlib.contextmanager
 def source_responding(body):
-    """Yields the address of a source that has only Metadata, and always responds with `body`."""
+    """Yields the address of a source that has only Metadata, and always responds with `body`, or
+    with what that function returns."""
     versions = [struct.pack(">hhh", *row) + wire.TAGS
                 for row in [(wire.METADATA, 9, 9), (wire.API_VERSIONS, 0, 5)]]
-    responses = {wire.METADATA: wire.TAGS + body,
-                 wire.API_VERSIONS: bytes(2) + wire.compact_array(versions) + bytes(4) + wire.TAGS}
+
+    def respond(key):
+        if key == wire.API_VERSIONS:
+            return bytes(2) + wire.compact_array(versions) + bytes(4) + wire.TAGS
+        return wire.TAGS + (body() if callable(body) else body)
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             with contextlib.suppress(OSError):
                 while size := self.rfile.read(4):
                     request = self.rfile.read(int.from_bytes(size, "big"))
-                    response = responses[int.from_bytes(request[:2], "big")]
+                    response = respond(int.from_bytes(request[:2], "big"))
                     self.wfile.write(struct.pack(">i", len(response) + 4) + request[4:8])
                     self.wfile.write(response)
 
@@ -91,3 +96,22 @@ def test_source_that_lists_too_many_brokers_is_refused(node):
     with source_responding(metadata(brokers=10_001)) as source:
         error, message = create_mirror(node, "hostile", source)
     assert error == 0 and "more than 10000 entries" in message
+
+
+@pytest.mark.long
+def test_topics_that_nobody_requested_are_not_kept():
+    numbers, responses = itertools.count(), []
+
+    def new_missing_topics():
+        responses.append(None)
+        topics = [struct.pack(">h", 3) + wire.compact_string(str(next(numbers)).ljust(30_000, "x"))
+                  + b"\0\1" + bytes(4) + wire.TAGS for _ in range(500)]
+        return (bytes(4) + wire.compact_array([]) + wire.compact_string("hostile") + bytes(4)
+                + wire.compact_array(topics) + bytes(4) + wire.TAGS)
+    with (harness.Heliograph(1, {"mirror.metadata.refresh.interval.ms": 1000},
+                             environment={"MIMALLOC_PURGE_DELAY": "0"}) as node,
+          source_responding(new_missing_topics) as source):
+        before = node.memory()
+        assert create_mirror(node, "hostile", source)[0] == 0
+        harness.eventually(lambda: len(responses) > 25, 90, "25 responses of 15 MB")
+        assert node.memory() - before < 150 * MIB

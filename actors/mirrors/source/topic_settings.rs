@@ -1,0 +1,147 @@
+//! Reads the settings of topics from a mirror's source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use mirror::SourceError;
+use net::Client;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicName;
+use protocol::messages::describe_configs_request::DescribeConfigsResource;
+use protocol::messages::describe_configs_response::DescribeConfigsResult;
+use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use raft::ExplicitSettings;
+
+use super::allowance::Allowance;
+use super::{CallError, NEW_TOPIC_PAUSE};
+use crate::mirrors::sync::write_rules::add_implied_limits;
+
+/// DescribeConfigs' resource type of topics.
+pub(super) const TOPIC: i8 = 2;
+
+/// DescribeConfigs' source of settings that are explicitly set on the topic.
+const SET_ON_TOPIC: i8 = 1;
+
+/// Maximum topics per DescribeConfigs request, and such requests in flight.
+const CONFIGS_BATCH: usize = 500;
+const CONFIGS_IN_FLIGHT: usize = 4;
+
+/// A topic's settings at the source.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SourceSettings {
+    /// Those that are explicitly set on the topic.
+    pub explicit: ExplicitSettings,
+    /// The values in force of all settings.
+    pub effective: ExplicitSettings,
+}
+
+/// The settings of topics, or why the source does not show them.
+pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
+
+/// The settings of topics. Sensitive ones are missing, because the source does not reveal them.
+///
+/// # Errors
+/// The source did not respond.
+pub async fn topic_configs(
+    client: Client,
+    topics: Vec<TopicName>,
+    deadline: Duration,
+) -> Result<TopicSettings, CallError> {
+    let allowance = Allowance::default();
+    let mut described = describe_topics(&client, &topics, &allowance, deadline).await?;
+    if !described.unknown.is_empty() {
+        // That broker may not know a new topic yet.
+        tokio::time::sleep(NEW_TOPIC_PAUSE).await;
+        let again = describe_topics(&client, &described.unknown, &allowance, deadline).await?;
+        described.settings.extend(again.settings);
+    }
+    Ok(described.settings)
+}
+
+#[derive(Default)]
+struct Described {
+    settings: TopicSettings,
+    /// The topics whose error is that the broker does not know them.
+    unknown: Vec<TopicName>,
+}
+
+async fn describe_topics(
+    client: &Client,
+    topics: &[TopicName],
+    allowance: &Allowance,
+    deadline: Duration,
+) -> Result<Described, CallError> {
+    let mut described = Described::default();
+    for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
+        let calls = round
+            .chunks(CONFIGS_BATCH)
+            .map(|names| describe_batch(client, names, allowance, deadline));
+        for batch in try_join_all(calls).await? {
+            described.settings.extend(batch.settings);
+            described.unknown.extend(batch.unknown);
+        }
+    }
+    Ok(described)
+}
+
+/// Sends one request, and keeps the first result for each of its topics.
+async fn describe_batch(
+    client: &Client,
+    names: &[TopicName],
+    allowance: &Allowance,
+    deadline: Duration,
+) -> Result<Described, CallError> {
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: name.to_string(),
+        configuration_keys: None,
+    });
+    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+    let response = DescribeConfigsResponse::try_from(client.call_any(request, deadline).await?)?;
+    let (mut described, mut awaited) = (Described::default(), BTreeSet::from_iter(names));
+    for result in response.results {
+        let name = TopicName::from(result.resource_name.as_str());
+        if !awaited.remove(&name) {
+            continue;
+        }
+        for config in &result.configs {
+            let bytes = config.name.len() + config.value.as_ref().map_or(0, String::len);
+            allowance.take(bytes).map_err(CallError::other)?;
+        }
+        if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+            described.unknown.push(name.clone());
+        }
+        let settings = settings_of(&name, result);
+        described.settings.insert(name, settings);
+    }
+    Ok(described)
+}
+
+fn settings_of(
+    name: &TopicName,
+    result: DescribeConfigsResult,
+) -> Result<SourceSettings, SourceError> {
+    match ErrorCode::from_code(result.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
+            let right = format!("DESCRIBE_CONFIGS on topic {name}");
+            return Err(SourceError::NotAuthorized { right });
+        }
+        code => {
+            let reason =
+                format!("DescribeConfigs of topic {name} at the source: {}", code.message());
+            return Err(SourceError::Other { reason });
+        }
+    }
+    let mut settings = SourceSettings::default();
+    for config in result.configs {
+        let Some(value) = config.value else { continue };
+        settings.effective.insert(config.name.clone(), value.clone());
+        if config.config_source == SET_ON_TOPIC {
+            settings.explicit.insert(config.name, value);
+        }
+    }
+    add_implied_limits(&mut settings.effective, &settings.explicit);
+    Ok(settings)
+}

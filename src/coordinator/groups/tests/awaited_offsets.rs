@@ -1,0 +1,58 @@
+//! Fetches of offsets that a mirror has yet to replace after a push-back.
+
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use protocol::offset_origin::OffsetOrigin;
+
+use super::shard::{Shard, topic_id};
+use crate::groups::mirrored::MirroredPartitions;
+use crate::groups::{GroupCommand, GroupResponse};
+
+/// Has yet to replace the offsets in every partition 0.
+#[derive(Debug)]
+struct OwingMirror;
+
+impl MirroredPartitions for OwingMirror {
+    fn last_truncation(&self, _: TopicIdPartition) -> i32 {
+        0
+    }
+
+    fn truncation_after(&self, _: TopicIdPartition, _: i32) -> Option<(Offset, LeaderEpoch)> {
+        None
+    }
+
+    fn is_mirrored(&self, _: TopicIdPartition) -> bool {
+        false
+    }
+
+    fn last_mirrored(&self, _: TopicIdPartition, _: TimestampMs) -> TimestampMs {
+        TimestampMs::NONE
+    }
+
+    fn owes_pushed_offset(&self, id: TopicIdPartition, _: &str, _: OffsetOrigin) -> bool {
+        id.partition.0 == 0
+    }
+}
+
+#[test]
+fn fetch_waits_only_for_the_partitions_that_it_names() {
+    let mut shard = Shard::new(&[("t", 2)]);
+    for partition in [0, 1] {
+        assert_eq!(shard.commit("", -1, partition).code(), 0);
+    }
+    shard.machine.mirrored = Box::new(OwingMirror);
+    let mut waits = |named: Option<Vec<i32>>| {
+        let topics = named.map(|partition_indexes| {
+            let (name, topic_id) = ("t".to_owned(), topic_id("t"));
+            vec![OffsetFetchRequestTopics { name, topic_id, partition_indexes }]
+        });
+        let request =
+            OffsetFetchRequestGroup { group_id: "g".to_owned(), topics, ..Default::default() };
+        matches!(shard.send(GroupCommand::FetchStableOffsets(request)), GroupResponse::TooEarly)
+    };
+    assert!(waits(Some(vec![1, 0])));
+    assert!(!waits(Some(vec![1])));
+    assert!(!waits(None));
+}
