@@ -10,6 +10,7 @@ use protocol::ids::{Offset, TimestampMs};
 use crate::config::LogConfig;
 use crate::disk::DiskFile;
 use crate::error::Error;
+use crate::log_sync::sync_if_there;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
 use crate::pending_write::{Chunk, PendingWrite, write_chunks};
@@ -45,6 +46,8 @@ pub(crate) struct ActiveSegment {
     /// Whether the summary must be written before further batches: it lacks a gap, or describes
     /// batches that were truncated.
     is_summary_due: bool,
+    /// Whether the summary was synced since it was last written.
+    is_summary_durable: bool,
     /// Determines the segment's share of `segment.jitter.ms`.
     jitter_seed: u32,
 }
@@ -71,6 +74,7 @@ impl ActiveSegment {
             jitter_seed,
             extent: Extent::empty(segment.base),
             is_summary_due: false,
+            is_summary_durable: false,
             segment,
             bytes: 0,
             pending: None,
@@ -84,7 +88,7 @@ impl ActiveSegment {
     }
 
     /// Continues a segment at `position`. The batches below are indexed, and their index entries
-    /// are in the files. [`Self::end_at`] must follow.
+    /// are in the files. [`Self::end_with`] must follow.
     pub(crate) fn resume(&mut self, position: u64, first_timestamp: Option<TimestampMs>) {
         self.bytes = position;
         self.first_timestamp = first_timestamp;
@@ -98,10 +102,13 @@ impl ActiveSegment {
         self.largest = largest.unwrap_or(TimeEntry::NONE);
     }
 
-    /// Sets the offset after the last batch, once the segment was resumed or truncated.
-    pub(crate) fn end_at(&mut self, next_offset: Offset) {
+    /// Sets the last batch, once the segment was resumed or truncated.
+    pub(crate) fn end_with(&mut self, last: Option<&BatchHeader>) {
         let known = Some(self.extent).filter(|extent| extent.bytes >= self.bytes);
-        self.extent = Extent::part_of(known, self.bytes, next_offset);
+        self.extent = match last {
+            Some(last) => Extent::part_of(known, self.bytes, last),
+            None => Extent::empty(self.segment.base),
+        };
         self.is_summary_due |= self.extent.may_have_gaps() && self.segment.summary().is_none();
     }
 
@@ -235,6 +242,16 @@ impl ActiveSegment {
         file.sync_records().map_err(|error| Error::io("sync", self.segment.path(), &error))
     }
 
+    /// Makes the record of the gaps durable. Without it, the recovery after a power cut would take
+    /// a gap before the last batch for damage.
+    pub(crate) fn sync_gaps(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+        if self.extent.may_have_gaps() && !self.is_summary_durable {
+            sync_if_there(files, &SegmentFile::Summary.path(dir, self.segment.base))?;
+            self.is_summary_durable = true;
+        }
+        Ok(())
+    }
+
     /// Completes the indexes: adds the largest timestamp to the time index and writes both to
     /// their files. Appends may follow, since a clean stop does not seal the segment.
     pub(crate) fn complete_indexes(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
@@ -283,7 +300,7 @@ impl ActiveSegment {
         let summary = Summary { extent: self.extent, indexes };
         extend(files, &SegmentFile::Summary.path(dir, self.segment.base), 0, &summary.to_bytes())?;
         self.segment.set_summary(Some(summary));
-        self.is_summary_due = false;
+        (self.is_summary_due, self.is_summary_durable) = (false, false);
         Ok(())
     }
 
@@ -344,7 +361,7 @@ impl ActiveSegment {
 
     /// Removes everything from the batch at `position` on, whose first offset is `offset`. Nothing
     /// may be staged. The caller then counts the truncation, and calls [`Self::truncate_files`],
-    /// [`Self::end_at`] and [`Self::update_summary`].
+    /// [`Self::end_with`] and [`Self::update_summary`].
     pub(crate) fn truncate(&mut self, position: u64, offset: Offset) {
         assert!(!self.has_staged(), "truncated while bytes are staged");
         self.bytes = position;

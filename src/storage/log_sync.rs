@@ -65,7 +65,7 @@ pub(crate) fn sync_epochs(files: &Files, dir: &Path) -> Result<(), Error> {
     sync_if_there(files, &dir.join(LEADER_EPOCH_FILE))
 }
 
-fn sync_if_there(files: &Files, path: &Path) -> Result<(), Error> {
+pub(crate) fn sync_if_there(files: &Files, path: &Path) -> Result<(), Error> {
     match files.disk.open(path).and_then(|file| file.sync_data()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(Error::io("sync", path, &error))

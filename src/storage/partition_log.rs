@@ -249,10 +249,13 @@ impl PartitionLog {
     }
 
     /// Records new epochs and gaps before their batches are written. No checksum covers a batch's
-    /// epoch and offset, so after a kill nothing else would distinguish them from damage.
+    /// epoch and offset, so after a crash nothing else would distinguish them from damage.
     fn write_ahead(&mut self) -> Result<(), Error> {
         self.complete_epochs()?;
-        self.active.update_summary(&self.files, &self.dir)
+        let had_summary = self.active.segment.summary().is_some();
+        self.active.update_summary(&self.files, &self.dir)?;
+        self.names_durable &= had_summary || self.active.segment.summary().is_none();
+        Ok(())
     }
 
     fn write_staged(&mut self, sync: bool) -> Result<(), Error> {
@@ -268,6 +271,7 @@ impl PartitionLog {
     /// Makes everything written so far durable. Waits for syncs that are running.
     fn sync_all(&mut self) -> Result<(), Error> {
         self.complete_epochs()?;
+        self.active.sync_gaps(&self.files, &self.dir)?;
         if !self.names_durable {
             sync_names(&self.files, &self.dir, self.active.segment.base)?;
             (self.names_durable, self.epochs_durable) = (true, true);

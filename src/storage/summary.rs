@@ -3,7 +3,10 @@
 //!
 //! Gaps between offsets can be real: compaction leaves them, and mirrors and followers copy them.
 //! Only the summary distinguishes such a gap from a damaged base offset. So it is written before a
-//! batch that follows a gap, and otherwise together with the indexes.
+//! batch that follows a gap and synced with it, and otherwise written together with the indexes.
+//!
+//! Compaction and truncation put other batches under a segment's name. So a summary names the last
+//! batch that it describes, and says nothing about a file that does not have that batch.
 //!
 //! Kafka has no such file. `<base>.summary` is big-endian, and −1 stands for an unknown checksum:
 //!
@@ -12,18 +15,21 @@
 //! | 8 | bytes of batches that it describes, from the segment's start |
 //! | 8 | the offset after these batches |
 //! | 8 | checksum of their gaps; 0 if there are none |
+//! | 8 each | the position and the CRC of the last of these batches; −1 if there is none |
 //! | 8 | the last timestamp of the time index |
 //! | 8 each | CRC-32C of the offset index, the time index and the transaction index |
 //! | 4 | CRC-32C of everything before this field |
+
+use std::path::Path;
 
 use protocol::batch::{BatchHeader, crc32c};
 use protocol::ids::{Offset, TimestampMs};
 
 use crate::error::Error;
 use crate::scan::size_of_batch;
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentFile};
 
-const FIELDS: usize = 7;
+const FIELDS: usize = 9;
 const UNKNOWN: i64 = -1;
 const NO_GAPS: Option<u32> = Some(0);
 
@@ -54,20 +60,29 @@ pub(crate) struct Extent {
     /// A checksum of where each gap begins and ends. `None` if computing it would take a scan of
     /// the segment, as after the truncation of one with gaps.
     gaps: Option<u32>,
+    pub(crate) last_batch: Option<BatchIdentity>,
+}
+
+/// Identifies a batch of a segment without relying on its offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BatchIdentity {
+    pub(crate) position: u64,
+    pub(crate) crc: u32,
 }
 
 impl Extent {
     /// No batches, in the segment that starts at `base`.
     pub(crate) fn empty(base: Offset) -> Self {
-        Self { bytes: 0, next_offset: base, gaps: NO_GAPS }
+        Self { bytes: 0, next_offset: base, gaps: NO_GAPS, last_batch: None }
     }
 
-    /// The first `bytes` of a segment, which end before `next_offset`. `whole` describes at least
+    /// The first `bytes` of a segment, which end with the batch `last`. `whole` describes at least
     /// these bytes, if it is known.
-    pub(crate) fn part_of(whole: Option<Self>, bytes: u64, next_offset: Offset) -> Self {
+    pub(crate) fn part_of(whole: Option<Self>, bytes: u64, last: &BatchHeader) -> Self {
         let known = whole.filter(|whole| whole.bytes == bytes || !whole.may_have_gaps());
-        let gaps = if bytes == 0 { NO_GAPS } else { known.and_then(|whole| whole.gaps) };
-        Self { bytes, next_offset, gaps }
+        let gaps = known.and_then(|whole| whole.gaps);
+        let last_batch = BatchIdentity { position: bytes - size_of_batch(last), crc: last.crc };
+        Self { bytes, next_offset: last.next_offset(), gaps, last_batch: Some(last_batch) }
     }
 
     /// Adds the next batch. Returns whether it follows a gap.
@@ -77,6 +92,7 @@ impl Extent {
             let fields = [i64::from(earlier), self.next_offset.0, header.base_offset.0];
             self.gaps = Some(crc32c(fields.map(i64::to_be_bytes).as_flattened()).max(1));
         }
+        self.last_batch = Some(BatchIdentity { position: self.bytes, crc: header.crc });
         self.bytes += size_of_batch(header);
         self.next_offset = header.next_offset();
         follows_gap
@@ -86,10 +102,16 @@ impl Extent {
         self.gaps != NO_GAPS
     }
 
-    /// Whether both can describe the same batches.
+    /// Whether both describe the same batches, perhaps at different offsets.
+    fn has_batches_of(&self, other: &Self) -> bool {
+        (self.bytes, self.last_batch) == (other.bytes, other.last_batch)
+    }
+
+    /// Whether both can describe the same batches at the same offsets.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let gaps = self.gaps.zip(other.gaps);
-        (self.bytes, self.next_offset) == (other.bytes, other.next_offset)
+        self.has_batches_of(other)
+            && self.next_offset == other.next_offset
             && gaps.is_none_or(|(one, other)| one == other)
     }
 }
@@ -103,6 +125,8 @@ impl Summary {
             extent.bytes.cast_signed(),
             extent.next_offset.0,
             checksum(extent.gaps),
+            extent.last_batch.map_or(UNKNOWN, |last| last.position.cast_signed()),
+            checksum(extent.last_batch.map(|last| last.crc)),
             indexes.map_or(TimestampMs::NONE, |indexes| indexes.max_timestamp).0,
             checksum(indexes.map(|indexes| indexes.offsets)),
             checksum(indexes.map(|indexes| indexes.times)),
@@ -120,10 +144,11 @@ impl Summary {
             return None;
         }
         let fields: [[u8; 8]; FIELDS] = content.as_chunks::<8>().0.try_into().ok()?;
-        let [bytes, next_offset, gaps, max_timestamp, offsets, times, aborted] =
+        let [bytes, next_offset, gaps, position, crc, max_timestamp, offsets, times, aborted] =
             fields.map(i64::from_be_bytes);
-        let [gaps, offsets, times, aborted] =
-            [gaps, offsets, times, aborted].map(|field| u32::try_from(field).ok());
+        let [gaps, crc, offsets, times, aborted] =
+            [gaps, crc, offsets, times, aborted].map(|field| u32::try_from(field).ok());
+        let last_batch = crc.map(|crc| BatchIdentity { position: position.cast_unsigned(), crc });
         let max_timestamp = TimestampMs(max_timestamp);
         let indexes = match (offsets, times, aborted) {
             (Some(offsets), Some(times), Some(aborted)) => {
@@ -132,7 +157,7 @@ impl Summary {
             _ => None,
         };
         let (bytes, next_offset) = (bytes.cast_unsigned(), Offset(next_offset));
-        Some(Self { extent: Extent { bytes, next_offset, gaps }, indexes })
+        Some(Self { extent: Extent { bytes, next_offset, gaps, last_batch }, indexes })
     }
 }
 
@@ -170,7 +195,7 @@ impl Order {
             )));
         }
         self.seen.add(header);
-        match self.recorded.filter(|recorded| recorded.bytes == self.seen.bytes) {
+        match self.recorded.filter(|recorded| recorded.has_batches_of(&self.seen)) {
             Some(recorded) if !recorded.agrees_with(&self.seen) => Err(contradiction(segment)),
             Some(_) | None => Ok(()),
         }
@@ -179,5 +204,6 @@ impl Order {
 
 /// The error for a segment whose batches do not match its summary.
 pub(crate) fn contradiction(segment: &Segment) -> Error {
-    segment.damaged("the offsets of its batches differ from those that its .summary file records")
+    let summary = SegmentFile::Summary.path(Path::new(""), segment.base);
+    segment.damaged(format!("its batches differ from those that {} records", summary.display()))
 }

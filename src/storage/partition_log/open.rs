@@ -125,16 +125,23 @@ impl Opening {
             names = list(&files, &dir)?;
         }
         let (mut listing, orphan) = tidy_directory(&files, &dir, names)?;
-        if checkpoint.stop != Stop::Unclean
-            && breaks::end_at_first(&files, &dir, &mut listing.bases, orphan)?
-        {
+        let is_broken = checkpoint.stop != Stop::Unclean
+            && breaks::end_at_first(&files, &dir, &mut listing.bases, orphan)?;
+        if is_broken {
             listing.others = None;
             checkpoint.stop = Stop::Killed;
         }
         let epochs = if has_epochs { load_epochs(&files, &dir)? } else { Some(Epochs::new()) };
         let rewrite = self.sync_failed && checkpoint.stop != Stop::Clean;
-        let recovered =
+        let mut recovered =
             RecoveredLog::of(&files, &dir, &config, &checkpoint, listing, epochs, rewrite)?;
+        // Above the checkpoints, nothing else shows the loss.
+        if is_broken && self.log_end_min <= Some(recovered.log_end) {
+            let (dir, end) = (dir.display(), recovered.log_end);
+            recovered
+                .damage
+                .get_or_insert_with(|| format!("{dir} lacks records from offset {end}"));
+        }
         Ok(RecoveredLog { has_compaction, ..recovered })
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
-use self::verify::{RecordedGaps, Summaries, read_summaries};
+use self::verify::{Summaries, read_summaries};
 use super::aborts::{read_aborted, replace_aborted};
 use super::listing::Listing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
@@ -68,8 +68,7 @@ impl RecoveredLog {
         let log_start = checkpoint.log_start.unwrap_or(first).max(first);
         let aborted = read_all_aborted(files, dir, &listing)?;
         let may_lack_end = checkpoint.stop == Stop::Unclean;
-        let recorded_epochs =
-            epochs.clone().filter(|all| !may_lack_end && !all.entries().is_empty());
+        let recorded_epochs = epochs.clone().filter(|all| !all.entries().is_empty());
         let mut walk = Walk {
             summaries: read_summaries(files, dir, &listing)?,
             recorded_epochs,
@@ -85,6 +84,7 @@ impl RecoveredLog {
             next_offset: first,
             last_epoch: LeaderEpoch::NONE,
             may_lack_end,
+            known_end: checkpoint.log_end_min(),
             clean_end: checkpoint.recovery_point.filter(|_| checkpoint.stop == Stop::Clean),
             rewrite_from: rewrite.then(|| checkpoint.recovery_point.unwrap_or(first)),
             damage: None,
@@ -168,6 +168,8 @@ struct Walk<'a> {
     last_epoch: LeaderEpoch,
     /// Whether a power cut may have taken the log's end.
     may_lack_end: bool,
+    /// The checkpoints say that the log has reached this offset.
+    known_end: Option<Offset>,
     /// Where the log ended at a clean stop.
     clean_end: Option<Offset>,
     /// Batches from here on are written again: see [`super::Opening::sync_failed`].
@@ -331,23 +333,18 @@ impl Walk<'_> {
         let bytes = self.size_of(base)?;
         let indexes = Some(Indexes::new(base));
         let segment = Segment::new(self.dir, base, bytes, TimestampMs::NONE, indexes);
-        for file in [SegmentFile::OffsetIndex, SegmentFile::TimeIndex] {
-            if self.listing.may_have(base, file) {
-                remove(self.files, &file.path(self.dir, base))?;
-            }
-        }
         self.next_offset = self.next_offset.max(base);
         let mut active = ActiveSegment::over(Arc::clone(&segment));
         let mut aborted = AbortedTransactions::new();
         let mut scan = Scan::whole(&segment, self.files, 0, bytes);
-        let gaps = self.recorded_gaps(&segment, end);
+        let gaps = self.recorded_gaps(&segment)?;
         let summary = self.summary(base);
         let fault = loop {
             if summary.is_some_and(|summary| summary.extent.agrees_with(&active.extent())) {
                 segment.set_summary(summary);
             }
             match self.next_good(&mut scan, end, gaps) {
-                Ok(None) => break None,
+                Ok(None) => break self.missing_end(&active, end)?,
                 Ok(Some((found, bytes))) => {
                     self.accept(&segment, &found, &bytes)?;
                     active.note(&found.header, self.config);
@@ -360,13 +357,11 @@ impl Walk<'_> {
                 Err(error) => return Err(error),
             }
         };
-        let is_unconfirmed = self.summaries.contains_key(&base) && segment.summary().is_none();
-        // The summary does not say which batch has moved, so none of them can be kept.
-        if let RecordedGaps::In(recorded) = gaps
-            && is_unconfirmed
-            && (fault.is_none() || recorded.extent.bytes <= active.bytes())
-        {
-            return Err(summary::contradiction(&segment));
+        let is_unconfirmed = self.check_summary(&active, gaps, fault.is_none())?;
+        for file in [SegmentFile::OffsetIndex, SegmentFile::TimeIndex] {
+            if self.listing.may_have(base, file) {
+                remove(self.files, &file.path(self.dir, base))?;
+            }
         }
         if let Some(error) = &fault {
             let (path, kept) = (segment.path(), active.bytes());
@@ -527,6 +522,7 @@ impl Walk<'_> {
             indexes.offsets.last().map_or(0, |entry| u64::from(entry.position))
         })?;
         let mut scan = Scan::headers(&segment, self.files, from, bytes, ReadMode::MayBlock);
+        let mut last = None;
         while let Some(found) = scan.next()? {
             self.check_follows(&found.header)?;
             // A newer epoch has the whole log checked, since the file may be an older copy.
@@ -537,8 +533,9 @@ impl Walk<'_> {
             self.last_epoch = found.header.leader_epoch;
             active.note_timestamp(&found.header);
             active.note_last(&found.header, found.position);
+            last = Some(found.header);
         }
-        active.end_at(self.next_offset);
+        active.end_with(last.as_ref());
         if summary.is_some_and(|summary| !summary.extent.agrees_with(&active.extent())) {
             return Err(summary::contradiction(&segment));
         }

@@ -26,10 +26,13 @@ struct TruncationPoint {
     segment: usize,
     position: u64,
     log_end: Offset,
+    /// No record below this is removed. It is above `log_end` if a gap lies between them.
+    removed_from: Offset,
 }
 
 impl PartitionLog {
-    /// Truncates the log to `to`. If that is inside a batch, the whole batch is removed.
+    /// Truncates the log to `to`. If that is inside a batch, the whole batch is removed. So is a
+    /// gap before the first removed batch: the leader may have records there.
     pub(crate) fn truncate(&mut self, to: Offset, follows: Follows) -> Result<Truncated, Error> {
         self.flush()?;
         self.check_open()?;
@@ -53,7 +56,8 @@ impl PartitionLog {
             Follows::Source => end,
         };
         let reaches = self.compaction.reaches();
-        let starts_over = reaches.iter().any(|reach| reach.forbids_truncation(log_end, committed));
+        let starts_over =
+            reaches.iter().any(|reach| reach.forbids_truncation(point.removed_from, committed));
         let applied = if starts_over {
             tracing::info!(
                 log = %self.id, %to, %end,
@@ -135,25 +139,32 @@ impl PartitionLog {
         let at = after.checked_sub(1).expect("the log start is in a segment");
         let segment = &segments[at];
         let hint = segment.with_indexes(&self.files, ReadMode::MayBlock, |indexes| {
-            indexes.offsets.lookup(to).map_or(0, |entry| u64::from(entry.position))
+            // The scan must pass the last batch that stays.
+            indexes.offsets.lookup(Offset(to.0 - 1)).map_or(0, |entry| u64::from(entry.position))
         })?;
         let bytes = segment.bytes();
         let mut scan = Scan::headers(segment, &self.files, hint, bytes, ReadMode::MayBlock);
-        let point = match scan.seek(to)? {
-            None => TruncationPoint { segment: at, position: bytes, log_end: to },
-            Some(found) => {
-                let log_end = to.min(found.header.base_offset).max(start);
-                TruncationPoint { segment: at, position: found.position, log_end }
+        let (mut position, mut kept_end) = (hint, segment.base);
+        let mut removed_from = to;
+        while let Some(found) = scan.next()? {
+            if found.header.last_offset() >= to {
+                removed_from = to.min(found.header.base_offset).max(start);
+                break;
             }
-        };
-        Ok(point)
+            (position, kept_end) = (found.end(), found.header.next_offset());
+        }
+        if hint > 0 && position == hint {
+            return Err(segment.damaged(format!("the batch at position {hint} is not as indexed")));
+        }
+        let log_end = kept_end.max(segment.base).max(start);
+        Ok(TruncationPoint { segment: at, position, log_end, removed_from })
     }
 
     /// The number of records that a truncation removes, or of offsets for a long or damaged tail.
     fn records_after(&self, point: &TruncationPoint) -> u64 {
         let is_short = self.bytes_after(point) <= COUNTED_BYTES_MAX;
         let counted = is_short.then(|| self.count_records(point).ok()).flatten();
-        counted.unwrap_or(u64::try_from(self.next_offset.since(point.log_end)).unwrap_or(0))
+        counted.unwrap_or(u64::try_from(self.next_offset.since(point.removed_from)).unwrap_or(0))
     }
 
     fn bytes_after(&self, point: &TruncationPoint) -> u64 {
@@ -234,12 +245,12 @@ impl PartitionLog {
             indexes.offsets.last().map_or(0, |entry| u64::from(entry.position))
         })?;
         let mut scan = Scan::headers(&segment, &self.files, from, end, ReadMode::MayBlock);
-        let mut next_offset = segment.base;
+        let mut last = None;
         while let Some(found) = scan.next()? {
             self.active.note_timestamp(&found.header);
-            next_offset = found.header.next_offset();
+            last = Some(found.header);
         }
-        self.active.end_at(next_offset);
+        self.active.end_with(last.as_ref());
         Ok(())
     }
 
@@ -256,7 +267,8 @@ impl PartitionLog {
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let all = TruncationPoint { segment: 0, position: 0, log_end: self.view.log_start() };
+        let log_end = self.view.log_start();
+        let all = TruncationPoint { segment: 0, position: 0, log_end, removed_from: log_end };
         let records_truncated = self.records_after(&all);
         self.changed = true;
         self.note_lost(self.next_offset, start, follows);
@@ -292,7 +304,9 @@ impl PartitionLog {
         } else {
             let kept = segments.partition_point(|segment| segment.base < log_end) - 1;
             let position = segments[kept].bytes();
-            self.apply_truncation(&TruncationPoint { segment: kept, position, log_end })
+            let point =
+                TruncationPoint { segment: kept, position, log_end, removed_from: log_end };
+            self.apply_truncation(&point)
         };
         self.or_close(applied)?;
         self.check_in_debug();

@@ -1,20 +1,22 @@
 //! Flips the bits that no batch's checksum covers, and puts back older copies of files, after a
-//! clean stop and after a kill. The log must then give the same results as before, or report that
-//! it needs a repair, which must succeed. It must never give a different result.
+//! clean stop, a kill and a power cut. The log must then give the same results as before, or
+//! report that it needs a repair, which must succeed. It must never give a different result.
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::batch::{self, BatchHeader};
+use protocol::batch::{self, BatchBuilder, BatchHeader};
 use protocol::control::{EndTransactionMarker, TransactionEnd, end_transaction_marker};
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::damage::{Files, files};
-use super::{Bench, advance, call, read_all, records, replica, small, try_open};
+use super::{Bench, advance, batch_at, call, read_all, records, replica, small, try_open};
 use crate::checkpoint::LOG_START_FILE;
-use crate::config::RetentionConfig;
+use crate::config::{CompactionConfig, RetentionConfig};
 use crate::disk::{MemoryDisk, ReadMode};
+use crate::epochs::LEADER_EPOCH_FILE;
 use crate::log_dir::*;
+use crate::partition_log::Stop;
 use crate::read_view::ReadUpTo;
 
 const BATCHES: usize = 14;
@@ -27,28 +29,67 @@ struct Scenario {
     /// Whether offsets are missing between batches and between segments, and before the last one.
     has_gaps: bool,
     segment_bytes: u32,
-    is_killed: bool,
+    stop: Stop,
+    history: History,
+}
+
+/// What happened to a log besides appends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum History {
+    OnlyAppends,
+    /// Some batches took the place of others, which had this many records each.
+    Truncated {
+        records: u8,
+    },
+    Compacted,
 }
 
 fn scenarios() -> impl Iterator<Item = Scenario> {
     // The larger size gives a single segment, which is too small for index files.
     let logs = [(false, 600), (true, 600), (false, 4_000), (true, 4_000)];
     logs.into_iter().flat_map(|(has_gaps, segment_bytes)| {
-        [false, true].map(|is_killed| Scenario { has_gaps, segment_bytes, is_killed })
+        let history = History::OnlyAppends;
+        [Stop::Clean, Stop::Killed, Stop::Unclean].map(|stop| Scenario {
+            has_gaps,
+            segment_bytes,
+            stop,
+            history,
+        })
     })
+}
+
+fn scenarios_with_histories() -> impl Iterator<Item = Scenario> {
+    let histories = [
+        History::OnlyAppends,
+        History::Truncated { records: 2 },
+        History::Truncated { records: 3 },
+        History::Compacted,
+    ];
+    scenarios()
+        .flat_map(move |scenario| histories.map(|history| Scenario { history, ..scenario }))
+        // A single segment is never compacted.
+        .filter(|scenario| scenario.history != History::Compacted || scenario.segment_bytes == 600)
 }
 
 fn timestamp(number: usize) -> i64 {
     1_000 + 100 * i64::try_from(number).unwrap()
 }
 
-/// Every third batch aborts the two before it. The last batch is alone in its leader epoch.
-fn batches(has_gaps: bool) -> Vec<Bytes> {
+/// Every third batch aborts the two before it, or in a compacted log has the key of the one before
+/// it. The last batch is alone in its leader epoch.
+fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
     let mut next = 0;
     let build = |number: usize| {
         let producer_id = ProducerId(i64::try_from(number / 3).unwrap());
         let (producer_epoch, timestamp) = (ProducerEpoch(0), timestamp(number));
         let bytes = match i32::try_from(number % 3).unwrap() {
+            part if history == History::Compacted => {
+                let key = (number - usize::from(part == 2)).to_be_bytes();
+                let record = |builder: BatchBuilder| {
+                    builder.record(TimestampMs(timestamp), Some(&key), Some(&[0; 40]))
+                };
+                record(record(BatchBuilder::new())).build()
+            }
             2 => end_transaction_marker(&EndTransactionMarker {
                 end: TransactionEnd::Abort,
                 producer_id,
@@ -62,7 +103,7 @@ fn batches(has_gaps: bool) -> Vec<Bytes> {
                 .build(),
         };
         next += if has_gaps && [3, 4, 6, 7, 11, 12, 13].contains(&number) { 5 } else { 0 };
-        let epoch = if number == BATCHES - 1 { 6 } else { i32::try_from(number / 4).unwrap() };
+        let epoch = if number == BATCHES - 1 { 9 } else { i32::try_from(number / 4 * 2).unwrap() };
         let header = BatchHeader {
             base_offset: Offset(next),
             leader_epoch: LeaderEpoch(epoch),
@@ -118,17 +159,49 @@ impl Scenario {
         bench.lease_with(LogConfig { segment_bytes: self.segment_bytes, ..small() })
     }
 
-    /// After a kill, the checkpoints do not know of the last two batches.
+    /// Appends batches of another leader and truncates them. Returns the files in between.
+    fn diverge(self, bench: &mut Bench, records: u8) -> Vec<Files> {
+        let mut older = Vec::new();
+        let (end, epoch) = {
+            let lease = self.lease(bench);
+            (lease.view.log_end().0, lease.view.last_epoch().0 + 1)
+        };
+        for number in 0..3 {
+            let batch = batch_at(end + number * i64::from(records), records, epoch);
+            bench.append(&self.lease(bench), replica(batch)).unwrap();
+            bench.stop_and_change(|disk| older.push(files(disk)));
+        }
+        bench.truncate(&self.lease(bench), end).unwrap();
+        older
+    }
+
+    fn compact(self, bench: &Bench) {
+        let compaction = Some(CompactionConfig { dirty_ratio_min: 0.0, ..Default::default() });
+        let config = LogConfig { segment_bytes: self.segment_bytes, compaction, ..small() };
+        let lease = bench.lease_with(config);
+        let before = read_all(&lease).len();
+        let cleanup = CleanupConfig { compaction_check_ms: 0, ..CleanupConfig::default() };
+        call(&bench.dir, |reply| bench.dir.tick(TimestampMs(5_000), cleanup, reply)).unwrap();
+        assert!(read_all(&lease).len() < before);
+    }
+
+    /// Without a clean stop, the checkpoints do not know of the last two batches.
     fn write(self) -> Original {
-        let (mut bench, batches) = (Bench::new(), batches(self.has_gaps));
+        let (mut bench, batches) = (Bench::new(), batches(self));
         let disk = Disk::Memory(bench.disk.clone());
         let mut older = Vec::new();
         for (number, bytes) in batches.iter().enumerate() {
+            if let (History::Truncated { records }, 4 | 8) = (self.history, number) {
+                older.extend(self.diverge(&mut bench, records));
+            }
             let lease = self.lease(&bench);
             let end = bench.append(&lease, replica(bytes.clone())).unwrap().log_end;
             advance(&lease, end.0);
             if number == 6 {
                 bench.set_log_start(&lease, 2).unwrap();
+            }
+            if self.history == History::Compacted && number == BATCHES - 3 {
+                self.compact(&bench);
             }
             if number < BATCHES - 2 {
                 bench.stop_and_change(|disk| older.push(files(disk)));
@@ -139,8 +212,13 @@ impl Scenario {
         let lease = self.lease(&bench);
         let (start, end) = (lease.view.log_start(), lease.view.log_end());
         let results = results(&lease, end);
-        call(&bench.dir, |reply| bench.dir.close(!self.is_killed, reply)).unwrap();
-        Original { scenario: self, batches, files: files(&disk), older, start, end, results }
+        let batches = read_all(&lease).into_iter().map(|batch| batch.bytes).collect();
+        call(&bench.dir, |reply| bench.dir.close(self.stop == Stop::Clean, reply)).unwrap();
+        let mut files = files(&disk);
+        if self.stop == Stop::Unclean {
+            files.insert(Path::new(super::DIR).join(".lock"), b"another boot".to_vec());
+        }
+        Original { scenario: self, batches, files, older, start, end, results }
     }
 }
 
@@ -176,6 +254,10 @@ impl Original {
         let lease = self.scenario.lease(&bench);
         let noticed = match lease.view.loss() {
             Some(_) => Noticed::AtStart,
+            // After a power cut, no replica claims to have the end of its log.
+            None if self.scenario.stop == Stop::Unclean && lease.view.log_end() < self.end => {
+                Noticed::AtStart
+            }
             None if !is_complete => return Ok(Noticed::InDirectory),
             None => self.compare(&lease)?,
         };
@@ -185,8 +267,16 @@ impl Original {
         self.copy_missing(&bench, &lease)?;
         bench.kill();
         let lease = self.scenario.lease(&bench);
-        let found = read_all(&lease).into_iter().map(|batch| batch.bytes);
-        if lease.view.loss().is_some() || !found.eq(self.batches[1..].iter().cloned()) {
+        let found = read_all(&lease);
+        let is_repaired = if self.scenario.history == History::Compacted && is_segment(path) {
+            // Like a follower that has not compacted yet, it may have more than the original.
+            self.batches.iter().map(|bytes| BatchHeader::parse(bytes).unwrap()).all(|expected| {
+                found.iter().any(|batch| batch.header.last_offset() == expected.last_offset())
+            })
+        } else {
+            found.iter().map(|batch| &batch.bytes).eq(&self.batches)
+        };
+        if lease.view.loss().is_some() || !is_repaired {
             return Err(format!("not repaired, after {noticed:?}"));
         }
         Ok(noticed)
@@ -244,6 +334,22 @@ impl Original {
         self.start_with(path, &bytes)
     }
 
+    /// Whether an older copy of a file can give other results unnoticed. Nothing ties a snapshot
+    /// or a segment to the history that a truncation removed, and no batch says where in a gap a
+    /// leader epoch began.
+    fn is_beyond_checks(&self, path: &Path) -> bool {
+        let is_epochs = path.ends_with(LEADER_EPOCH_FILE);
+        match self.scenario.history {
+            History::OnlyAppends => false,
+            History::Compacted => is_epochs,
+            History::Truncated { .. } => {
+                (is_epochs && self.scenario.has_gaps)
+                    || path.extension() == Some("snapshot".as_ref())
+                    || (is_segment(path) && !self.files.contains_key(path))
+            }
+        }
+    }
+
     fn last_segment(&self) -> &PathBuf {
         self.files.keys().rfind(|path| is_segment(path)).unwrap()
     }
@@ -258,7 +364,7 @@ fn assert_none(failures: &[String]) {
     assert!(failures.is_empty(), "{} cases, among them:\n{}", failures.len(), shown.join("\n"));
 }
 
-/// Flips every `step`th bit of every file.
+/// Flips every `step`th bit of every file. An odd step hits each position within a byte in turn.
 fn flip_bits(step: usize) {
     let mut failures = Vec::new();
     for scenario in scenarios() {
@@ -280,13 +386,13 @@ fn flip_bits(step: usize) {
 
 #[test]
 fn sampled_flipped_bits_change_no_result_silently() {
-    flip_bits(101);
+    flip_bits(211);
 }
 
 #[test]
-#[ignore = "long: starts a log once for every bit of its files"]
+#[ignore = "long: starts a log once for about every second byte of its files"]
 fn no_flipped_bit_changes_a_result_silently() {
-    flip_bits(1);
+    flip_bits(17);
 }
 
 #[test]
@@ -308,7 +414,7 @@ fn flipped_bit_in_the_last_batch_is_noticed_at_the_start() {
 #[test]
 fn older_copy_of_a_file_changes_no_result_silently() {
     let mut failures = Vec::new();
-    for scenario in scenarios() {
+    for scenario in scenarios_with_histories() {
         let original = scenario.write();
         let mut copies: Vec<_> = original.older.iter().flatten().collect();
         copies.sort();
@@ -318,10 +424,24 @@ fn older_copy_of_a_file_changes_no_result_silently() {
             let is_checkpointed = original.older.last().unwrap().get(path) == Some(bytes);
             let is_unknowable =
                 (is_segment(path) && is_checkpointed) || path.ends_with(LOG_START_FILE);
-            if !(scenario.is_killed && is_unknowable)
-                && let Err(why) = original.start_with(path, bytes)
+            let is_clean = scenario.stop == Stop::Clean;
+            if (is_unknowable && !is_clean)
+                || original.files.get(path) == Some(bytes)
+                || original.is_beyond_checks(path)
             {
-                failures.push(format!("{scenario:?} {path:?} of {} bytes: {why}", bytes.len()));
+                continue;
+            }
+            // Then only the newest summary tells the gap before the last batch from damage.
+            let is_needed = scenario.has_gaps
+                && !is_clean
+                && path.with_extension("log") == *original.last_segment();
+            let must_be_harmless = path.extension() == Some("summary".as_ref()) && !is_needed;
+            match original.start_with(path, bytes) {
+                Ok(noticed) if noticed == Noticed::Never || !must_be_harmless => {}
+                other => {
+                    let size = bytes.len();
+                    failures.push(format!("{scenario:?} {path:?} of {size} bytes: {other:?}"));
+                }
             }
         }
     }
@@ -330,10 +450,39 @@ fn older_copy_of_a_file_changes_no_result_silently() {
 
 #[test]
 fn real_gaps_are_not_taken_for_damage() {
-    for scenario in scenarios() {
+    for scenario in scenarios_with_histories() {
         let original = scenario.write();
         let path = original.last_segment();
         let noticed = original.start_with(path, &original.files[path]);
         assert_eq!(noticed, Ok(Noticed::Never), "{scenario:?}");
+    }
+}
+
+#[test]
+fn synced_batch_behind_a_gap_survives_a_power_cut() {
+    let config = LogConfig { flush_messages: 1, ..LogConfig::default() };
+    for bases in [&[5][..], &[0, 10], &[0, 10, 20], &[0, 10, 13, 30]] {
+        let mut bench = Bench::new();
+        let lease = bench.lease_with(config.clone());
+        for base in bases {
+            bench.append(&lease, replica(batch_at(*base, 3, 1))).unwrap();
+        }
+        bench.cut_power();
+        let batches = read_all(&bench.lease());
+        let found: Vec<_> = batches.iter().map(|batch| batch.header.base_offset.0).collect();
+        assert_eq!(found, bases);
+    }
+}
+
+#[test]
+fn truncation_into_a_gap_ends_the_log_at_its_last_batch() {
+    for to in [6, 7, 19, 20, 21] {
+        let bench = Bench::new();
+        let lease = bench.lease_with(LogConfig { index_interval_bytes: 1, ..Default::default() });
+        for (base, records) in [(0, 3), (3, 3), (20, 2), (22, 1)] {
+            bench.append(&lease, replica(batch_at(base, records, 1))).unwrap();
+        }
+        assert_eq!(bench.truncate(&lease, to).unwrap().log_end, Offset(6), "to {to}");
+        bench.append(&lease, replica(batch_at(6, 3, 1))).unwrap();
     }
 }

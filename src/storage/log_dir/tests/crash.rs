@@ -101,14 +101,17 @@ impl Model {
         self.end = batch.0.next;
     }
 
-    fn truncate(&mut self, to: i64) {
+    fn truncate(&mut self, to: i64, found: Offset) {
         if to >= self.end {
             return;
         }
-        let inside = self.batches.iter().find(|batch| batch.base < to && to < batch.next);
-        let end = inside.map_or(to, |batch| batch.base).max(self.start);
-        self.batches.retain(|batch| batch.base < to && batch.next <= to);
-        self.end = end;
+        let inside = self.batches.iter().find(|batch| batch.base <= to && to < batch.next);
+        let end_max = inside.map_or(to, |batch| batch.base).max(self.start);
+        self.batches.retain(|batch| batch.next <= to);
+        let last = self.batches.last().map_or(self.start, |batch| batch.next.max(self.start));
+        // A gap is removed too, unless a segment begins in it or at its end.
+        assert!((last..=end_max).contains(&found.0), "{found} is outside {last}..={end_max}");
+        self.end = found.0;
         self.epoch = self.batches.last().map_or(0, |_| self.epoch);
     }
 }
@@ -192,8 +195,8 @@ impl Run {
             }
             Step::Truncate(part) => {
                 let to = self.part(*part);
-                self.bench.truncate(&self.lease, to)?;
-                self.model.truncate(to);
+                let truncated = self.bench.truncate(&self.lease, to)?;
+                self.model.truncate(to, truncated.log_end);
             }
             Step::Reset(beyond) => {
                 let start = self.model.end + i64::from(*beyond);

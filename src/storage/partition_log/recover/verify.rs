@@ -2,7 +2,8 @@
 //!
 //! A batch's checksum covers neither its base offset, its length nor its leader epoch. But a new
 //! epoch reaches the epochs file before its first batch is written, and a gap reaches the
-//! segment's summary first. So unless the power was cut, a batch that contradicts them is damaged.
+//! segment's summary first, and both are synced with the batch. So a batch that contradicts them
+//! is damaged, or was not yet durable when the power was cut. Either way the log ends before it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,14 +14,15 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{NO_END, Walk};
 use crate::aborted::AbortedTransactions;
+use crate::active_segment::ActiveSegment;
 use crate::disk::ReadMode;
 use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::partition_log::listing::Listing;
 use crate::scan::{FoundBatch, Scan, size_of_batch};
-use crate::segment::{Segment, SegmentFile, read_file};
-use crate::summary::Summary;
+use crate::segment::{Indexes, Segment, SegmentFile, read_file};
+use crate::summary::{self, Summary};
 
 /// The summaries that exist, by segment; `None` for one that is unusable.
 pub(super) type Summaries = BTreeMap<Offset, Option<Summary>>;
@@ -46,7 +48,7 @@ pub(super) fn read_summaries(
 pub(super) enum RecordedGaps {
     /// Any gap may be real.
     Unknown,
-    /// The segment has no summary, so none was written.
+    /// No gap was recorded.
     None,
     /// Those of the batches that the summary describes, and none after them.
     In(Summary),
@@ -80,18 +82,87 @@ impl Walk<'_> {
         Ok(None)
     }
 
-    /// What is known about the gaps of a segment, whose batches end at or below `end`.
-    pub(super) fn recorded_gaps(&self, segment: &Segment, end: Offset) -> RecordedGaps {
-        match self.summaries.get(&segment.base) {
-            _ if self.may_lack_end => RecordedGaps::Unknown,
+    /// What is known about the gaps of a segment.
+    pub(super) fn recorded_gaps(&self, segment: &Segment) -> Result<RecordedGaps, Error> {
+        Ok(match self.summaries.get(&segment.base) {
             None => RecordedGaps::None,
-            Some(None) => RecordedGaps::Unknown,
-            // A write or a truncation was interrupted.
-            Some(Some(summary)) if end == NO_END && summary.extent.bytes > segment.bytes() => {
-                RecordedGaps::Unknown
+            Some(Some(summary)) if self.belongs_to(summary, segment)? => {
+                RecordedGaps::In(*summary)
             }
-            Some(Some(summary)) => RecordedGaps::In(*summary),
+            // A sync of a batch behind a gap would have left a summary with gaps.
+            Some(Some(summary)) if self.may_lack_end && !summary.extent.may_have_gaps() => {
+                RecordedGaps::None
+            }
+            Some(Some(_) | None) => RecordedGaps::Unknown,
+        })
+    }
+
+    /// Whether the segment has the last batch that the summary describes. If not, a write or a
+    /// truncation was interrupted, or one of the two files is an older copy.
+    fn belongs_to(&self, summary: &Summary, segment: &Segment) -> Result<bool, Error> {
+        let Some(last) = summary.extent.last_batch else { return Ok(true) };
+        let mut bytes = [0; batch::HEADER_BYTES];
+        let filled = segment.read_at(self.files, last.position, &mut bytes, ReadMode::MayBlock)?;
+        Ok(summary.extent.bytes <= segment.bytes()
+            && BatchHeader::parse(&bytes[..filled]).is_ok_and(|header| header.crc == last.crc))
+    }
+
+    /// The fault of a segment whose batches are all good, if it was sealed with a different end.
+    /// The next segment begins at `end`.
+    pub(super) fn missing_end(
+        &self,
+        checked: &ActiveSegment,
+        end: Offset,
+    ) -> Result<Option<Error>, Error> {
+        let (segment, found) = (&checked.segment, checked.extent());
+        if end == NO_END || segment.summary().is_some() {
+            return Ok(None);
         }
+        let summary = self.summary(segment.base);
+        let indexes = Indexes::load(self.files, self.dir, segment.base, u64::MAX, summary)?;
+        Ok(match summary {
+            // The indexes decide which of the two files is the older copy.
+            Some(Summary { extent, indexes: checksums }) => {
+                let [recorded_end, found_end] = [extent, found]
+                    .map(|one| (one.next_offset, one.last_batch.map(|last| last.position)));
+                (checksums.is_some() && indexes.is_some() && recorded_end != found_end)
+                    .then(|| summary::contradiction(segment))
+            }
+            // A sync of the sealed segment would have left its summary and its indexes.
+            None => {
+                let may_be_unsynced = self.may_lack_end && self.known_end < Some(end);
+                (may_be_unsynced && indexes.is_none() && found.next_offset < end)
+                    .then(|| segment.damaged(format!("nothing confirms the gap before {end}")))
+            }
+        })
+    }
+
+    /// Compares the good batches of a segment with its summary. Returns whether the summary must
+    /// be replaced.
+    ///
+    /// # Errors
+    /// [`Error::CorruptBatch`] if it has these batches at other offsets. It does not say which
+    /// batch has moved, so none of them can be kept.
+    pub(super) fn check_summary(
+        &self,
+        checked: &ActiveSegment,
+        gaps: RecordedGaps,
+        is_whole: bool,
+    ) -> Result<bool, Error> {
+        let segment = &checked.segment;
+        if !self.summaries.contains_key(&segment.base) || segment.summary().is_some() {
+            return Ok(false);
+        }
+        if matches!(gaps, RecordedGaps::In(recorded) if recorded.extent.bytes <= checked.bytes()) {
+            return Err(summary::contradiction(segment));
+        }
+        if is_whole {
+            tracing::warn!(
+                path = %SegmentFile::Summary.path(self.dir, segment.base).display(),
+                "rebuilding a summary that does not describe its segment; the batches are intact"
+            );
+        }
+        Ok(true)
     }
 
     /// The next batch, if it is complete, undamaged and in its place.
@@ -179,8 +250,7 @@ impl Walk<'_> {
         Ok(BatchHeader::parse(&header[..filled]).ok())
     }
 
-    /// Whether a gap before a batch comes from a damaged base offset. After a power cut stale
-    /// bytes may follow, which prove nothing.
+    /// Whether a gap before a batch comes from a damaged base offset.
     fn is_misplaced(
         &self,
         scan: &mut Scan<'_>,
@@ -188,11 +258,15 @@ impl Walk<'_> {
         end: Offset,
         gaps: RecordedGaps,
     ) -> Result<bool, Error> {
-        if found.header.base_offset == self.next_offset || self.may_lack_end {
+        let next_offset = found.header.next_offset();
+        // This comes first: after a power cut, stale bytes may follow the last synced batch.
+        let is_recorded_end = matches!(gaps, RecordedGaps::In(Summary { extent, .. })
+            if (extent.bytes, extent.next_offset) == (found.end(), next_offset));
+        if found.header.base_offset == self.next_offset || is_recorded_end {
             return Ok(false);
         }
         let next = scan.peek()?;
-        if next.as_ref().is_some_and(|next| next.header.base_offset < found.header.next_offset()) {
+        if next.as_ref().is_some_and(|next| next.header.base_offset < next_offset) {
             return Ok(true);
         }
         Ok(match gaps {
@@ -201,7 +275,9 @@ impl Walk<'_> {
                 !extent.may_have_gaps()
             }
             // If a batch follows in order, it is the summary that is missing or an older copy.
-            RecordedGaps::None | RecordedGaps::In(_) => next.is_none() && end == NO_END,
+            RecordedGaps::None | RecordedGaps::In(_) => {
+                next.is_none() && end == NO_END && self.known_end != Some(next_offset)
+            }
         })
     }
 

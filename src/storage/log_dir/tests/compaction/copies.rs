@@ -62,7 +62,9 @@ fn truncation_also_empties_a_copy_of_a_compacted_log() {
             })
             .unwrap();
             let case = format!("{next} {committed} {origin:?} {follows:?}");
-            assert_eq!(truncated.log_end, Offset(expected), "{case}");
+            // The gap before the second batch is removed with it.
+            let log_end = if expected == next { 1 } else { expected };
+            assert_eq!(truncated.log_end, Offset(log_end), "{case}");
             assert_eq!(truncated.starts_over, expected < to, "{case}");
         }
     }
