@@ -189,7 +189,7 @@ mod tests {
     fn code_after(response: &ListMirrorsResponse, budget: &Account) -> i16 {
         let admitted = admit(&Response::from(response.clone()), 0, 5, budget).unwrap();
         let frame = Bytes::from(admitted.chunks.concat()).slice(PREFIX_BYTES..);
-        let (header, read) = read_response(frame, ApiKey::ListMirrors, 0).unwrap();
+        let (header, read) = read_response(frame, ApiKey::ListMirrors, 0, usize::MAX).unwrap();
         assert_eq!(header.correlation_id, 5);
         ListMirrorsResponse::try_from(read).unwrap().error_code
     }

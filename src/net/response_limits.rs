@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use protocol::Reader;
-use protocol::api::{ApiKey, Response, ResponseHeader};
+use protocol::api::{ApiKey, Response};
+use protocol::frame::read_response;
 
 use crate::budget::Account;
 use crate::framing::Frame;
@@ -63,9 +64,7 @@ fn decode(
     key: ApiKey,
     version: i16,
 ) -> Result<Response, protocol::Error> {
-    let mut input = Reader::new(frame).with_budget(budget);
-    ResponseHeader::decode(key, version, &mut input)?;
-    let response = Response::decode(key, version, &mut input)?;
+    let (_, response) = read_response(frame, key, version, budget)?;
     if matches!(&response, Response::Metadata(metadata) if metadata.brokers.len() > BROKERS_MAX) {
         return Err(protocol::Error::TooManyEntries { entries_max: BROKERS_MAX });
     }

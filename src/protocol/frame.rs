@@ -130,17 +130,21 @@ pub fn response_frame(
     Ok(out.freeze())
 }
 
-/// Decodes the response (without its prefix) to a request with this key and version.
+/// Decodes the response (without its prefix) to a request with this key and version. Its lists
+/// and names may take `bytes_max` of memory, and never more than a legal response of its size.
 ///
 /// # Errors
 ///
-/// If the bytes are not such a response.
+/// If the bytes are not such a response, or it needs more memory.
 pub fn read_response(
     frame: Bytes,
     key: ApiKey,
     version: i16,
+    bytes_max: usize,
 ) -> Result<(ResponseHeader, Response), Error> {
-    let mut input = Reader::new(frame).with_legal_budget();
+    let input = Reader::new(frame);
+    let budget = input.legal_budget().min(bytes_max);
+    let mut input = input.with_budget(budget);
     let header = ResponseHeader::decode(key, version, &mut input)?;
     Ok((header, Response::decode(key, version, &mut input)?))
 }
@@ -220,7 +224,8 @@ mod tests {
         assert_eq!(Request::decode(ApiKey::ApiVersions, 3, &mut input), Ok(request));
         let response = Response::from(ApiVersionsResponse::default());
         let frame = response_frame(&response, 3, 5).unwrap();
-        let read = read_response(frame.slice(PREFIX_BYTES..), ApiKey::ApiVersions, 3).unwrap();
+        let read = read_response(frame.slice(PREFIX_BYTES..), ApiKey::ApiVersions, 3, usize::MAX)
+            .unwrap();
         assert_eq!(read, (ResponseHeader { correlation_id: 5 }, response));
     }
 
@@ -233,6 +238,9 @@ mod tests {
         let topics = (0..10_000).map(topic).collect();
         let response = Response::from(StartMirrorTopicsResponse { topics, ..Default::default() });
         let frame = response_frame(&response, 0, 1).unwrap().slice(PREFIX_BYTES..);
-        assert_eq!(read_response(frame, ApiKey::StartMirrorTopics, 0).unwrap().1, response);
+        assert_eq!(
+            read_response(frame, ApiKey::StartMirrorTopics, 0, usize::MAX).unwrap().1,
+            response
+        );
     }
 }

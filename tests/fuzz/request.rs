@@ -51,7 +51,7 @@ fn refuse(request: &Request, version: i16) {
         response = response.merge(part.refused(refusal));
     }
     let frame = response_frame(&response, version, 0).expect("a refusal encodes");
-    read_response(frame.slice(PREFIX_BYTES..), request.api_key(), version)
+    read_response(frame.slice(PREFIX_BYTES..), request.api_key(), version, usize::MAX)
         .expect("a refusal decodes");
 }
 

@@ -36,7 +36,7 @@ pub fn run(input: Bytes) -> Option<()> {
 fn decode(mut input: Reader) -> Option<()> {
     let (key, version) = (ApiKey::from_i16(input.i16().ok()?)?, input.i16().ok()?);
     let canonical = |frame| {
-        let (_, response) = read_response(frame, key, version).ok()?;
+        let (_, response) = read_response(frame, key, version, usize::MAX).ok()?;
         let frame = response_frame(&response, version, 0).expect("what we decode encodes");
         Some(frame.slice(PREFIX_BYTES..))
     };

@@ -29,7 +29,8 @@ where
     let frame = request_frame(&request, version, 1, Some("it")).unwrap();
     let mut connection = OpenConnection::open(fixture.node(NodeId(node))).await;
     let frame = connection.exchange(&frame).await.expect("the request is served");
-    T::try_from(read_response(frame.into(), request.api_key(), version).unwrap().1).unwrap()
+    T::try_from(read_response(frame.into(), request.api_key(), version, usize::MAX).unwrap().1)
+        .unwrap()
 }
 
 async fn quorum(

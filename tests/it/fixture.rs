@@ -556,7 +556,7 @@ impl OpenConnection {
     pub async fn call(&mut self, version: i16, request: &Request) -> Option<Response> {
         let frame =
             self.exchange(&request_frame(request, version, 1, Some("it")).unwrap()).await?;
-        Some(read_response(frame.into(), request.api_key(), version).unwrap().1)
+        Some(read_response(frame.into(), request.api_key(), version, usize::MAX).unwrap().1)
     }
 
     /// Requests the API versions on this connection. Returns false if it is closed.
@@ -570,7 +570,7 @@ impl OpenConnection {
         let frame = request_frame(&request.into(), 4, self.requests, Some("it")).unwrap();
         let Some(frame) = self.exchange(&frame).await else { return false };
         let (header, response): (ResponseHeader, Response) =
-            read_response(frame.into(), ApiKey::ApiVersions, 4).unwrap();
+            read_response(frame.into(), ApiKey::ApiVersions, 4, usize::MAX).unwrap();
         let response = ApiVersionsResponse::try_from(response).unwrap();
         assert_eq!((header.correlation_id, response.error_code), (self.requests, 0));
         true

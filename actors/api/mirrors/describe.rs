@@ -141,12 +141,18 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
         let offset_topics = comparison::patterns(image, mirror, config::OFFSET_TOPICS);
         for topic in image.mirror_topics(mirror) {
             let is_offset_topic = offset_topics.matches(&topic.name);
+            let source_id = image.mirrors.source_topic_id(topic.id);
+            let has_own_topic_id = source_id != topic.id;
             for (at, partition) in topic.led_by(me) {
                 let key = (mirror.clone(), topic.name.to_string(), at.partition);
                 let role = topic.mirror_role(partition);
                 reports.push(async move {
-                    let row = report(broker, at, role).await?;
-                    Some((key, DescribedMirrorPartition { is_offset_topic, ..row }))
+                    let mut row = report(broker, at, role).await?;
+                    row.is_offset_topic = is_offset_topic;
+                    if has_own_topic_id {
+                        (row.has_own_topic_id, row.source_topic_id) = (true, source_id.0);
+                    }
+                    Some((key, row))
                 });
             }
         }
@@ -421,6 +427,10 @@ async fn complete(
             let mut row = stored_row(at, &role, stored.get(&at), reported);
             row.log_start_offset = reported.map_or(-1, |row| row.log_start_offset);
             row.gaps = reported.map(|row| row.gaps.clone()).unwrap_or_default();
+            if let Some(reported) = reported {
+                row.has_own_topic_id = reported.has_own_topic_id;
+                row.source_topic_id = reported.source_topic_id;
+            }
             row.push_back_phase = reported.map_or(0, |row| row.push_back_phase);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);

@@ -63,7 +63,7 @@ impl Client {
     async fn call(&mut self, request: impl Into<Request>, version: i16) -> Option<Response> {
         let request = request.into();
         let frame = self.exchange(&request_frame(&request, version, 0, None).unwrap()).await?;
-        Some(read_response(frame, request.api_key(), version).unwrap().1)
+        Some(read_response(frame, request.api_key(), version, usize::MAX).unwrap().1)
     }
 
     async fn code(&mut self, request: impl Into<Request>, version: i16) -> Option<i16> {

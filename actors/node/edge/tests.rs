@@ -107,7 +107,7 @@ async fn api_versions(stream: &mut TcpStream) -> ApiVersionsResponse {
 
 fn decode_response(frame: Vec<u8>, key: ApiKey, version: i16) -> (i32, Response) {
     let (header, response): (ResponseHeader, Response) =
-        read_response(frame.into(), key, version).unwrap();
+        read_response(frame.into(), key, version, usize::MAX).unwrap();
     (header.correlation_id, response)
 }
 

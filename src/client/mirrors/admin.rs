@@ -510,6 +510,9 @@ fn partition_row(
         failover: partition.failover,
         write_gap_ms: partition.write_gap_ms,
         is_offset_topic: partition.is_offset_topic,
+        source_topic_id: partition
+            .has_own_topic_id
+            .then_some(protocol::ids::TopicId(partition.source_topic_id)),
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,

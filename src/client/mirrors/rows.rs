@@ -3,6 +3,7 @@
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
+use protocol::ids::TopicId;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, FailoverPoint, ForwardingStatus,
 };
@@ -51,6 +52,10 @@ pub struct PartitionRow {
     /// Whether it belongs to `mirror.offset.topics`, whose copy waits for the other topics.
     #[serde(skip)]
     pub is_offset_topic: bool,
+    /// The topic's id at the source, if the source had none when the topic got its id here. It is
+    /// zero until the source reports one.
+    #[serde(skip)]
+    pub source_topic_id: Option<TopicId>,
     /// The first offset that consumers cannot read here yet; -1 if unknown.
     pub high_watermark: i64,
     /// The log start here; -1 if unknown.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::rows::PartitionRow;
 use client::settings::ClientSettings;
 use client::topic::Topic;
 use config::MirrorConfig;
@@ -47,10 +48,11 @@ pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
 }
 
 /// Refuses a topic that the source has deleted and created again.
-pub(super) fn check_same_topic(source: &Topic, here: &Topic) -> Result<()> {
+pub(super) fn check_same_topic(source: &Topic, here: &Topic, row: &PartitionRow) -> Result<()> {
     let (theirs, ours) = (source.id(), here.id());
-    // Sources before Kafka 2.8 have no topic ids.
-    if !theirs.is_zero() && theirs != ours {
+    // Sources before Kafka 2.8 have no topic ids, and get them in an upgrade.
+    let known = row.source_topic_id.unwrap_or(ours);
+    if !theirs.is_zero() && !known.is_zero() && theirs != known && theirs != ours {
         bail!("the source has another topic of this name (id {theirs}, here {ours})");
     }
     Ok(())

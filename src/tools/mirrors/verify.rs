@@ -69,9 +69,9 @@ pub(super) async fn run(
 
     let mut progress = Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
     let topics = rows.chunk_by(|a, b| a.topic == b.topic);
-    let names = Vec::from_iter(topics.map(|rows| rows[0].topic.clone()));
-    let pairs = Box::pin(pairs(admin, &source, &names, rate_mb)).await;
-    let pairs = BTreeMap::from_iter(names.iter().map(String::as_str).zip(pairs));
+    let firsts = Vec::from_iter(topics.map(|rows| &rows[0]));
+    let pairs = Box::pin(pairs(admin, &source, &firsts, rate_mb)).await;
+    let pairs = BTreeMap::from_iter(firsts.iter().map(|row| row.topic.as_str()).zip(pairs));
     let partitions = Vec::from_iter(rows.iter().map(|it| (&pairs[&*it.topic], it.partition)));
     let mut verified = Vec::new();
     for (row, mut findings) in rows.iter().zip(compare(&partitions, rate_mb, &mut progress).await)
@@ -163,17 +163,19 @@ fn only_there(rows: &[PartitionRow], pairs: &BTreeMap<&str, Result<Pair>>) -> Ve
     missing
 }
 
-/// Opens the topics on both sides.
+/// Opens the topics on both sides, given one row of each.
 async fn pairs(
     admin: &MirrorAdmin,
     source: &Client,
-    names: &[String],
+    rows: &[&PartitionRow],
     rate_mb: u32,
 ) -> Vec<Result<Pair>> {
+    let names = &Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
     let (here, rates) = (admin.client(), [rate_mb; 2].map(Rate::new));
     let theirs = Topic::open_all(source, names).await;
     let topics = theirs.into_iter().zip(Topic::open_all(here, names).await);
-    let pairs = topics.zip(names).map(async |((theirs, ours), name)| {
+    let pairs = topics.zip(rows).map(async |((theirs, ours), row)| {
+        let name = &row.topic;
         let pair = Pair {
             source: theirs.context("at the source")?,
             here: ours.context("here")?,
@@ -182,7 +184,7 @@ async fn pairs(
             rates: rates.clone(),
             limits: BTreeMap::new(),
         };
-        check_same_topic(&pair.source, &pair.here)?;
+        check_same_topic(&pair.source, &pair.here, row)?;
         anyhow::Ok(pair)
     });
     stream::iter(pairs).buffered(IN_FLIGHT_MAX).collect().await

@@ -8,6 +8,7 @@ import harness
 import pytest
 from confluent_kafka.admin import NewTopic
 from harness import confluent, segments
+from harness.configs_tool import must
 from harness.mirror_sync import check_following, check_group, committed, consume
 from harness.mirrors import first_write, wait_copied
 from harness.topics import create_topic, produce, write_single_batches
@@ -166,9 +167,21 @@ def create_again(kafka, topic):
     harness.eventually(created, 60, f"{topic} created again")
 
 
+def check_tools_and_waiting_offsets(kafka, standby, mirror, topic, directory):
+    """Verify, a drain whose offsets wait for records, and a push-back all recognise the topic."""
+    config, cli = directory / "source.properties", standby.mirrors()
+    config.write_text(f"bootstrap.servers={kafka.bootstrap}\n")
+    selection = ("--mirror", mirror, "--topics", topic)
+    cli.must("--verify", *selection, "--mirror-config", config)
+    must(standby, "--entity-type", "mirrors", "--entity-name", mirror, "--alter",
+         "--add-config", "mirror.groups.sync.after.records=true")
+    cli.must("--stop", *selection, "--drain", "--quiet-period", "1s")
+    cli.must("--push-back", *selection, "--mirror-config", config, "--dry-run")
+
+
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("version", ["2.8.2", "3.9.1"])
-def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, version):
+def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, version, tmp_path):
     """With the old inter-broker protocol, 3.9 offers to fetch by id while topics have none."""
     cli, mirror, group = synced.mirrors(), unique("upgraded"), unique("reader")
     kept, replaced = unique("kept"), unique("replaced")
@@ -199,7 +212,7 @@ def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, versi
 
         consume(kafka, kept, group, 7)
         harness.eventually(lambda: committed(synced, kept, group) == 7, 60, "the group's offset")
-        cli.stop(mirror, kept)
+        check_tools_and_waiting_offsets(kafka, synced, mirror, kept, tmp_path)
         cli.start(mirror, kept)
         produce(kafka, kept, 10, first=30)
         wait_copied(cli, mirror, kept, 40)

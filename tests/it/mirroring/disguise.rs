@@ -72,7 +72,7 @@ impl Disguise {
             ignore_extensions(&mut request);
             broker.write_all(&request_frame(&request, version, 0, None).unwrap()).await.ok()?;
             let frame = read_frame(&mut broker).await?;
-            let (_, mut response) = read_response(frame, key, version).unwrap();
+            let (_, mut response) = read_response(frame, key, version, usize::MAX).unwrap();
             self.rewrite(&mut response);
             let frame = response_frame(&response, version, header.correlation_id).unwrap();
             client.write_all(&frame).await.ok()?;

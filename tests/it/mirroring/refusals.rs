@@ -52,7 +52,7 @@ async fn kafkas_own_request_under_key_94_is_unsupported(here: &Fixture) {
     let request = b"\0\0\0\x10\0\x5e\0\0\0\0\0\x07\xff\xff\0\0\0\x0b\xb9\0";
     let frame = connection.exchange(request).await.expect("a response");
     let (header, response): (ResponseHeader, Response) =
-        read_response(frame.into(), ApiKey::CreateMirror, 0).unwrap();
+        read_response(frame.into(), ApiKey::CreateMirror, 0, usize::MAX).unwrap();
     assert_eq!((header.correlation_id, response.error_code()), (7, 35));
     assert!(connection.responds().await, "the connection stays open");
 }

@@ -95,7 +95,8 @@ async fn writes_keep_their_order_while_the_first_is_verified(
     let mut connection = OpenConnection::open(cluster.node(cluster.leader(id).await)).await;
     for offset in 2..7 {
         let frame = connection.exchange(&std::mem::take(&mut unsent)).await.unwrap();
-        let response = read_response(frame.into(), ApiKey::Produce, NEWEST.produce).unwrap().1;
+        let response =
+            read_response(frame.into(), ApiKey::Produce, NEWEST.produce, usize::MAX).unwrap().1;
         let Response::Produce(response) = response else { panic!("{response:?}") };
         assert_eq!(
             response.responses[0].partition_responses[0].base_offset, offset,

@@ -71,6 +71,9 @@ struct Partition {
     acknowledged: [Vec<(Instant, i64)>; 2],
     /// The total that describe last showed.
     records_truncated: [i64; 2],
+    /// Whether a start has failed and kept the standby's own records. The source may have them
+    /// too, so the next stop does not count their offsets as lost.
+    has_uncompared_records: bool,
 }
 
 /// A run.
@@ -348,6 +351,7 @@ impl Story {
             self.trace.note(&format!("site {standby}: t-{index} stopped at {end}"));
             partition.model.stop(end, &self.sites[standby].records(index).await);
             partition.records_truncated[standby] = row.records_truncated;
+            partition.has_uncompared_records = false;
             partition.consumers[standby].is_late = true;
             partition.acknowledged[standby].clear();
         }
@@ -510,6 +514,7 @@ impl Story {
                 assert!(is_harmless, "a start discarded records unasked: {local:?}");
                 partition.model.start(standby);
             } else {
+                partition.has_uncompared_records = true;
                 let is_emptied = self.is_compacted && reason.contains("copied again");
                 assert!(
                     !local.is_empty() || deleted > 0 || is_emptied,
@@ -581,8 +586,9 @@ impl Story {
             let age = Duration::from_millis(wall_time.abs_diff(row.source_heard_ms)) + TRANSIT;
             let mut writes = partition.acknowledged[self.primary].iter();
             let then = writes.rfind(|(at, _)| *at + age < now).map_or(0, |(_, end)| *end);
-            let is_complete =
-                row.source_offset >= then && (row.lag < 0 || copied + row.lag >= then);
+            let here =
+                if partition.has_uncompared_records { row.destination_offset } else { copied };
+            let is_complete = row.source_offset >= then && (row.lag < 0 || here + row.lag >= then);
             assert!(is_complete, "the source had reached {then} when last heard: {row:?}");
         }
     }

@@ -111,10 +111,10 @@ pub async fn open(
         Box::pin(Topic::open_all(source.client(), &names))
     );
     let mut opened = Vec::new();
-    for ((here, source), name) in here.into_iter().zip(source).zip(&names) {
-        let remedy = || format!("topic {name} (leave it out with --topics)");
+    for ((here, source), rows) in here.into_iter().zip(source).zip(&topics) {
+        let remedy = || format!("topic {} (leave it out with --topics)", rows[0].topic);
         let (here, source) = (here?, source.context("at the source").with_context(remedy)?);
-        check_same_topic(&source, &here).with_context(remedy)?;
+        check_same_topic(&source, &here, &rows[0]).with_context(remedy)?;
         opened.push((here, source));
     }
     let no_fillers = match (no_fillers, opened.first()) {
