@@ -4,7 +4,7 @@
 use ::mirror::FetchEvent;
 use ::net::ClientOptions;
 use protocol::batch::BatchBuilder;
-use protocol::ids::{MirrorIncarnation, PartitionIndex, TopicId, TopicName};
+use protocol::ids::{MirrorIncarnation, Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{
     FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
 use protocol::messages::describe_mirrors_request::{SourceCheck, StopCheck};
 use protocol::messages::describe_mirrors_response::{self, SourceStatus, StopRemovals};
 use protocol::messages::{
@@ -510,9 +511,7 @@ fn partition_row(
         failover: partition.failover,
         write_gap_ms: partition.write_gap_ms,
         is_offset_topic: partition.is_offset_topic,
-        source_topic_id: partition
-            .has_own_topic_id
-            .then_some(protocol::ids::TopicId(partition.source_topic_id)),
+        source_topic_id: partition.has_own_topic_id.then_some(TopicId(partition.source_topic_id)),
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,

@@ -22,6 +22,9 @@ const FAILURE_PATIENCE: Duration = Duration::from_secs(5);
 /// Time limit for the copy of committed offsets.
 const OFFSETS_TIMEOUT_MS: i32 = 10_000;
 
+/// How long offset topics are awaited while a partition that is not awaited holds them back.
+const HOLDUP_PATIENCE: Duration = Duration::from_secs(10);
+
 /// The partitions at the end of the wait.
 pub struct CaughtUp {
     pub rows: Vec<PartitionRow>,
@@ -116,6 +119,10 @@ struct CatchUp {
     targets: BTreeMap<(String, i32), i64>,
     /// Since when none of the others catches up by itself.
     ended_since: Option<Instant>,
+    /// Since when only offset topics are left, which wait for other topics.
+    held_since: Option<Instant>,
+    /// Whether that has lasted so long that it will not pass by itself.
+    is_held: bool,
 }
 
 impl CatchUp {
@@ -128,6 +135,11 @@ impl CatchUp {
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
             *target = row.source_offset.min(*target);
         }
+        // The remark that they wait outlasts its cause until the next copy of offsets.
+        let is_awaited = |row: &PartitionRow| !self.has_reached_target(row) && !has_ended(row);
+        let only_held = rows.iter().filter(|row| is_awaited(row)).all(waits_for_other_topics);
+        self.held_since = only_held.then(|| self.held_since.unwrap_or(now));
+        self.is_held = self.held_since.is_some_and(|since| now - since >= HOLDUP_PATIENCE);
         let done = rows.iter().filter(|row| self.is_done(row)).count();
         let begun = rows.iter().filter(|row| !row.is(MirroringState::Stopped));
         self.begun.extend(begun.map(|row| (row.topic.clone(), row.partition)));
@@ -157,12 +169,14 @@ impl CatchUp {
         }
     }
 
+    fn is_done(&self, row: &PartitionRow) -> bool {
+        self.has_reached_target(row)
+            || (self.is_held && row.is(MirroringState::Mirroring) && waits_for_other_topics(row))
+    }
+
     /// Whether the replicas have the records too, so that consumers can read them. Brokers other
     /// than Heliograph's report no high watermark.
-    fn is_done(&self, row: &PartitionRow) -> bool {
-        if row.is(MirroringState::Mirroring) && waits_for_other_topics(row) {
-            return true;
-        }
+    fn has_reached_target(&self, row: &PartitionRow) -> bool {
         let target = self.targets.get(&(row.topic.clone(), row.partition));
         row.is(MirroringState::Mirroring)
             && target.is_some_and(|target| !(0..*target).contains(&row.high_watermark))

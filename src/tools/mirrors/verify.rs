@@ -97,7 +97,8 @@ pub async fn equal_offsets(
     rate_mb: u32,
     progress: &mut Progress,
 ) -> Result<i64> {
-    let pair = Box::pin(pairs(admin, source, &[topic.to_owned()], rate_mb)).await.remove(0)?;
+    let row = PartitionRow { topic: topic.to_owned(), ..PartitionRow::default() };
+    let pair = Box::pin(pairs(admin, source, &[&row], rate_mb)).await.remove(0)?;
     let (pair, mut equal) = (Ok(Pair { limits: limits.clone(), ..pair }), 0);
     let partitions = Vec::from_iter(limits.keys().map(|partition| (&pair, *partition)));
     for (partition, findings) in limits.keys().zip(compare(&partitions, rate_mb, progress).await) {

@@ -72,7 +72,8 @@ impl PushBack<'_> {
              they are in no mirror: {names}. A topic also leaves its mirror if it is deleted and \
              created again. Applications would resume at the source without what they wrote to \
              these topics, so no group is moved. Keep the applications here, or copy the topics \
-             to the source yourself. To go on without them, add --leave-behind {option}"
+             to the source yourself and add them to the mirror's mirror.topics.exclude. To go on \
+             without them, add --leave-behind {option}"
         )))
     }
 
