@@ -14,7 +14,7 @@ pub const BUDGET_BASE: usize = 4096;
 
 /// The most memory that a legal message needs per byte of input, in bytes. The densest is an
 /// OffsetFetch for groups with empty names, which needs 27.
-pub const LEGAL_PER_BYTE: usize = 32;
+pub const LEGAL_PER_BYTE: usize = 40;
 
 /// The maximum length of a string on the wire, in bytes.
 pub const STRING_BYTES_MAX: usize = 0x7fff;

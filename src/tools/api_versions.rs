@@ -18,8 +18,8 @@ const EXAMPLES: &str = "\
 Examples:
   heliograph kafka-broker-api-versions --bootstrap-server localhost:9092
 
-These are the versions that ordinary clients are offered. \"usable\" is the highest
-of them that this tool knows.
+These are the versions that ordinary clients are offered. \"usable\" is the
+highest of them that this tool knows.
 
 Exit codes:
   0  at least one broker responded; the others are listed with ERROR
