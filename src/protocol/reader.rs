@@ -12,8 +12,8 @@ pub const BUDGET_PER_BYTE: usize = 8;
 /// The memory budget that every message gets in addition, however short it is, in bytes.
 pub const BUDGET_BASE: usize = 4096;
 
-/// The most memory that a legal message needs per byte of input, in bytes. The densest is an
-/// OffsetFetch for groups with empty names, which needs 27.
+/// The most memory that a legal message needs per byte of input, in bytes. The densest is a
+/// response to a start of topics with names of one letter, which needs 37.
 pub const LEGAL_PER_BYTE: usize = 40;
 
 /// The maximum length of a string on the wire, in bytes.
