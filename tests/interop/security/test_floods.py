@@ -124,7 +124,11 @@ def test_full_plaintext_port_closes_silent_connections_only_for_another_address(
             return len(connection.recv(4096)) > 0
         busy = connect()
         assert is_served(busy)
-        silent = [connect() for _ in range(count)]
+        silent = [connect() for _ in range(60)]
+        for _ in range(count - len(silent)):
+            # Once too many wait, the node resets new ones, which can end the connect call itself.
+            with contextlib.suppress(ConnectionResetError):
+                connect()
         with wire.Connection(cluster.bootstrap, 20) as bystander:
             assert wire.api_versions(bystander)
             assert is_served(busy)
