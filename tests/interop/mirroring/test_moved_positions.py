@@ -168,7 +168,8 @@ def test_group_behind_a_late_copy_is_named_and_keeps_its_place_on_kafka(trip, st
     trip.write(standby, 5)
     readers.move(standby, 56)
     for options in ([], DRAIN):
-        report = trip.push(*options)
+        # The copies were raised to 50, so the tool cannot tell that Kafka's 20 is unchanged.
+        report = trip.push(*options, "--prefer-offsets", "standby")
         assert readers.offsets(trip.kafka) == {20}
         readers.assert_noted(report, "is not moved forward")
 
@@ -178,6 +179,7 @@ def test_records_that_were_read_and_then_deleted_here_are_not_read_again(trip, s
     trip.mirror()
     readers = Readers(trip)
     readers.move(trip.kafka, 2)
+    harness.eventually(lambda: readers.offsets(standby) == {2}, what="the copied offsets")
     trip.stop()
     trip.write(standby, 5)
     readers.move(standby, 14)
@@ -300,12 +302,13 @@ def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
     for action in ("--start", "--stop"):
         trip.cli.must(action, "--wait", "--mirror", trip.topic, "--topics", output)
     trip.write(standby, 5)
-    trip.push("--dry-run")
+    only = ("--topics", trip.topic)
+    trip.push(*only, "--dry-run")
     produce(standby, output, 1)
     trip.place_groups([16])
-    assert trip.push(*DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {output}")
+    assert trip.push(*only, *DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {output}")
     assert trip.position(*trip.groups).offset < 0
-    trip.push(*DRAIN, "--leave-behind", output)
+    trip.push(*only, *DRAIN, "--leave-behind", output)
     trip.assert_groups_resume()
 
 
