@@ -68,6 +68,12 @@ impl SyncContext {
     fn mirror(&self) -> &str {
         &self.shared.name
     }
+
+    /// Whether an operator is draining a topic of the mirror.
+    fn is_draining(&self) -> bool {
+        let image = self.host.image();
+        image.mirror_topics(self.mirror()).any(|topic| self.host.drains.is_draining(topic.id))
+    }
 }
 
 /// Runs all steps once.
@@ -97,7 +103,11 @@ pub async fn run(context: SyncContext) {
         partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
     );
     let result = settings::sync(&context, &config, &copied).await;
-    record(Step::Settings, Box::pin(group_settings::sync(&context, result, false)).await);
+    let result = Box::pin(group_settings::sync(&context, result, false)).await;
+    // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
+    if !(context.is_draining() && context.shared.syncs.is_failing(Step::Settings)) {
+        record(Step::Settings, result);
+    }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
     Box::pin(write_rights::note(&context)).await;

@@ -12,7 +12,9 @@ pytestmark = pytest.mark.mirroring
 
 @pytest.fixture(scope="module")
 def standby():
-    with harness.Heliograph(nodes=3, overrides=QUICK) as cluster:
+    # Periodic syncs also fall between a drain's last sync and its summary.
+    overrides = {**QUICK, "mirror.metadata.refresh.interval.ms": 100}
+    with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
         yield cluster
 
 
