@@ -25,11 +25,17 @@ class Relay(socketserver.ThreadingTCPServer):
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.target, self.key, self.countdown, self.late = None, None, 0, {}
         self.held, self.hang_up = queue.Queue(), threading.Event()
+        self.action = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def hold(self, key, number):
         """Puts that request with this API key into `held`. Its client waits until `hang_up`."""
         self.key, self.countdown, self.hang_up = key, number, threading.Event()
+        self.action = None
+
+    def run_before(self, key, number, action):
+        """Calls `action` just before that request with this API key reaches the broker."""
+        self.key, self.countdown, self.action = key, number, action
 
     def precede(self, key, frame):
         """Delivers a request just before its retry: the next one with this API key and size."""
@@ -50,7 +56,9 @@ class Relay(socketserver.ThreadingTCPServer):
                     self.deliver(late)
                 if key == self.key:
                     self.countdown -= 1
-                    if self.countdown == 0:
+                    if self.countdown == 0 and self.action:
+                        self.action()
+                    elif self.countdown == 0:
                         self.held.put(frame)
                         self.hang_up.wait(300)
                         return

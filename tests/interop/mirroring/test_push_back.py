@@ -617,6 +617,21 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("number", [2, 3], ids=["before-a-record", "at-the-end"])
+def test_another_writer_at_the_offset_of_a_filler_is_noticed(rough, relay, number):
+    rough.fail_over()
+    rough.transact(1)
+    rough.connect(relay.address)
+    # The first request tests the right. The others fill the offsets 10 and 14.
+    relay.run_before(WRITE_TXN_MARKERS, number, lambda: rough.write(rough.kafka, 1, key="other"))
+    assert_ends(rough.spawn(), 1, "another writer")
+    rough.push(*DRAIN, "--export", rough.file)
+    own = exported(rough.file, rough.topic)
+    assert [record.key for record in own] == [b"other"]
+    rough.assert_shifted(own)
+
+
+@pytest.mark.long
 def test_crash_of_kafka_during_a_run_stores_nothing_twice(rough):
     rough.fail_over(partitions=2)
     rough.transact(60, size=10_000)

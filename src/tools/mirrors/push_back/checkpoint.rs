@@ -210,6 +210,12 @@ impl Checkpoint {
         }
     }
 
+    /// The offset from which the source's log has to be read. The response to a marker has no
+    /// offset, so another writer may have taken the place of a filler that was written last.
+    pub fn first_unconfirmed(&self) -> i64 {
+        if self.source_end > self.tail() { self.source_end - 1 } else { self.source_end }
+    }
+
     /// The offset after the last record at the source, whether that was pushed or exported.
     pub fn tail(&self) -> i64 {
         self.after_last.max(self.exported_end)

@@ -49,10 +49,10 @@ pub async fn read_source(partition: &Partition, end: i64) -> Result<(Checkpoint,
 
 /// The source's log from the checkpoint to `end`.
 pub async fn source_tail(partition: &Partition, end: i64) -> Result<Tail<'_>> {
-    let offsets = partition.checkpoint.source_end..end;
-    if end < offsets.start || !has_verified_records(partition).await? {
+    if end < partition.checkpoint.source_end || !has_verified_records(partition).await? {
         bail!(LOST);
     }
+    let offsets = partition.checkpoint.first_unconfirmed()..end;
     Tail::open(&partition.topic.source, partition.index(), offsets).await
 }
 
