@@ -146,6 +146,11 @@ impl SyncStatus {
         self.steps.lock().clone()
     }
 
+    /// Whether the last run of a step failed.
+    pub(super) fn is_failing(&self, step: Step) -> bool {
+        self.steps.lock().get(&step).is_some_and(|status| status.is_failing)
+    }
+
     /// Forgets all results: another broker coordinates the mirror now.
     pub fn clear(&self) {
         self.steps.lock().clear();
