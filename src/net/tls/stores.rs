@@ -4,7 +4,6 @@
 use std::io::{self, Read};
 
 use config::{KeyStore, Secret, Store, StoreFormat, TlsConfig};
-use jks::Entry;
 use p12_keystore::{Pkcs12Archive, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::pkcs5::EncryptionScheme;
@@ -14,6 +13,7 @@ use rustls::pki_types::{
 };
 use rustls::sign::CertifiedKey;
 
+use super::java_store::Entry;
 use super::leaf::Leaf;
 use super::{curves, java_store, legacy_key, pem, trust};
 use crate::java_options;
@@ -24,7 +24,7 @@ pub(crate) enum StoreError {
     #[error("{path} cannot be read: {source}")]
     Unreadable { path: String, source: io::Error },
     #[error("{path} is damaged, or its password is wrong ({source})")]
-    Jks { path: String, source: jks::KeyStoreError },
+    Jks { path: String, source: java_store::Error },
     #[error("{store} is not in the format {expected}")]
     Format { store: String, expected: &'static str },
     #[error("{store} cannot be opened, possibly because its password is wrong ({source})")]
@@ -78,10 +78,10 @@ pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Sto
         Content::Jks(entries) => {
             // Java also trusts the certificate of each private key.
             let found = entries.into_iter().filter_map(|entry| match entry {
-                Entry::TrustedCertificate(trusted) => Some(trusted.certificate),
+                Entry::TrustedCertificate(trusted) => Some(trusted),
                 Entry::PrivateKey(key) => key.certificate_chain.into_iter().next(),
             });
-            found.map(|certificate| CertificateDer::from(certificate.content)).collect()
+            found.collect()
         }
         Content::Pkcs12 { bytes, password } => {
             let archive = Pkcs12Archive::from_pkcs12(&bytes, password)
@@ -150,8 +150,7 @@ pub(super) fn identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
             };
             let key = java_store::private_key(&found, password.reveal());
             let key = PrivatePkcs8KeyDer::from(key.ok_or(StoreError::WrongKeyPassword { store })?);
-            let chain = found.certificate_chain.into_iter();
-            Ok((chain.map(|certificate| certificate.content.into()).collect(), key.into()))
+            Ok((found.certificate_chain, key.into()))
         }
         Content::Pkcs12 { bytes, password } => {
             let opened =

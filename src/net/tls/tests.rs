@@ -297,7 +297,7 @@ fn jks_store_with_any_byte_damaged_is_refused_without_a_panic() {
             assert!(java_store::entries(&damaged, Some("hunter2")).is_err());
             // Without the store's password, damage reaches the decryption of the key.
             for entry in java_store::entries(&damaged, None).into_iter().flatten() {
-                if let jks::Entry::PrivateKey(entry) = entry {
+                if let java_store::Entry::PrivateKey(entry) = entry {
                     assert!(
                         java_store::private_key(&entry, "hunter3").is_none_or(|key| key == b"key")
                     );
