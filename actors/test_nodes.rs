@@ -15,7 +15,6 @@ use protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs,
     TopicId, TopicIdPartition, TopicName,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef, Message};
 use raft::{
@@ -197,16 +196,10 @@ impl TestNodes {
         acks: i16,
         timeout: Duration,
     ) -> Result<i64, ErrorCode> {
-        let partition_data =
-            vec![PartitionProduceData { index: id.partition.0, records: Some(batch) }];
-        let topic =
-            TopicProduceData { topic_id: id.topic_id.0, partition_data, ..Default::default() };
-        let request = ProduceRequest {
-            acks,
-            timeout_ms: i32::try_from(timeout.as_millis()).unwrap(),
-            topic_data: vec![topic],
-            ..ProduceRequest::default()
-        };
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap();
+        let mut request =
+            ProduceRequest::for_partition("", id.topic_id, id.partition.0, batch, timeout_ms);
+        request.acks = acks;
         let response: ProduceResponse = self.call(node, 13, request).await;
         let partition = &response.responses[0].partition_responses[0];
         match ErrorCode::from_code(partition.error_code) {

@@ -15,7 +15,6 @@ use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
@@ -115,19 +114,9 @@ async fn produce(
             let value = format!("{partition}/{number}/{record}/{}", "x".repeat(100));
             batch = batch.record(TimestampMs(1_700_000_000_000), None, Some(value.as_bytes()));
         }
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 10_000,
-            topic_data: vec![TopicProduceData {
-                name: topic.to_owned(),
-                topic_id: any(cluster).host.image().topics.id_of(topic).unwrap().0,
-                partition_data: vec![PartitionProduceData {
-                    index: partition,
-                    records: Some(batch.build()),
-                }],
-            }],
-            ..ProduceRequest::default()
-        };
+        let topic_id = any(cluster).host.image().topics.id_of(topic).unwrap();
+        let request =
+            ProduceRequest::for_partition(topic, topic_id, partition, batch.build(), 10_000);
         let end = Instant::now() + PATIENCE;
         loop {
             let leader = leader(cluster, topic, partition);

@@ -22,7 +22,6 @@ use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{
     FetchResponse, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     ProduceRequest, ProduceResponse,
@@ -33,7 +32,6 @@ use crate::admin::fetch::{self, FetchOptions, Position};
 use crate::admin::offsets::{self, OffsetSpec};
 use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, TIMEOUT};
-use crate::producer::ACKS_ALL;
 use crate::{Error, Result, check, only};
 
 pub use self::reader::PartitionReader;
@@ -168,19 +166,14 @@ impl Topic {
         batch: Bytes,
         deadline: Duration,
     ) -> Result<i64> {
-        let request = ProduceRequest {
-            acks: ACKS_ALL,
-            timeout_ms: i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX),
-            topic_data: vec![TopicProduceData {
-                name: self.name.to_string(),
-                topic_id: self.id.0,
-                partition_data: vec![PartitionProduceData {
-                    index: partition,
-                    records: Some(batch),
-                }],
-            }],
-            ..ProduceRequest::default()
-        };
+        let timeout_ms = i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX);
+        let request = ProduceRequest::for_partition(
+            self.name.as_str(),
+            self.id,
+            partition,
+            batch,
+            timeout_ms,
+        );
         let response = self.call_leader(partition, request.into(), deadline).await?;
         let topic = only(&self.name, ProduceResponse::try_from(response)?.responses)?;
         let result = only(&self.name, topic.partition_responses)?;

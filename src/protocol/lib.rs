@@ -21,6 +21,7 @@ pub mod messages;
 pub mod offset_origin;
 pub mod reader;
 pub mod record;
+mod single_item;
 pub mod transaction;
 pub mod writer;
 

@@ -140,8 +140,7 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
     let fixture = secured("acl-regex", 1, LinkMode::Local, &[]).await;
     fixture.create(TOPIC, 1, 1).await;
     fixture.create("other", 1, 1).await;
-    let lookup =
-        FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..Default::default() };
+    let lookup = FindCoordinatorRequest::for_group(GROUP);
     let _: FindCoordinatorResponse = fixture.call(1, lookup).await;
     grant(&fixture, "alice", &[(Group, Read)]).await;
     grant(&fixture, "bob", &[(Group, Describe)]).await;
@@ -178,8 +177,7 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
 async fn streams_group_creates_and_shows_topics_only_with_the_callers_rights() {
     use protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
     let fixture = secured("acl-streams", 1, LinkMode::Local, &[]).await;
-    let lookup =
-        FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..Default::default() };
+    let lookup = FindCoordinatorRequest::for_group(GROUP);
     let _: FindCoordinatorResponse = fixture.call(1, lookup).await;
     grant(&fixture, "alice", &[(Group, Read), (Topic, Describe)]).await;
     grant(&fixture, "bob", &[(Group, Describe)]).await;

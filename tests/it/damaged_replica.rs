@@ -133,10 +133,7 @@ async fn commit(fixture: &Fixture, offset: i64) {
         ..OffsetCommitRequest::default()
     };
     // The lookup creates the offsets topic.
-    let coordinator = FindCoordinatorRequest {
-        coordinator_keys: vec!["g".to_owned()],
-        ..FindCoordinatorRequest::default()
-    };
+    let coordinator = FindCoordinatorRequest::for_group("g");
     let _: FindCoordinatorResponse = fixture.call(1, coordinator).await;
     eventually("the offset is committed", async || {
         for node in 1..=3 {

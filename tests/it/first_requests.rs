@@ -99,8 +99,7 @@ async fn end_offsets(fixture: &Fixture, topic: &str, partitions: i32) -> Vec<Res
 /// Looks up a group's coordinator at `node`, and commits an offset there. Returns the error code.
 async fn commit(fixture: &Fixture, node: i32) -> i16 {
     let group_id = format!("group-{node}");
-    let coordinator_keys = vec![group_id.clone()];
-    let lookup = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+    let lookup = FindCoordinatorRequest::for_group(&group_id);
     let found: FindCoordinatorResponse = fixture.call(node, lookup).await;
     assert_eq!(found.coordinators[0].error_code, 0, "{found:?}");
     let topic = OffsetCommitRequestTopic {

@@ -32,7 +32,6 @@ use protocol::ids::{
 use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, BumpLeaderEpochsRequest, FetchRequest, FetchResponse,
     ProduceRequest, ProduceResponse,
@@ -347,19 +346,9 @@ impl Fixture {
     ) -> Option<Result<i64, ErrorCode>> {
         let image = self.any().host.image();
         let name = image.topics.name_of(id.topic_id)?.to_string();
-        let request = ProduceRequest {
-            acks,
-            timeout_ms: 4_000,
-            topic_data: vec![TopicProduceData {
-                name,
-                topic_id: id.topic_id.0,
-                partition_data: vec![PartitionProduceData {
-                    index: id.partition.0,
-                    records: Some(records),
-                }],
-            }],
-            ..ProduceRequest::default()
-        };
+        let mut request =
+            ProduceRequest::for_partition(&name, id.topic_id, id.partition.0, records, 4_000);
+        request.acks = acks;
         let response: ProduceResponse = self.try_call(node, request).await?;
         let partition = &response.responses[0].partition_responses[0];
         Some(match ErrorCode::from_code(partition.error_code) {

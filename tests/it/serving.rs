@@ -6,7 +6,7 @@ use actors::host::peers::LinkMode;
 use bytes::Bytes;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicId};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::messages::delete_topics_request::DeleteTopicState;
@@ -20,7 +20,6 @@ use protocol::messages::metadata_response::MetadataResponseTopic;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, DescribeClusterRequest, DescribeClusterResponse,
@@ -87,19 +86,9 @@ impl Serving {
         for timestamp in timestamps {
             batch.append(TimestampMs(*timestamp), None, Some(&Bytes::from_static(b"v")), &[]);
         }
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 10_000,
-            topic_data: vec![TopicProduceData {
-                name: topic.name.clone().unwrap(),
-                topic_id: topic.topic_id,
-                partition_data: vec![PartitionProduceData {
-                    index: 0,
-                    records: Some(batch.build()),
-                }],
-            }],
-            ..ProduceRequest::default()
-        };
+        let name = topic.name.as_deref().unwrap();
+        let request =
+            ProduceRequest::for_partition(name, TopicId(topic.topic_id), 0, batch.build(), 10_000);
         let response: ProduceResponse = self.call(topic.partitions[0].leader_id, request).await;
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, 0, "{:?}", partition.error_message);

@@ -318,10 +318,7 @@ async fn topics_led_by_each(fixture: &Fixture) -> Vec<TopicIdPartition> {
 async fn make_coordinators(fixture: &Fixture) {
     for node in [1, 2, 3] {
         eventually("a coordinator is found", async || {
-            let request = FindCoordinatorRequest {
-                coordinator_keys: vec!["group".to_owned()],
-                ..FindCoordinatorRequest::default()
-            };
+            let request = FindCoordinatorRequest::for_group("group");
             let found: FindCoordinatorResponse = fixture.call(node, request).await;
             found.coordinators[0].error_code == 0
         })

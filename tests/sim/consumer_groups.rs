@@ -178,8 +178,7 @@ impl Member {
     async fn send(&self, member_epoch: i32) -> Option<Outcome> {
         let Some(coordinator) = self.client.leader(raft::CONSUMER_OFFSETS, 0).await else {
             // The lookup creates the topic.
-            let coordinator_keys = vec![GROUP.to_owned()];
-            let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+            let request = FindCoordinatorRequest::for_group(GROUP);
             self.client.call(self.client.any_node().await.host.node_id(), request).await;
             return None;
         };

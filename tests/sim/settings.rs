@@ -17,7 +17,6 @@ use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{IncrementalAlterConfigsRequest, ProduceRequest};
 use storage::disk::Disk;
 use storage::{ReadMode, ReadUpTo};
@@ -188,16 +187,8 @@ impl Bench<'_> {
 
     async fn produce(&self, topic: &str, batch: Bytes) -> ErrorCode {
         let node = self.client.any_node().await;
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 1_000,
-            topic_data: vec![TopicProduceData {
-                topic_id: partition_id(&node, topic, 0).topic_id.0,
-                partition_data: vec![PartitionProduceData { index: 0, records: Some(batch) }],
-                ..TopicProduceData::default()
-            }],
-            ..ProduceRequest::default()
-        };
+        let topic_id = partition_id(&node, topic, 0).topic_id;
+        let request = ProduceRequest::for_partition(topic, topic_id, 0, batch, 1_000);
         match self.client.call(NODE, request).await {
             Some(Response::Produce(response)) => {
                 let written = &response.responses[0].partition_responses[0];

@@ -12,7 +12,6 @@ use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, MirrorInfo};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, CreatePartitionsRequest, CreatePartitionsResponse,
@@ -118,17 +117,7 @@ async fn other_requests_get_a_code_that_kafkas_clients_know(here: &Fixture) {
     let leader = here.leader(id).await.0;
     let mut batch = BatchBuilder::new();
     batch.append(TimestampMs(1), None, Some(&Bytes::from_static(b"local")), &[]);
-    let data = PartitionProduceData { index: 0, records: Some(batch.build()) };
-    let produce = ProduceRequest {
-        acks: -1,
-        timeout_ms: 10_000,
-        topic_data: vec![TopicProduceData {
-            name: "billing".to_owned(),
-            topic_id: id.topic_id.0,
-            partition_data: vec![data],
-        }],
-        ..ProduceRequest::default()
-    };
+    let produce = ProduceRequest::for_partition("billing", id.topic_id, 0, batch.build(), 10_000);
     let produced: ProduceResponse = here.call(leader, produce).await;
     let produced = &produced.responses[0].partition_responses[0];
     let topic =

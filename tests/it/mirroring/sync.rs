@@ -37,10 +37,7 @@ impl Fixture {
             ..OffsetCommitRequestTopic::default()
         };
         // The first lookup creates the offsets topic.
-        let lookup = FindCoordinatorRequest {
-            coordinator_keys: vec![group.to_owned()],
-            ..FindCoordinatorRequest::default()
-        };
+        let lookup = FindCoordinatorRequest::for_group(group);
         let _: FindCoordinatorResponse = self.call(1, lookup).await;
         eventually("the commit succeeds", async || {
             let request = OffsetCommitRequest {

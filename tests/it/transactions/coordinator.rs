@@ -107,11 +107,7 @@ async fn versions_and_refusals_are_those_of_kafka(links: LinkMode) {
     let settings = [("transaction.state.log.num.partitions", "2")];
     let mut fixture = Fixture::start("transactions", 3, links, &settings).await;
     fixture.create("t", 3, 3).await;
-    let find = FindCoordinatorRequest {
-        key_type: 1,
-        coordinator_keys: vec![ID.to_owned()],
-        ..Default::default()
-    };
+    let find = FindCoordinatorRequest::for_transaction(ID);
     let mut node = -1;
     eventually("the id has a coordinator", async || {
         let found: FindCoordinatorResponse = fixture.call(1, find.clone()).await;

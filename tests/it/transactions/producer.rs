@@ -229,14 +229,16 @@ impl<'a> Producer<'a> {
             .transactional()
             .record(self.cluster.any().host.clock.wall_time(), None, Some(value.as_bytes()));
         *sequence += 1;
-        let (index, records) = (id.partition.0, Some(batch.build()));
-        let topic = produce_request::TopicProduceData {
-            name: self.cluster.name_of(id),
-            topic_id: id.topic_id.0,
-            partition_data: vec![produce_request::PartitionProduceData { index, records }],
-        };
-        let (transactional_id, topic_data) = (Some(self.name.clone()), vec![topic]);
-        ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data }.into()
+        let topic = self.cluster.name_of(id);
+        let mut request = ProduceRequest::for_partition(
+            &topic,
+            id.topic_id,
+            id.partition.0,
+            batch.build(),
+            30_000,
+        );
+        request.transactional_id = Some(self.name.clone());
+        request.into()
     }
 
     /// Writes one record, and returns its offset.

@@ -12,7 +12,6 @@ use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use protocol::messages::ProduceRequest;
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
 use crate::harness::client::{Client, Leader};
 
@@ -112,19 +111,8 @@ async fn write(client: &Client, topic: &str, partition: i32, batch: &Bytes) {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 1_500,
-            topic_data: vec![TopicProduceData {
-                topic_id: id.topic_id.0,
-                partition_data: vec![PartitionProduceData {
-                    index: partition,
-                    records: Some(batch.clone()),
-                }],
-                ..TopicProduceData::default()
-            }],
-            ..ProduceRequest::default()
-        };
+        let request =
+            ProduceRequest::for_partition(topic, id.topic_id, partition, batch.clone(), 1_500);
         match client.call(leader, request).await {
             Some(Response::Produce(response)) => {
                 let written = &response.responses[0].partition_responses[0];

@@ -14,7 +14,6 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{
     FetchRequest, FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
@@ -144,13 +143,9 @@ impl Site {
         transactional_id: Option<&str>,
     ) -> Result<(ErrorCode, i64), String> {
         let (leader, _) = self.leader(partition).await;
-        let topic_data = vec![TopicProduceData {
-            topic_id: self.topic_id()?.0,
-            partition_data: vec![PartitionProduceData { index: partition, records: Some(batch) }],
-            ..Default::default()
-        }];
-        let transactional_id = transactional_id.map(str::to_owned);
-        let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 5_000, topic_data };
+        let mut request =
+            ProduceRequest::for_partition(TOPIC, self.topic_id()?, partition, batch, 5_000);
+        request.transactional_id = transactional_id.map(str::to_owned);
         let response: ProduceResponse = self.call(leader, request).await?;
         let result = &response.responses[0].partition_responses[0];
         Ok((ErrorCode::from_code(result.error_code), result.base_offset))
@@ -207,8 +202,7 @@ impl Site {
     }
 
     async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
-        let coordinator_keys = vec![group.to_owned()];
-        let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+        let request = FindCoordinatorRequest::for_group(group);
         let response: FindCoordinatorResponse = self.call_any(request).await?;
         let found = &response.coordinators[0];
         accepted(found.error_code).map(|()| NodeId(found.node_id))

@@ -164,8 +164,7 @@ fn clients_of_a_topic_that_becomes_a_mirror_topic_retry_and_are_sent_back() {
 }
 
 async fn coordinator(site: &Site) -> Result<NodeId, String> {
-    let coordinator_keys = vec![JOB.to_owned()];
-    let request = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..Default::default() };
+    let request = FindCoordinatorRequest::for_transaction(JOB);
     let found = site.call_any::<FindCoordinatorResponse>(request).await?.coordinators.remove(0);
     accepted(found.error_code).map(|()| NodeId(found.node_id))
 }

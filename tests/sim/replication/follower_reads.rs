@@ -8,7 +8,6 @@ use protocol::api::Response;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{NodeId, TimestampMs};
 use protocol::messages::ProduceRequest;
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use tokio::time::sleep;
 
 use crate::harness::client::{Client, Leader};
@@ -18,16 +17,8 @@ const TOPIC: &str = "near";
 
 async fn write(client: &Client, leader: Leader) {
     let batch = BatchBuilder::new().record(TimestampMs(1_700_000_000_000), None, Some(b"x"));
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 1_000,
-        topic_data: vec![TopicProduceData {
-            topic_id: leader.id.topic_id.0,
-            partition_data: vec![PartitionProduceData { index: 0, records: Some(batch.build()) }],
-            ..TopicProduceData::default()
-        }],
-        ..ProduceRequest::default()
-    };
+    let request =
+        ProduceRequest::for_partition(TOPIC, leader.id.topic_id, 0, batch.build(), 1_000);
     let response = client.call(leader.node, request).await;
     let Some(Response::Produce(response)) = response else { panic!("no response") };
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);

@@ -11,7 +11,6 @@ use protocol::ids::{NodeId, TimestampMs};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{IncrementalAlterConfigsRequest, ProduceRequest};
 use raft::ResourceKind;
 use tokio::time::sleep;
@@ -57,16 +56,8 @@ async fn write(client: &Client, topic: &str, batches: i64) {
         BatchBuilder::new().record(TimestampMs(-1), None, Some(&[7; RECORD_BYTES])).build();
     for index in 0..PARTITIONS {
         let leader = client.leader(topic, index).await.unwrap();
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 100,
-            topic_data: vec![TopicProduceData {
-                topic_id: leader.id.topic_id.0,
-                partition_data: vec![PartitionProduceData { index, records: Some(batch.clone()) }],
-                ..TopicProduceData::default()
-            }],
-            ..ProduceRequest::default()
-        };
+        let request =
+            ProduceRequest::for_partition(topic, leader.id.topic_id, index, batch.clone(), 100);
         for _ in 0..batches {
             let response = client.call(leader.node, request.clone()).await;
             let Some(Response::Produce(response)) = response else { panic!("no response") };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence};
+use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
 use protocol::messages::*;
 use tokio::time::{Instant, sleep};
 
@@ -157,17 +157,9 @@ impl Application {
             .transactional()
             .record(now, None, Some(value.as_bytes()));
         *sequence += 1;
-        let data = produce_request::PartitionProduceData { index, records: Some(batch.build()) };
-        let request = ProduceRequest {
-            transactional_id: Some(self.name.clone()),
-            acks: -1,
-            timeout_ms: 1_500,
-            topic_data: vec![produce_request::TopicProduceData {
-                name: TOPIC.to_owned(),
-                partition_data: vec![data],
-                ..Default::default()
-            }],
-        };
+        let mut request =
+            ProduceRequest::for_partition(TOPIC, TopicId::ZERO, index, batch.build(), 1_500);
+        request.transactional_id = Some(self.name.clone());
         let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
         self.call(Target::Leader(index), self.version(11), request, code).await.map(drop)
     }

@@ -14,7 +14,6 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{
     LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -73,10 +72,7 @@ fn batch_at(
 
 /// A request for the topic's only partition.
 pub fn request(topic: TopicId, acks: i16, batch: Bytes) -> ProduceRequest {
-    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch) }];
-    let topic_data =
-        vec![TopicProduceData { topic_id: topic.0, partition_data, ..Default::default() }];
-    ProduceRequest { transactional_id: None, acks, timeout_ms: 8_000, topic_data }
+    ProduceRequest { acks, ..ProduceRequest::for_partition("", topic, 0, batch, 8_000) }
 }
 
 impl Target {

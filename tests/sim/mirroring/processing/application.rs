@@ -8,7 +8,6 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{
     NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicIdPartition,
 };
-use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -122,8 +121,7 @@ async fn end_transaction(site: &Site, (producer_id, producer_epoch): (i64, i16))
 }
 
 async fn transaction_coordinator(site: &Site) -> Result<NodeId, String> {
-    let coordinator_keys = vec![TRANSACTIONAL_ID.to_owned()];
-    let request = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..Default::default() };
+    let request = FindCoordinatorRequest::for_transaction(TRANSACTIONAL_ID);
     let response: FindCoordinatorResponse = site.call_any(request).await?;
     let found = &response.coordinators[0];
     accepted(found.error_code).map(|()| NodeId(found.node_id))
@@ -138,17 +136,13 @@ pub async fn write(
     is_transactional: bool,
 ) {
     let now = site.brokers()[0].host.clock.wall_time();
-    let records = Some(batch.record(now, None, Some(&value.to_be_bytes()[..])).build());
+    let batch = batch.record(now, None, Some(&value.to_be_bytes()[..])).build();
+    let (topic, index) = output;
     retry("a write", async || {
         let (id, leader) = leader_of(site, output)?;
-        let data = PartitionProduceData { index: output.1, records: records.clone() };
-        let topic_data = vec![TopicProduceData {
-            topic_id: id.topic_id.0,
-            partition_data: vec![data],
-            ..Default::default()
-        }];
-        let transactional_id = is_transactional.then(|| TRANSACTIONAL_ID.to_owned());
-        let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 5_000, topic_data };
+        let mut request =
+            ProduceRequest::for_partition(topic, id.topic_id, *index, batch.clone(), 5_000);
+        request.transactional_id = is_transactional.then(|| TRANSACTIONAL_ID.to_owned());
         let response: ProduceResponse = site.call(leader, request).await?;
         accepted(response.responses[0].partition_responses[0].error_code)
     })

@@ -1,0 +1,39 @@
+//! Builds the requests that usually name only one partition or one key.
+
+use bytes::Bytes;
+
+use crate::ids::TopicId;
+use crate::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::messages::{FindCoordinatorRequest, ProduceRequest};
+
+impl ProduceRequest {
+    /// Writes `batch` to one partition with acks=all, outside any transaction.
+    ///
+    /// Versions up to 12 send only the topic's name, and later ones only its id (KIP-516).
+    pub fn for_partition(
+        topic: &str,
+        topic_id: TopicId,
+        partition: i32,
+        batch: Bytes,
+        timeout_ms: i32,
+    ) -> ProduceRequest {
+        let topic = TopicProduceData {
+            name: topic.to_owned(),
+            topic_id: topic_id.0,
+            partition_data: vec![PartitionProduceData { index: partition, records: Some(batch) }],
+        };
+        ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![topic] }
+    }
+}
+
+impl FindCoordinatorRequest {
+    /// Looks up the coordinator of a group. Needs version 4 or later (KIP-699).
+    pub fn for_group(group: &str) -> FindCoordinatorRequest {
+        FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() }
+    }
+
+    /// Looks up the coordinator of a transactional id. Needs version 4 or later (KIP-699).
+    pub fn for_transaction(transactional_id: &str) -> FindCoordinatorRequest {
+        FindCoordinatorRequest { key_type: 1, ..Self::for_group(transactional_id) }
+    }
+}
