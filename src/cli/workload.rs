@@ -50,7 +50,7 @@ impl Writer {
     /// Adds the next `count` records to an empty batch.
     pub fn next_batch(&mut self, mut batch: BatchBuilder, count: u8) -> Batch {
         let (now, numbers) =
-            (client::now(), self.history.sent..self.history.sent + u64::from(count));
+            (tools::now(), self.history.sent..self.history.sent + u64::from(count));
         self.history.sent = numbers.end;
         for number in numbers.clone() {
             batch.append(now, None, Some(&value(self.partition, number, self.value_bytes)), &[]);
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn only_the_exact_value_of_the_partition_yields_its_number() {
         let read = |value: &[u8], value_bytes| {
-            let bytes = BatchBuilder::new().record(client::now(), None, Some(value)).build();
+            let bytes = BatchBuilder::new().record(tools::now(), None, Some(value)).build();
             entries(2, value_bytes, &protocol::batch::split(bytes).next().unwrap().unwrap())
         };
         assert_eq!(read(b"2/7", 0), [(0, 7)]);

@@ -8,7 +8,7 @@ pub mod offsets;
 pub mod replicas;
 pub mod topics;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use net::{Client, EndpointType};
@@ -18,6 +18,7 @@ use protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
 use protocol::{Message, Reader};
+use tokio::time::Instant;
 
 use crate::notice::RetryNotice;
 use crate::{Error, Result, check};

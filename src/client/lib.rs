@@ -2,6 +2,7 @@
 //! mirrors. It reaches a cluster only over the wire, and works against Apache Kafka too.
 //!
 //! It prints nothing and handles no signals: results are returned, and progress goes to callbacks.
+//! Its only clock is the runtime's, so that the simulation can run it in virtual time.
 
 pub mod admin;
 pub mod member;
@@ -14,14 +15,4 @@ pub mod notice;
 pub mod settings;
 pub mod text;
 
-use std::time::SystemTime;
-
-use protocol::ids::TimestampMs;
-
 pub use self::error::{Error, Result, check, check_code, only, upper_snake_case};
-
-/// The current time, as a record's timestamp.
-pub fn now() -> TimestampMs {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    TimestampMs(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
-}

@@ -171,7 +171,7 @@ impl Member {
 
     /// Gives the cluster a moment to create the topic, and warns if there is still none.
     async fn await_creation(&self) -> Result<()> {
-        let started = std::time::Instant::now();
+        let started = tokio::time::Instant::now();
         while self.admin.retry(|| self.topics()).await?.is_empty() {
             if started.elapsed() > CREATION_MAX {
                 self.admin.notify("No such topic exists yet: waiting for it.");

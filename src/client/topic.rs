@@ -8,7 +8,7 @@ mod slots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -27,6 +27,7 @@ use protocol::messages::{
     ProduceRequest, ProduceResponse,
 };
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::admin::fetch::{self, FetchOptions, Position};
 use crate::admin::offsets::{self, OffsetSpec};

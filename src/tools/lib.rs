@@ -26,6 +26,15 @@ pub mod progress;
 pub mod properties;
 
 use std::io::Write;
+use std::time::SystemTime;
+
+use protocol::ids::TimestampMs;
+
+/// The current time, as a record's timestamp.
+pub fn now() -> TimestampMs {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    TimestampMs(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
+}
 
 /// The width of the terminal on standard output; `None` for a file or a pipe.
 pub fn terminal_width() -> Option<usize> {

@@ -124,7 +124,7 @@ impl<'a> Application<'a> {
         let mut producer = Producer::new(admin, self.topic, PRODUCER);
         loop {
             let value = Some(workload::value(0, self.progress.borrow().written, 0).into());
-            let (timestamp, headers) = (client::now(), Vec::new());
+            let (timestamp, headers) = (tools::now(), Vec::new());
             producer
                 .enqueue(vec![ProducerRecord { timestamp, headers, key: None, value }])
                 .await?;

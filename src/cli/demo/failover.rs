@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::rows::PartitionRow;
-use client::now;
 use client::topic::Topic;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
+use tools::now;
 
 use super::load::VALUE_BYTES;
 use super::watch::Watch;

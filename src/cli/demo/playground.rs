@@ -9,10 +9,10 @@ use client::admin::Admin;
 use client::admin::topics::new_topic;
 use client::member::Protocol;
 use client::mirrors::admin::MirrorAdmin;
-use client::now;
 use client::topic::Topic;
 use futures_util::future::join_all;
 use protocol::batch::BatchBuilder;
+use tools::now;
 use tools::say;
 
 use super::consumer::Consumer;

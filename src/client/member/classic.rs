@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::Message;
@@ -18,6 +18,7 @@ use protocol::messages::{
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest,
     SyncGroupResponse, consumer_protocol_assignment,
 };
+use tokio::time::Instant;
 
 use super::assignor::{Assignor, Subscriptions};
 use super::{DISCOVERY_INTERVAL, Member, millis, pause_after};

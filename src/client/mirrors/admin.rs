@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use net::Client;
 use protocol::api::{Request, Response};
@@ -20,6 +20,7 @@ use protocol::messages::{
     start_mirror_topics_request, start_mirror_topics_response, stop_mirror_topics_request,
     stop_mirror_topics_response,
 };
+use tokio::time::Instant;
 
 use super::check::Protection;
 use super::count::Count;

@@ -1,11 +1,12 @@
 //! Waits until started topics have caught up with the source or failed, and sums up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::watermarks::OFFSETS_WAIT;
 use protocol::messages::describe_mirrors_request::SourceCheck;
+use tokio::time::Instant;
 
 use super::admin::MirrorAdmin;
 use super::count::Count;

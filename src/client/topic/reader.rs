@@ -4,10 +4,11 @@
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::batch::RecordBatch;
 use protocol::messages::fetch_response::PartitionData;
+use tokio::time::Instant;
 
 use super::{ReadSlot, Topic};
 use crate::admin::fetch::{Isolation, committed, whole_batches};

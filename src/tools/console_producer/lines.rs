@@ -169,7 +169,7 @@ impl LineReader {
         };
         self.rest.extend_from_slice(piece);
         let text = self.rest.split_to(whole).freeze();
-        let now = client::now();
+        let now = crate::now();
         for line in text.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
             let line = line.strip_suffix(b"\r").unwrap_or(line);

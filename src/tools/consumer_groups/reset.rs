@@ -102,7 +102,7 @@ impl Options {
             return parse_csv(&text, only_group).map(Scenario::File);
         }
         if let Some(text) = &self.by_duration {
-            let now = client::now().0;
+            let now = crate::now().0;
             return Ok(Scenario::Timestamp((now - duration_ms(text)?).max(0)));
         }
         let given = [

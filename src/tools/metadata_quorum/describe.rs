@@ -77,7 +77,7 @@ impl Quorum {
 
     /// The output of `--replication`.
     pub fn replication(&self, human_readable: bool) -> String {
-        let now = client::now().0;
+        let now = crate::now().0;
         let time = |time: i64| match time {
             0.. if human_readable => format!("{} ms ago", now - time),
             _ => time.to_string(),

@@ -90,7 +90,7 @@ impl Screen {
         let size = size.map(|(rows, columns)| Size { rows: rows.into(), columns: columns.into() });
         let text = view::text(description, rates, problem, size);
         if size.is_none() {
-            return self.print(&format!("{}\n{text}\n", utc(client::now().0)));
+            return self.print(&format!("{}\n{text}\n", utc(crate::now().0)));
         }
         self.terminal.clear_last_lines(self.lines)?;
         self.lines = text.lines().count();

@@ -2,7 +2,7 @@
 //! as active. Forwarded writes do not count: they are held once nothing else is left to wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::ends_discovery;
@@ -10,6 +10,7 @@ use protocol::messages::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
