@@ -5,7 +5,8 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::check::{self, Finding, ProtectionState, Severity};
 use client::mirrors::dialect;
 
-use super::{Printout, render, success};
+use super::printout::{Printout, success};
+use super::render;
 use crate::layout::paragraph;
 use crate::terminal_width;
 

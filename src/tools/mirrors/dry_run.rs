@@ -13,7 +13,7 @@ use client::text::plural;
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
 
-use super::Printout;
+use super::printout::Printout;
 
 const FOLLOWS_DELETIONS: &str = "From then on, whatever the source deletes would be deleted here \
                                  too, whatever the retention here is.";

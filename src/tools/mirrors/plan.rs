@@ -8,7 +8,8 @@ use client::mirrors::request::TopicSelector;
 use client::mirrors::stop::QUIET_PERIOD_MIN;
 use config::schema::split_list;
 
-use super::{Arguments, push_back};
+use super::arguments::Arguments;
+use super::push_back;
 use crate::cluster;
 
 /// Printed when the tool is called without arguments.

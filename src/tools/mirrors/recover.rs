@@ -11,7 +11,7 @@ use client::mirrors::selection::Filter;
 use client::text::plural;
 use mirror::MirroringState::{Failed, Paused, Pausing};
 
-use super::Printout;
+use super::printout::Printout;
 
 /// Retries the FAILED partitions of some topics, or of all.
 pub(super) async fn run(

@@ -9,7 +9,8 @@ use client::mirrors::stop;
 use client::mirrors::stop::drain::DrainProgress;
 
 use super::plan::StopMode;
-use super::{Printout, wait};
+use super::printout::Printout;
+use super::wait;
 use crate::layout::{fit, paragraph, table};
 use crate::terminal_width;
 

@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use self::difference::Difference;
 use self::partition::{Findings, Pair, Reporter};
 use self::side::Rate;
-use super::Printout;
+use super::printout::Printout;
 use super::source::{check_same_topic, check_source, source_client};
 use crate::layout::{columns, paragraph};
 use crate::progress::Progress;

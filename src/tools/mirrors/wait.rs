@@ -9,7 +9,7 @@ use client::mirrors::request::TopicRequest;
 use client::mirrors::wait::{WaitOptions, WaitStatus};
 use client::mirrors::{catch_up, unmatched};
 
-use super::Printout;
+use super::printout::Printout;
 use crate::cluster::warn;
 use crate::interrupt::Interrupt;
 use crate::layout::table;

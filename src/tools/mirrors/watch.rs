@@ -15,7 +15,8 @@ use terminal::Term;
 
 use self::rates::Rates;
 use self::view::Size;
-use super::{Printout, render, success};
+use super::printout::{Printout, success};
+use super::render;
 use crate::interrupt::Interrupt;
 
 /// Refresh interval.

@@ -24,7 +24,8 @@ use protocol::messages::{
 };
 
 use crate::mirrors::fake_cluster::FakeCluster;
-use crate::mirrors::{Printout, export, wait};
+use crate::mirrors::printout::Printout;
+use crate::mirrors::{export, wait};
 
 /// Where the copy ends and the local records begin, and the end of the log.
 const TRUNCATED_AT: i64 = 5;

@@ -1,0 +1,37 @@
+//! What an action of `kafka-mirrors` returns to be printed.
+
+use client::mirrors::outcome::{Change, Outcome};
+
+/// The result of an action: text for standard output, additional notes, and a line per failure.
+#[derive(Default)]
+pub(super) struct Printout {
+    /// The topics that `--start` has started.
+    pub started: Vec<String>,
+    pub output: String,
+    pub notes: Vec<String>,
+    pub failures: Vec<String>,
+    /// `--verify` has found a difference, or `--check` a blocker.
+    pub differs: bool,
+    /// The object that `--json` prints instead of `output`; null if the action failed early.
+    pub json: serde_json::Value,
+}
+
+impl Printout {
+    pub fn new(mirror: &str, outcome: Outcome) -> Printout {
+        let (output, failures) = (outcome.text(mirror), outcome.failure_lines(mirror));
+        let started =
+            if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
+        Printout { started, output, notes: outcome.notes, failures, ..Printout::default() }
+    }
+
+    pub fn into_json(mut self) -> Printout {
+        self.json["notes"] = self.notes.clone().into();
+        self.json["errors"] = self.failures.clone().into();
+        Printout { output: format!("{}\n", self.json), ..self }
+    }
+}
+
+/// The result of an action that has only text for standard output.
+pub(super) fn success(output: String) -> Printout {
+    Printout { output, ..Printout::default() }
+}
