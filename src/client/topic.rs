@@ -168,13 +168,8 @@ impl Topic {
         deadline: Duration,
     ) -> Result<i64> {
         let timeout_ms = i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX);
-        let request = ProduceRequest::for_partition(
-            self.name.as_str(),
-            self.id,
-            partition,
-            batch,
-            timeout_ms,
-        );
+        let request =
+            ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms);
         let response = self.call_leader(partition, request.into(), deadline).await?;
         let topic = only(&self.name, ProduceResponse::try_from(response)?.responses)?;
         let result = only(&self.name, topic.partition_responses)?;
