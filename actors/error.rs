@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mirror::forwarding::effects::RetryReason;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset};
 
@@ -98,9 +99,9 @@ pub enum Refusal {
     )]
     NotForwarded { topic: String },
     /// A forwarded write failed for a reason that may pass.
-    #[error("the forwarded write has to be retried: {why}")]
+    #[error("the forwarded write has to be retried: {reason}")]
     ForwardingFailed {
-        why: String,
+        reason: RetryReason,
         /// Whether the source may have the batch.
         is_in_doubt: bool,
     },

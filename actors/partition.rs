@@ -24,10 +24,13 @@ mod roles;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ::mirror::forwarding::events::{Event as ForwardingEvent, WriteId};
+use ::mirror::forwarding::outcome::ForwardOutcome;
+use ::mirror::producer_order::ProducerOrder;
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
 use protocol::ids::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerId, TimestampMs, TopicName,
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicName,
 };
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
@@ -36,8 +39,8 @@ use storage::{CompactionReach, Lease, LogConfig, Origin};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::forwarding::Forwarding;
-use self::mirror::services::{ForwardOutcome, MirrorServices};
+use self::forwarding::ForwardingRunner;
+use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
 use crate::error::Error;
 use crate::host::Host;
@@ -242,12 +245,7 @@ pub(crate) enum PartitionMsg {
         taken: Option<oneshot::Sender<Instant>>,
     },
     /// The source has responded to a forwarded write, or failed to.
-    Forwarded {
-        producer: ProducerId,
-        /// The write's number.
-        number: u64,
-        outcome: ForwardOutcome,
-    },
+    Forwarded { id: WriteId, outcome: ForwardOutcome },
     /// The writer has appended batches of the source cluster.
     LogEndMoved,
     /// Batches from the source cluster, appended by the leader with their offsets and bytes
@@ -379,7 +377,10 @@ pub(crate) struct PartitionState {
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
     /// `None` unless this replica leads, and its mirror is set to forward writes.
-    forwarding: Option<Box<Forwarding>>,
+    forwarding: Option<Box<ForwardingRunner>>,
+    /// Guards the local and the forwarded writes of a mirror partition. It is cleared whenever the
+    /// mirror's state machine ends.
+    producer_order: ProducerOrder,
     /// When the next tick is due, if one is scheduled.
     tick_at: Option<Instant>,
     myself: ActorRef<PartitionMsg>,
@@ -411,6 +412,7 @@ impl Worker for PartitionState {
             recheck: None,
             mirror: None,
             forwarding: None,
+            producer_order: ProducerOrder::default(),
             tick_at: None,
             myself,
         };
@@ -437,8 +439,8 @@ impl Worker for PartitionState {
                     let _ = taken.send(Instant::now());
                 }
             }
-            PartitionMsg::Forwarded { producer, number, outcome } => {
-                self.on_forwarded(producer, number, outcome);
+            PartitionMsg::Forwarded { id, outcome } => {
+                self.on_forwarding(ForwardingEvent::Responded { id, outcome });
             }
             PartitionMsg::LogEndMoved => self.maybe_advance_high_watermark(),
             PartitionMsg::MirrorAppend { leader_epoch, fetched_from, batches, source, reply } => {
@@ -471,7 +473,7 @@ impl Worker for PartitionState {
             PartitionMsg::Tick => {
                 self.tick_at = None;
                 self.on_tick();
-                self.expire_forwarded();
+                self.on_forwarding(ForwardingEvent::Tick);
             }
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
@@ -480,7 +482,7 @@ impl Worker for PartitionState {
             }
             PartitionMsg::Mirror(input) => self.on_mirror(input),
         }
-        self.advance_forwarding();
+        self.on_forwarding(ForwardingEvent::FactsChanged);
         self.schedule_tick();
         Ok(())
     }
@@ -491,7 +493,7 @@ impl PartitionState {
     /// need none.
     fn schedule_tick(&mut self) {
         if !self.leader_needs_tick()
-            && !self.forwarding.as_deref().is_some_and(Forwarding::is_busy)
+            && !self.forwarding.as_deref().is_some_and(ForwardingRunner::needs_tick)
         {
             return;
         }

@@ -1,5 +1,5 @@
 //! Sends forwarded batches to one broker of the source over one connection, in the order of their
-//! arrival, and translates its errors. It never sends a batch twice.
+//! arrival. It never sends a batch twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use mirror::forwarding::events::Acks;
+use mirror::forwarding::outcome::{ForwardError, SourceFault, outcome_of};
 use net::{Connection, Reconnecting};
-use protocol::error_code::ErrorCode;
-use protocol::ids::Offset;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::messages::produce_response::PartitionProduceResponse;
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
-use crate::error::Error;
-use crate::partition::mirror::services::{ForwardError, ForwardOutcome, ForwardedBatch};
-use crate::partition::{Acks, AppendResult};
+use crate::partition::mirror::services::ForwardedBatch;
 
 /// Connections to each broker. Kafka handles one request of a connection at a time.
 const LANES: i64 = 8;
@@ -55,7 +52,8 @@ pub(super) async fn run(
     link: Arc<Reconnecting>,
     mut arrivals: mpsc::UnboundedReceiver<ForwardedBatch>,
 ) {
-    let (mut queue, mut calls) = (VecDeque::new(), FuturesUnordered::new());
+    let mut queue = VecDeque::new();
+    let mut calls = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
@@ -84,7 +82,8 @@ pub(super) async fn run(
 
 /// How many batches the next request takes: at most one of each partition.
 fn request_length(queue: &VecDeque<ForwardedBatch>) -> usize {
-    let (mut partitions, mut bytes) = (BTreeSet::new(), 0);
+    let mut partitions = BTreeSet::new();
+    let mut bytes = 0;
     let fitting = queue.iter().take_while(|batch| {
         let has_room = bytes < REQUEST_BYTES;
         bytes += i64::from(batch.header.batch_length);
@@ -105,10 +104,11 @@ async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
     for batch in batches {
         let sent = &batch.partition;
         let topics = response.responses.iter();
-        let topics = topics.filter(|it| it.topic_id == sent.topic_id.0 || it.name == *sent.topic);
+        let topics =
+            topics.filter(|topic| topic.topic_id == sent.topic_id.0 || topic.name == *sent.topic);
         let mut rows = topics.flat_map(|topic| &topic.partition_responses);
         if let Some(row) = rows.find(|row| row.index == sent.partition.0) {
-            let outcome = outcome(&batch, row);
+            let outcome = outcome_of(&sent.topic, &batch.header, row);
             batch.finish(outcome);
         }
     }
@@ -118,7 +118,7 @@ async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
 fn request(batches: &[ForwardedBatch]) -> Option<ProduceRequest> {
     let mut topics = BTreeMap::new();
     for ForwardedBatch { partition, records, .. } in batches {
-        let Some(records) = records.upgrade().map(Arc::unwrap_or_clone) else { continue };
+        let Some(records) = records.upgrade().map(|batch| batch.bytes.clone()) else { continue };
         let topic = topics.entry(partition.topic_id).or_insert_with(|| TopicProduceData {
             name: partition.topic.to_string(),
             topic_id: partition.topic_id.0,
@@ -137,50 +137,11 @@ fn request(batches: &[ForwardedBatch]) -> Option<ProduceRequest> {
 }
 
 fn fail(batches: impl IntoIterator<Item = ForwardedBatch>, error: &net::Error) {
-    let why =
-        format!("the link to the source failed: {}", error.to_string().trim_end_matches('.'));
+    let message = error.to_string().trim_end_matches('.').to_owned();
+    let fault = SourceFault::LinkFailed { message };
     let kind =
         if error.had_no_effect() { ForwardError::NotWritten } else { ForwardError::InDoubt };
-    batches.into_iter().for_each(|batch| batch.finish(Err(kind(why.clone()))));
-}
-
-fn outcome(batch: &ForwardedBatch, row: &PartitionProduceResponse) -> ForwardOutcome {
-    let code = ErrorCode::from_code(row.error_code);
-    if code == ErrorCode::None && row.base_offset >= 0 {
-        return Ok(AppendResult {
-            first_offset: Offset(row.base_offset),
-            last_offset: Offset(
-                row.base_offset.saturating_add(batch.header.last_offset_delta.into()),
-            ),
-            log_append_time: row.log_append_time_ms,
-            log_start: Offset(row.log_start_offset),
-        });
+    for batch in batches {
+        batch.finish(Err(kind(fault.clone())));
     }
-    let why = row.error_message.as_deref().unwrap_or(code.message()).trim_end_matches('.');
-    let at_source = format!("the source cannot take writes: {why}");
-    let refusal =
-        |hint| Error::with_message(code, format!("the source refused the write: {why}{hint}"));
-    let lacks = |right: &str| {
-        ForwardError::NotWritten(format!("the mirror's user lacks {right} at the source"))
-    };
-    Err(match code {
-        ErrorCode::TopicAuthorizationFailed => {
-            lacks(&format!("WRITE on topic {}", batch.partition.topic))
-        }
-        ErrorCode::ClusterAuthorizationFailed => lacks("IDEMPOTENT_WRITE"),
-        ErrorCode::NotEnoughReplicas => ForwardError::NotWritten(at_source),
-        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
-            let hint = " (it may require a producer that is new to it to begin with sequence 0)";
-            let is_known = code != ErrorCode::UnknownProducerId;
-            ForwardError::OutOfSequence { error: refusal(hint), is_known }
-        }
-        // Clients take both for a success.
-        ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
-            ForwardError::InDoubt("the source returned no offset".to_owned())
-        }
-        _ if code.is_retriable() && code != ErrorCode::CorruptMessage => {
-            ForwardError::InDoubt(at_source)
-        }
-        _ => ForwardError::Refused(refusal("")),
-    })
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use config::Secret;
 use futures_util::FutureExt;
+use mirror::forwarding::outcome::{ForwardError, SourceFault};
 use mirror::{MirrorEvent, SourceError, SourceFacts};
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicIdPartition, TopicName};
@@ -41,7 +42,7 @@ use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
-use crate::partition::mirror::services::{ForwardError, ForwardedBatch, SourcePartition};
+use crate::partition::mirror::services::{ForwardedBatch, SourcePartition};
 use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
@@ -322,15 +323,15 @@ impl MirrorState {
 
     /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
     fn on_forward(&mut self, batch: ForwardedBatch) {
-        let not_written = |why: &str| Err(ForwardError::NotWritten(why.to_owned()));
+        let not_written = |fault| Err(ForwardError::NotWritten(fault));
         if self.shared.unreachable_since().is_some() {
             self.on_probe_soon();
-            return batch.finish(not_written("the source does not answer"));
+            return batch.finish(not_written(SourceFault::Unreachable));
         }
         let fetched_from = self.fetching.fetcher_of(batch.partition.id()).map(|it| it.broker);
         let surveyed = || self.surveys.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
         let Some(broker) = fetched_from.or_else(surveyed) else {
-            return batch.finish(not_written("the leader at the source is not known"));
+            return batch.finish(not_written(SourceFault::UnknownLeader));
         };
         let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
         if self.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {

@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::mirror::FetchEvent;
+use ::mirror::forwarding::effects::RetryReason;
+use ::mirror::forwarding::events::{CopyEvent, IsrSize};
+use ::mirror::producer_order::ProducerOrder;
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs};
@@ -133,6 +136,10 @@ impl LeaderState {
         self.partition_epoch
     }
 
+    pub(super) fn isr_size(&self) -> IsrSize {
+        IsrSize { in_sync: self.replicas.isr().len(), required: self.min_isr.replicas }
+    }
+
     /// Whether work that began in `epoch` belongs to this leadership. Between two leaderships the
     /// log may have been truncated and filled with other records.
     pub fn covers(&self, epoch: LeaderEpoch) -> bool {
@@ -195,6 +202,22 @@ fn is_gap(error: &Error) -> bool {
     )
 }
 
+/// Passes a mirror partition's batch through the guard of its producer's order. `checked` is the
+/// result of the leader's other checks, whose refusals the guard has to remember.
+fn keep_order<T>(
+    order: &mut ProducerOrder,
+    batch: &BatchHeader,
+    checked: Result<T, Error>,
+    now: TimestampMs,
+) -> Result<T, Error> {
+    if checked.is_err() {
+        order.on_refused(batch, now);
+    } else if !order.admit_local(batch, now) {
+        return Err(Refusal::EarlierBatchRefused.into());
+    }
+    checked
+}
+
 /// The epochs of these batches.
 fn epochs_of(batches: &Bytes) -> Vec<EpochStart> {
     let batches = batch::split(batches.clone()).map_while(Result::ok);
@@ -214,10 +237,11 @@ pub(super) fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
 impl PartitionState {
     pub(super) fn append_here(&mut self, append: AppendRequest, reply: AppendReply) {
         let mut admitted = self.admit(&append);
-        if let Some(mirror) = &mut self.mirror
+        if self.mirror.is_some()
             && let Ok(batch) = BatchHeader::parse(&append.batches)
         {
-            admitted = mirror.refused.keep_order(&batch, admitted, self.host.clock.now());
+            admitted =
+                keep_order(&mut self.producer_order, &batch, admitted, self.host.clock.now());
         }
         let leader_epoch = match admitted {
             Ok(leader_epoch) => leader_epoch,
@@ -239,7 +263,7 @@ impl PartitionState {
     }
 
     /// Checks whether this write may go to the log, and returns the epoch to append it in.
-    pub(super) fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
+    fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader.into());
         };
@@ -255,8 +279,8 @@ impl PartitionState {
         }
         // Its retry is refused by this topic's rules, with their error.
         if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
-            let why = "its mirror no longer forwards writes".to_owned();
-            return Err(Refusal::ForwardingFailed { why, is_in_doubt: false }.into());
+            let reason = RetryReason::NoLongerForwarded;
+            return Err(Refusal::ForwardingFailed { reason, is_in_doubt: false }.into());
         }
         self.check_acks(append.acks).map(|()| leader.epoch)
     }
@@ -266,34 +290,33 @@ impl PartitionState {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader.into());
         };
-        let isr = leader.replicas.isr().len();
-        if acks != Acks::Leader && isr < leader.min_isr.replicas {
-            let refusal = Refusal::TooFewInSync {
-                partition: format!("{}-{}", self.shared.topic, self.shared.partition),
-                in_sync: isr,
-                required: leader.min_isr.replicas,
-            };
-            return Err(refusal.into());
+        let isr = leader.isr_size();
+        if acks != Acks::Leader && !isr.is_sufficient() {
+            return Err(self.too_few_in_sync(isr));
         }
         Ok(())
     }
 
+    pub(super) fn too_few_in_sync(&self, isr: IsrSize) -> Error {
+        let partition = format!("{}-{}", self.shared.topic, self.shared.partition);
+        Refusal::TooFewInSync { partition, in_sync: isr.in_sync, required: isr.required }.into()
+    }
+
+    /// The stop that made the partition writable, if nothing has been appended since.
+    pub(super) fn stop_at_log_end(&self) -> Option<&MirrorStop> {
+        let Role::Leader(leader) = &self.role else { return None };
+        leader.last_stop.as_deref().filter(|stop| stop.log_end == self.lease.view.log_end())
+    }
+
     /// The reset that a stop may have left to the first write. The log decides whether it is due:
     /// only it knows which write is the first to be accepted.
-    pub(super) fn deferred_reset(&self) -> Option<DeferredReset> {
-        let Role::Leader(leader) = &self.role else { return None };
-        let stop =
-            leader.last_stop.as_ref().filter(|it| it.log_end == self.lease.view.log_end())?;
+    fn deferred_reset(&self) -> Option<DeferredReset> {
+        let stop = self.stop_at_log_end()?;
         let source_cluster_id = stop.source_cluster_id.clone().unwrap_or_default();
         Some(DeferredReset { log_end: stop.log_end, source_cluster_id })
     }
 
-    pub(super) fn submit(
-        &self,
-        append: AppendRequest,
-        leader_epoch: LeaderEpoch,
-        reply: AppendReply,
-    ) {
+    fn submit(&self, append: AppendRequest, leader_epoch: LeaderEpoch, reply: AppendReply) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
@@ -374,18 +397,14 @@ impl PartitionState {
                 return respond(reply, Err(Refusal::NotLeader.into()));
             }
         };
-        let admitted = match &mut self.mirror {
-            Some(mirror) => {
-                mirror.on_source_start(source.log_start);
-                let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
-                if let Some(forwarding) = &mut self.forwarding {
-                    forwarding.on_copied(&batches, history_end, self.host.clock.now());
-                    forwarding.on_source_end(source.high_watermark);
-                }
-                mirror.check_mirroring()
-            }
-            None => Err(Refusal::NotLeader.into()),
+        let Some(mirror) = &mut self.mirror else {
+            return respond(reply, Err(Refusal::NotLeader.into()));
         };
+        mirror.on_source_start(source.log_start);
+        let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
+        let admitted = mirror.check_mirroring();
+        self.observe_copied_batches(&batches, history_end);
+        self.observe_copy(CopyEvent::SourceEnd(source.high_watermark));
         let log_dir = match admitted.and_then(|()| self.host.log_dir()) {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
@@ -477,7 +496,7 @@ impl PartitionState {
             return;
         };
         leader.replicas.on_leader_end(view.log_end());
-        let enough = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        let enough = leader.isr_size().is_sufficient();
         let limit = if enough { view.log_end() } else { leader.min_isr.applies_from };
         if let Some(end) = leader.replicas.committed_end().map(|end| end.min(limit))
             && end > view.high_watermark()

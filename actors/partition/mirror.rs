@@ -12,7 +12,6 @@ pub(crate) mod totals;
 mod demands;
 mod effects;
 mod log_start;
-mod refused_batches;
 mod remote;
 mod stop;
 mod truncate;
@@ -22,6 +21,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::forwarding::events::CopyEvent;
+use mirror::producer_order::ProducerOrder;
 use mirror::push_back::PushPhase;
 use mirror::retry::FailureRetries;
 use mirror::truncation::LogFacts;
@@ -36,9 +37,8 @@ use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorName, MirrorRole};
 use storage::Lease;
 
-use self::demands::mirroring_of;
+use self::demands::Demands;
 use self::log_start::SourceStart;
-use self::refused_batches::RefusedBatches;
 use self::services::{MirrorServices, SourcePartition};
 use super::{PartitionMsg, PartitionShared, PartitionState};
 use crate::error::{Error, Refusal};
@@ -177,8 +177,6 @@ pub struct MirrorRunner {
     push_phase: Option<PushPhase>,
     awaited: AwaitedConditions,
     source_start: SourceStart,
-    /// The writes that producers will send again.
-    pub(super) refused: RefusedBatches,
     /// Where the source's log ended when this leader began to copy it, or last truncated its own.
     pub(super) history_end: Option<Offset>,
     truncation: Option<truncate::PendingTruncation>,
@@ -205,7 +203,7 @@ impl MirrorRunner {
         incarnation: MirrorIncarnation,
         leader_epoch: LeaderEpoch,
     ) -> Option<Box<Self>> {
-        let (mirror, desired, record) = mirroring_of(&partition.host, role)?;
+        let Demands { mirror, desired, record } = Demands::of(&partition.host, role)?;
         Some(Box::new(MirrorRunner {
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
@@ -222,7 +220,6 @@ impl MirrorRunner {
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
-            refused: RefusedBatches::default(),
             history_end: None,
             truncation: None,
             timer: 0,
@@ -321,9 +318,7 @@ impl MirrorRunner {
             if matches!(event, MirrorEvent::Log(LogEvent::Truncated { .. })) {
                 self.history_end = None;
                 self.shared.copy_limit.reset();
-                if let Some(forwarding) = &mut partition.forwarding {
-                    forwarding.on_truncated(self.host.clock.now());
-                }
+                partition.observe_copy(CopyEvent::Truncated);
             }
             let name = event.name();
             match mirror::next(&self.machine, event, self.host.clock.now()) {
@@ -458,11 +453,11 @@ impl MirrorRunner {
             MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
             MirrorInput::SourceEnd(end) => {
                 self.history_end = self.history_end.or(Some(end));
-                if let Some(forwarding) = &mut partition.forwarding {
-                    forwarding.on_source_end(end);
-                }
+                partition.observe_copy(CopyEvent::SourceEnd(end));
             }
-            MirrorInput::WriteFailed(producer_id) => self.refused.forget(producer_id),
+            MirrorInput::WriteFailed(producer_id) => {
+                partition.producer_order.forget_refusals(producer_id)
+            }
             MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
         }
     }
@@ -480,7 +475,7 @@ impl MirrorRunner {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });
         }
-        let Some((_, desired, record)) = mirroring_of(&self.host, role) else {
+        let Some(Demands { desired, record, .. }) = Demands::of(&self.host, role) else {
             return;
         };
         if (desired, record) != (self.desired, self.record) {
@@ -518,14 +513,15 @@ impl PartitionState {
         leader_epoch: LeaderEpoch,
     ) {
         if let Some(mut runner) = self.mirror.take() {
-            let same_mirror =
-                mirroring_of(&self.host, role).is_some_and(|(mirror, ..)| mirror == runner.mirror);
+            let same_mirror = Demands::of(&self.host, role)
+                .is_some_and(|demands| demands.mirror == runner.mirror);
             if same_mirror && incarnation == runner.incarnation {
                 runner.on_role_changed(self, role, leader_epoch);
                 self.mirror = Some(runner);
                 return;
             }
             runner.feed(self, LeadershipEvent::LostLeadership);
+            self.producer_order = ProducerOrder::default();
         }
         if let Some(mut runner) = MirrorRunner::new(self, role, incarnation, leader_epoch) {
             let (desired, record) = (runner.desired, runner.record);
@@ -549,6 +545,7 @@ impl PartitionState {
     pub(super) fn on_mirror_lost(&mut self) {
         if let Some(mut runner) = self.mirror.take() {
             runner.feed(self, LeadershipEvent::LostLeadership);
+            self.producer_order = ProducerOrder::default();
         }
     }
 }

@@ -105,6 +105,7 @@ pub mod bootstrap;
 pub mod deletion;
 pub mod describe;
 pub mod epochs;
+pub mod forwarding;
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
 mod java_regex;
@@ -113,6 +114,7 @@ pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
+pub mod producer_order;
 pub mod protection;
 pub mod push_back;
 pub mod readiness;

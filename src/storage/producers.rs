@@ -91,14 +91,6 @@ pub struct SequenceState {
     pub duplicate: Option<SequencedBatch>,
 }
 
-impl SequenceState {
-    /// Whether the log is beyond the batch's first sequence.
-    #[must_use]
-    pub fn has_passed(&self, header: &BatchHeader) -> bool {
-        self.next.is_some_and(|next| header.base_sequence.precedes(next))
-    }
-}
-
 /// The producers of a log, up to [`Self::end`].
 ///
 /// Invariant: every entry with a transaction start has an open transaction there.

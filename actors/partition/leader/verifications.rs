@@ -10,6 +10,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use storage::producers::{self, ProducerEntry};
 
+use super::keep_order;
 use crate::error::{Error, Refusal};
 use crate::partition::{PartitionState, Role};
 
@@ -91,7 +92,7 @@ impl PartitionState {
         let Role::Leader(leader) = &mut self.role else {
             return Err(Refusal::NotLeader.into());
         };
-        if let Some(mirror) = &mut self.mirror {
+        if let Some(mirror) = &self.mirror {
             let writable = match mirror.check_takes_records() {
                 Err(Error::Refused(Refusal::MirrorTopic { topic, .. }))
                     if self.forwarding.is_some() =>
@@ -100,7 +101,7 @@ impl PartitionState {
                 }
                 checked => checked,
             };
-            mirror.refused.keep_order(batch, writable, self.host.clock.now())?;
+            keep_order(&mut self.producer_order, batch, writable, self.host.clock.now())?;
         }
         let (known, _) = self.lease.view.producer(batch.producer_id);
         leader.first_batches.begin(batch, known.as_ref(), self.host.clock.now())

@@ -6,47 +6,61 @@ use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 
 use crate::host::Host;
 
-/// What the image demands of a mirror partition; `None` for an ordinary one.
-pub(super) fn mirroring_of(
-    host: &Host,
-    role: &MirrorRole,
-) -> Option<(MirrorName, DesiredState, ControllerRecord)> {
-    match role {
-        MirrorRole::Ordinary { .. } => None,
-        MirrorRole::Mirroring { mirror, desired, adopted, keeps_local_records, last_stop } => {
-            let stop = last_stop.as_deref().filter(|stop| stop.was_mirrored());
-            // Everything in a topic that the mirror created came from the source, until a stop.
-            let mirrored_before = stop.is_some() || (last_stop.is_none() && !adopted);
-            let keeps_local_records = *keeps_local_records;
-            let record = record_of(stop, mirrored_before, false);
-            let has_same_source = |stop: &MirrorStop| match stop.source_cluster_id.as_deref() {
-                Some(id) => host.image().mirrors.source_cluster_id(mirror) == Some(id),
-                None => stop.mirror == *mirror,
-            };
-            let is_same_source = stop.is_some_and(has_same_source);
-            let pushed = last_stop.as_deref().filter(|it| has_same_source(it));
-            let pushed = pushed.and_then(|it| Some(it.push_back.as_ref()?.pushed));
-            let record =
-                ControllerRecord { keeps_local_records, is_same_source, pushed, ..record };
-            let desired = match desired {
-                MirrorDesired::Active => DesiredState::Active,
-                MirrorDesired::Paused => DesiredState::Paused,
-                MirrorDesired::Stopped => DesiredState::Stopped,
-            };
-            Some((mirror.clone(), desired, record))
-        }
-        MirrorRole::Stopped { mirror, stop } => {
-            let record = record_of(Some(stop), true, true);
-            Some((mirror.clone(), DesiredState::Stopped, record))
+/// What the metadata image demands of a mirror partition.
+pub(super) struct Demands {
+    pub mirror: MirrorName,
+    pub desired: DesiredState,
+    pub record: ControllerRecord,
+}
+
+impl Demands {
+    /// Returns `None` for an ordinary partition.
+    pub(super) fn of(host: &Host, role: &MirrorRole) -> Option<Demands> {
+        match role {
+            MirrorRole::Ordinary { .. } => None,
+            MirrorRole::Mirroring { mirror, desired, adopted, keeps_local_records, last_stop } => {
+                let last_stop = last_stop.as_deref();
+                let stop_of_copy = last_stop.filter(|stop| stop.was_mirrored());
+                // Until its first stop, a topic that the mirror created has only copied records.
+                let has_only_copies = last_stop.is_none() && !adopted;
+                let same_source = last_stop.filter(|stop| has_same_source(host, mirror, stop));
+                let record = ControllerRecord {
+                    mirrored_before: stop_of_copy.is_some() || has_only_copies,
+                    keeps_local_records: *keeps_local_records,
+                    is_same_source: stop_of_copy.is_some() && same_source.is_some(),
+                    pushed: same_source.and_then(|stop| Some(stop.push_back.as_ref()?.pushed)),
+                    ..record_of(stop_of_copy)
+                };
+                let desired = match desired {
+                    MirrorDesired::Active => DesiredState::Active,
+                    MirrorDesired::Paused => DesiredState::Paused,
+                    MirrorDesired::Stopped => DesiredState::Stopped,
+                };
+                Some(Demands { mirror: mirror.clone(), desired, record })
+            }
+            MirrorRole::Stopped { mirror, stop } => Some(Demands {
+                mirror: mirror.clone(),
+                desired: DesiredState::Stopped,
+                record: ControllerRecord { stopped: true, ..record_of(Some(stop)) },
+            }),
         }
     }
 }
 
-fn record_of(stop: Option<&MirrorStop>, mirrored_before: bool, stopped: bool) -> ControllerRecord {
+/// Whether `stop` ended a copy from the cluster that is now the source of `mirror`.
+fn has_same_source(host: &Host, mirror: &MirrorName, stop: &MirrorStop) -> bool {
+    match stop.source_cluster_id.as_deref() {
+        Some(id) => host.image().mirrors.source_cluster_id(mirror) == Some(id),
+        None => stop.mirror == *mirror,
+    }
+}
+
+/// The part of the controller's record that follows from the last stop alone.
+fn record_of(stop: Option<&MirrorStop>) -> ControllerRecord {
     ControllerRecord {
-        mirrored_before,
+        mirrored_before: stop.is_some(),
         nothing_mirrored: stop.is_some_and(|stop| stop.last_mirror_epoch == LeaderEpoch::NONE),
-        stopped,
+        stopped: false,
         last_mirror_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.last_mirror_epoch),
         last_mirrored_offset: stop.map_or(Offset::NONE, |stop| stop.last_mirrored_offset),
         keeps_local_records: false,

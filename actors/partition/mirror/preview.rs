@@ -12,8 +12,9 @@ use raft::MirrorRole;
 use storage::ReadView;
 use tokio::time::Instant;
 
+use super::demands::Demands;
 use super::services::{MirrorServices, SourcePartition};
-use super::{mirroring_of, own_log, removal};
+use super::{own_log, removal};
 use crate::host::Host;
 
 /// What a start would remove from one partition.
@@ -74,7 +75,7 @@ pub async fn preview(
     until: Instant,
 ) -> Result<Option<PreviewedTruncation>, Obstacle> {
     let PreviewedPartition { source, role, leader_epoch, view, blockage } = partition;
-    let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
+    let Some(Demands { mirror, desired, record }) = Demands::of(host, &role) else {
         return Ok(None);
     };
     if blockage == Some(Blockage::Outdated) {

@@ -5,18 +5,18 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mirror::forwarding::events::Acks;
+use mirror::forwarding::outcome::{ForwardError, ForwardOutcome, SourceFault};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
-use protocol::batch::BatchHeader;
+use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorName;
 use storage::ReadView;
 
 use crate::error::Error;
-use crate::partition::{Acks, AppendResult};
 
 /// A mirrored partition, with what the source's APIs need to identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,38 +65,10 @@ pub struct ForwardedBatch {
     pub partition: SourcePartition,
     pub header: BatchHeader,
     /// Gone once the write has failed.
-    pub records: Weak<Bytes>,
+    pub records: Weak<RecordBatch>,
     pub acks: Acks,
     /// Taken when it is called.
     pub reply: Option<Box<dyn FnOnce(ForwardOutcome) + Send + Sync>>,
-}
-
-/// Where the source has put a forwarded batch.
-pub type ForwardOutcome = Result<AppendResult, ForwardError>;
-
-/// Why a forwarded batch has no offset.
-#[derive(Debug)]
-pub enum ForwardError {
-    /// The source's verdict on the batch or its producer.
-    Refused(Error),
-    /// The same for its sequence, which a source that has lost records misjudges.
-    OutOfSequence {
-        /// The source's verdict.
-        error: Error,
-        /// Whether the source remembers the producer.
-        is_known: bool,
-    },
-    /// A fault of the source or the mirror, which a retry may outlast.
-    NotWritten(String),
-    /// The same, but the source may have the batch.
-    InDoubt(String),
-}
-
-impl ForwardError {
-    /// Whether the source is known not to have appended the batch.
-    pub fn had_no_effect(&self) -> bool {
-        !matches!(self, ForwardError::InDoubt(_))
-    }
 }
 
 impl ForwardedBatch {
@@ -111,7 +83,7 @@ impl ForwardedBatch {
 impl Drop for ForwardedBatch {
     fn drop(&mut self) {
         if let Some(reply) = self.reply.take() {
-            reply(Err(ForwardError::InDoubt("no response came from the source".to_owned())));
+            reply(Err(ForwardError::InDoubt(SourceFault::NoResponse)));
         }
     }
 }

@@ -1,12 +1,13 @@
-//! Tells the copied batches that were forwarded from those that producers wrote at the source.
-//! Only reports depend on it.
+//! Distinguishes the copied batches that this leader has forwarded from those that producers wrote
+//! directly to the source. Only reports depend on it.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use protocol::batch::{self, BatchHeader};
+use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerId, TimestampMs};
 use protocol::messages::describe_mirrors_response::{DirectProducer, ForwardingStatus};
+
+use crate::producer_order::ProducerOrder;
 
 /// How many of the latest direct producers are named.
 const PRODUCERS_MAX: usize = 32;
@@ -20,16 +21,29 @@ pub(super) struct DirectWrites {
     since: TimestampMs,
     /// Where the counted batches end. After a failed append they arrive again.
     end: Offset,
-    /// Forwarded records without a producer id that have not come back. These can only be counted.
+    /// How many forwarded records without a producer id have not been copied yet. Such records
+    /// cannot be recognised, only counted.
     awaited_records: i64,
-    /// The highest offset that the source has returned for those.
+    /// The highest offset that the source has returned for a record without a producer id.
     last_awaited: Offset,
     forwarded_records: i64,
     direct_records: i64,
-    /// The records of each direct producer, and when its last arrived.
-    producers: BTreeMap<ProducerId, (i64, TimestampMs)>,
-    /// The longest recent time between direct batches in milliseconds, and when it ended.
-    gap: (i64, TimestampMs),
+    producers: BTreeMap<ProducerId, Activity>,
+    longest_gap: Gap,
+}
+
+/// What one producer has written directly to the source.
+#[derive(Debug)]
+struct Activity {
+    records: i64,
+    last_copied_at: TimestampMs,
+}
+
+/// The time between two direct batches.
+#[derive(Debug)]
+struct Gap {
+    duration_ms: i64,
+    ended_at: TimestampMs,
 }
 
 impl DirectWrites {
@@ -42,13 +56,13 @@ impl DirectWrites {
             forwarded_records: 0,
             direct_records: 0,
             producers: BTreeMap::new(),
-            gap: (0, now),
+            longest_gap: Gap { duration_ms: 0, ended_at: now },
         }
     }
 
     pub(super) fn on_sent(&mut self, batch: &BatchHeader) {
         if batch.has_producer_id() {
-            // It has moved here, or an earlier leader had forwarded its batches.
+            // The producer has moved to this cluster, or an earlier leader had forwarded its batches.
             self.producers.remove(&batch.producer_id);
         } else {
             self.awaited_records += i64::from(batch.record_count);
@@ -67,8 +81,8 @@ impl DirectWrites {
         }
     }
 
-    /// Once the copy is complete, only the records of `pending` writes can still come back. Those
-    /// of writes that never reached the source would hide as many direct ones.
+    /// Once the copy is complete, only the records of `pending` writes can still arrive. If lost
+    /// writes were still awaited, as many direct records would be counted as forwarded.
     pub(super) fn on_source_end(&mut self, source_end: Offset, pending: impl FnOnce() -> i64) {
         if self.awaited_records > 0 && self.end >= source_end && self.end > self.last_awaited {
             self.awaited_records = self.awaited_records.min(pending());
@@ -77,48 +91,52 @@ impl DirectWrites {
 
     /// Offsets will be used again, and the observation begins anew.
     pub(super) fn on_truncated(&mut self, now: TimestampMs) {
-        (self.since, self.end, self.last_awaited) = (now, Offset::ZERO, Offset::NONE);
+        self.since = now;
+        self.end = Offset::ZERO;
+        self.last_awaited = Offset::NONE;
     }
 
+    /// Counts a copied batch. Batches below `history_end` are too old to show a direct writer.
     pub(super) fn on_copied(
         &mut self,
-        batches: &Bytes,
-        from: Offset,
+        batch: &BatchHeader,
+        history_end: Offset,
+        order: &ProducerOrder,
         now: TimestampMs,
-        was_sent: impl Fn(&BatchHeader) -> bool,
     ) {
-        for batch in batch::split(batches.clone()).map_while(Result::ok).map(|it| it.header) {
-            if batch.base_offset < self.end || batch.check_offsets().is_err() {
-                continue;
-            }
-            self.end = batch.next_offset();
-            if batch.is_control() {
-                continue;
-            }
-            let records = i64::from(batch.record_count.max(0));
-            let forwarded = match batch.has_producer_id() {
-                true => records * i64::from(was_sent(&batch)),
-                false => self.take_awaited(records),
-            };
-            self.forwarded_records += forwarded;
-            if forwarded < records && batch.base_offset >= from {
-                self.add(batch.producer_id, records - forwarded, now);
-            }
+        if batch.base_offset < self.end || batch.check_offsets().is_err() {
+            return;
+        }
+        self.end = batch.next_offset();
+        if batch.is_control() {
+            return;
+        }
+        let records = i64::from(batch.record_count.max(0));
+        let forwarded = if !batch.has_producer_id() {
+            self.take_awaited(records)
+        } else if order.was_sent(batch) {
+            records
+        } else {
+            0
+        };
+        self.forwarded_records += forwarded;
+        if forwarded < records && batch.base_offset >= history_end {
+            self.add_direct(batch.producer_id, records - forwarded, now);
         }
     }
 
     /// A status with only the counts.
     pub(super) fn status(&self, now: TimestampMs) -> ForwardingStatus {
-        let producers = self.producers.iter().map(|(id, (records, at))| DirectProducer {
+        let producers = self.producers.iter().map(|(id, activity)| DirectProducer {
             producer_id: id.0,
-            records: *records,
-            age_ms: now.0 - at.0,
+            records: activity.records,
+            age_ms: now.0 - activity.last_copied_at.0,
         });
         ForwardingStatus {
             observed_ms: now.0 - self.since.0,
             forwarded_records: self.forwarded_records,
             direct_records: self.direct_records,
-            direct_gap_ms: self.gap.0,
+            direct_gap_ms: self.longest_gap.duration_ms,
             direct_producers: producers.collect(),
             ..ForwardingStatus::default()
         }
@@ -130,19 +148,27 @@ impl DirectWrites {
         taken
     }
 
-    fn add(&mut self, producer: ProducerId, records: i64, now: TimestampMs) {
-        let gap_ms = self.producers.values().map(|(_, at)| now.0 - at.0).min().unwrap_or(0);
-        if gap_ms >= self.gap.0 || now.0 - self.gap.1.0 > GAP_WINDOW_MS {
-            self.gap = (gap_ms, now);
-        }
+    fn add_direct(&mut self, producer: ProducerId, records: i64, now: TimestampMs) {
+        self.measure_gap(now);
         self.direct_records += records;
-        let before = self.producers.remove(&producer).map_or(0, |(records, _)| records);
+        let earlier = self.producers.remove(&producer).map_or(0, |activity| activity.records);
         if self.producers.len() >= PRODUCERS_MAX
-            && let Some((&oldest, _)) = self.producers.iter().min_by_key(|(_, (_, at))| *at)
+            && let Some((&oldest, _)) =
+                self.producers.iter().min_by_key(|(_, activity)| activity.last_copied_at)
         {
             self.producers.remove(&oldest);
         }
-        self.producers.insert(producer, (before + records, now));
+        self.producers
+            .insert(producer, Activity { records: earlier + records, last_copied_at: now });
+    }
+
+    fn measure_gap(&mut self, now: TimestampMs) {
+        let previous = self.producers.values().map(|activity| activity.last_copied_at).max();
+        let duration_ms = previous.map_or(0, |previous| now.0 - previous.0);
+        let is_outdated = now.0 - self.longest_gap.ended_at.0 > GAP_WINDOW_MS;
+        if duration_ms >= self.longest_gap.duration_ms || is_outdated {
+            self.longest_gap = Gap { duration_ms, ended_at: now };
+        }
     }
 }
 
@@ -154,15 +180,15 @@ mod tests {
 
     const NOW: TimestampMs = TimestampMs(1);
 
-    fn record_at(offset: i64) -> Bytes {
+    fn record_at(offset: i64) -> BatchHeader {
         let mut batch = BatchBuilder::new().base_offset(Offset(offset));
         batch.append(NOW, None, Some(b"a record"), &[]);
-        batch.build()
+        batch.build_batch().header
     }
 
     /// Copies the source's last record, and returns the count of direct ones.
     fn copy(writes: &mut DirectWrites, offset: i64) -> i64 {
-        writes.on_copied(&record_at(offset), Offset::ZERO, NOW, |_| false);
+        writes.on_copied(&record_at(offset), Offset::ZERO, &ProducerOrder::default(), NOW);
         writes.on_source_end(Offset(offset + 1), || 0);
         writes.direct_records
     }
@@ -170,7 +196,7 @@ mod tests {
     #[test]
     fn lost_writes_hide_no_direct_ones_once_the_copy_is_complete() {
         let mut writes = DirectWrites::new(NOW);
-        let header = BatchHeader::parse(&record_at(0)).unwrap();
+        let header = record_at(0);
         (0..5).for_each(|_| writes.on_sent(&header));
         writes.on_written(&header, Offset(1));
         assert_eq!([0, 1, 2].map(|offset| copy(&mut writes, offset)), [0, 0, 1]);
@@ -181,6 +207,7 @@ mod tests {
         let mut writes = DirectWrites::new(TimestampMs(0));
         assert_eq!([5, 5].map(|offset| copy(&mut writes, offset)), [1, 1]);
         writes.on_truncated(NOW);
-        assert_eq!((copy(&mut writes, 5), writes.status(NOW).observed_ms), (2, 0));
+        assert_eq!(copy(&mut writes, 5), 2);
+        assert_eq!(writes.status(NOW).observed_ms, 0);
     }
 }

@@ -1,0 +1,450 @@
+//! Decides about the writes of a leader whose mirror has `mirror.writes=forward`: when each is
+//! sent to the source, and when it is acknowledged. `actors/README.md` has the design.
+//!
+//! The leader passes each [`Event`] to [`Forwarding::handle`], and then executes the [`Effect`]s
+//! that [`Forwarding::next_effect`] returns. What happens to a write depends on its stage, and on
+//! the state of the partition:
+//!
+//! | The write is | MIRRORING | draining or changing state | STOPPED | not copying |
+//! |---|---|---|---|---|
+//! | queued | is sent | waits | is appended locally | fails |
+//! | sent | waits | waits | fails | fails |
+//! | in the source's log | waits | waits | fails | fails |
+//! | committed locally | succeeds | succeeds | succeeds | succeeds |
+//!
+//! With acks=1, a write succeeds as soon as it is in the source's log. A write that waits fails at
+//! its deadline. `forwarding/testscripts/` has examples.
+
+pub mod effects;
+pub mod events;
+pub mod outcome;
+
+mod direct_writes;
+mod pending_write;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use protocol::batch::BatchHeader;
+use protocol::ids::{Offset, ProducerId, TimestampMs};
+use protocol::messages::describe_mirrors_response::ForwardingStatus;
+
+use self::direct_writes::DirectWrites;
+use self::effects::{Effect, Failure, RetryReason};
+use self::events::{Acks, CopyEvent, Event, LeaderFacts, SequenceLookup, Write, WriteId};
+use self::outcome::{ForwardError, ForwardOutcome};
+use self::pending_write::{PendingWrite, Stage, Verdict};
+use crate::machine::WriteAccess;
+use crate::producer_order::ProducerOrder;
+use crate::states::MirroringState;
+
+/// How long a write may take. Clients wait 30 s by default, and should learn the reason.
+const DEADLINE_MS: i64 = 20_000;
+
+/// How long a failure is reported if no write succeeds.
+const PROBLEM_SHOWN_FOR_MS: i64 = 60_000;
+
+/// How long an overdue copy is awaited while nothing is committed. The source may have lost it.
+const STANDSTILL_MS: i64 = 60_000;
+
+/// What a leader knows about forwarded writes. It outlasts a stop, as their retries do. `R` is the
+/// leader's handle for a client's request, which is only stored and returned.
+#[derive(Debug)]
+pub struct Forwarding<R> {
+    /// The mirror's name, for error messages.
+    mirror: String,
+    /// False once a stop is requested.
+    is_active: bool,
+    /// Each producer's writes, oldest first; those that were sent precede the others. No queue is
+    /// empty, and the leader's append permits bound them all.
+    queues: BTreeMap<ProducerId, Queue<R>>,
+    route: Route,
+    /// The high watermark when `min.insync.replicas` were last known to have all records below it.
+    committed: Offset,
+    overdue: Option<OverdueCopy>,
+    last_write_number: u64,
+    problem: Option<Problem>,
+    direct_writes: DirectWrites,
+    /// The effects that the leader has yet to take. They are kept here to reuse the allocation.
+    effects: VecDeque<Effect<R>>,
+}
+
+type Queue<R> = VecDeque<PendingWrite<R>>;
+
+/// What a decision needs besides its event.
+pub struct Context<'a> {
+    pub facts: LeaderFacts,
+    pub log: SequenceLookup<'a>,
+    /// The guard that the leader's local writes pass too.
+    pub order: &'a mut ProducerOrder,
+    pub now: TimestampMs,
+}
+
+/// Where writes go now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Source,
+    /// Writes wait for a drain, a stop or another short step.
+    Held,
+    /// The partition is STOPPED.
+    Local,
+    /// Nothing is copied in this state, so nothing could be acknowledged.
+    Nowhere(MirroringState),
+}
+
+/// A write that the source has, but that timed out waiting for its copy. Further writes would time
+/// out too, and each of their retries could be a duplicate.
+#[derive(Debug, Clone, Copy)]
+struct OverdueCopy {
+    last_offset: Offset,
+    /// When the write timed out, or the committed offset last moved after that.
+    standstill_since: TimestampMs,
+}
+
+/// The last failure that an operator should see.
+#[derive(Debug)]
+struct Problem {
+    reason: RetryReason,
+    at: TimestampMs,
+}
+
+impl<R> Forwarding<R> {
+    /// Begins inactive. Writes are numbered from the random `seed`, so that a response to an
+    /// earlier leadership matches none of them.
+    #[must_use]
+    pub fn new(seed: u64, now: TimestampMs) -> Self {
+        Forwarding {
+            mirror: String::new(),
+            is_active: false,
+            queues: BTreeMap::new(),
+            route: Route::Held,
+            committed: Offset::ZERO,
+            overdue: None,
+            last_write_number: seed,
+            problem: None,
+            direct_writes: DirectWrites::new(now),
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Applies a metadata image. It must be the image that [`LeaderFacts::isr`] comes from,
+    /// because the stop that ends `is_active` also lowers the minimum ISR to 1.
+    pub fn configure(&mut self, mirror: &str, is_active: bool, now: TimestampMs) {
+        if !self.is_active {
+            self.direct_writes = DirectWrites::new(now);
+            self.problem = None;
+        }
+        mirror.clone_into(&mut self.mirror);
+        self.is_active = is_active;
+    }
+
+    /// Whether a batch is an ordinary write, which needs no [`Event::Write`]: the partition is
+    /// STOPPED, and its log checks the order of this producer again.
+    pub fn is_ordinary_write(
+        &self,
+        batch: &BatchHeader,
+        facts: &LeaderFacts,
+        log: SequenceLookup<'_>,
+    ) -> bool {
+        self.route_for(facts) == Route::Local
+            && !facts.is_reset_deferred
+            && !self.queues.contains_key(&producer_of(batch))
+            && log(batch).is_known
+    }
+
+    /// Handles one event, and queues its effects.
+    pub fn handle(&mut self, event: Event<R>, context: &mut Context<'_>) {
+        self.apply_facts(context);
+        match event {
+            Event::Write(write) => self.on_write(write, context),
+            Event::Responded { id, outcome } => self.on_responded(id, outcome, context),
+            Event::FactsChanged => {}
+            Event::Tick => self.advance_all(context),
+        }
+    }
+
+    /// Takes the oldest effect that has not been executed.
+    pub fn next_effect(&mut self) -> Option<Effect<R>> {
+        self.effects.pop_front()
+    }
+
+    /// Notes the progress of the copy. This has no effects.
+    pub fn observe(&mut self, event: CopyEvent<'_>, order: &ProducerOrder, now: TimestampMs) {
+        match event {
+            CopyEvent::Copied { batch, history_end } => {
+                self.direct_writes.on_copied(batch, history_end, order, now);
+            }
+            CopyEvent::SourceEnd(end) => {
+                // A write that the source has lost will never be copied.
+                self.overdue.take_if(|overdue| overdue.last_offset >= end);
+                let without_producer = self.queues.get(&ProducerId::NONE).into_iter().flatten();
+                let sent = without_producer.filter(|pending| pending.is_sent());
+                let records = sent.map(|pending| i64::from(pending.header().record_count));
+                self.direct_writes.on_source_end(end, || records.sum());
+            }
+            CopyEvent::Truncated => {
+                self.overdue = None;
+                self.direct_writes.on_truncated(now);
+            }
+        }
+    }
+
+    /// Ends forwarding, and returns the requests that the leader has to fail.
+    pub fn end(self, order: &mut ProducerOrder, now: TimestampMs) -> Vec<R> {
+        debug_assert!(self.effects.is_empty(), "effects are executed after each event");
+        let mut requests = Vec::new();
+        for pending in self.queues.into_values().flatten() {
+            order.on_forwarding_failed(pending.header(), now);
+            requests.push(pending.write.request);
+        }
+        requests
+    }
+
+    /// Whether any write has a deadline, so that [`Event::Tick`] is needed.
+    #[must_use]
+    pub fn needs_tick(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// The counts and the last problem for DescribeMirrors; `None` once a stop is requested.
+    #[must_use]
+    pub fn status(&self, now: TimestampMs) -> Option<ForwardingStatus> {
+        let sent = self.queues.values().flatten().filter(|pending| pending.is_sent());
+        let recent =
+            self.problem.as_ref().filter(|problem| now.0 - problem.at.0 < PROBLEM_SHOWN_FOR_MS);
+        self.is_active.then(|| ForwardingStatus {
+            is_enabled: true,
+            pending_writes: i32::try_from(sent.count()).unwrap_or(i32::MAX),
+            problem: recent
+                .map(|problem| format!("the last forwarded write failed: {}", problem.reason)),
+            ..self.direct_writes.status(now)
+        })
+    }
+
+    /// Updates the route and the committed offset, and continues all writes if either has changed.
+    fn apply_facts(&mut self, context: &mut Context<'_>) {
+        let LeaderFacts { high_watermark, isr, .. } = context.facts;
+        let previous_route = self.route;
+        let previous_committed = self.committed;
+        self.route = self.route_for(&context.facts);
+        let was_truncated = high_watermark < self.committed;
+        if was_truncated || self.is_active && isr.is_sufficient() {
+            self.committed = high_watermark;
+        }
+        if let Some(overdue) = &mut self.overdue {
+            if self.committed != previous_committed {
+                overdue.standstill_since = context.now;
+            }
+            let seems_lost = context.now.0 - overdue.standstill_since.0 >= STANDSTILL_MS;
+            if overdue.last_offset < self.committed || seems_lost || !self.is_active {
+                self.overdue = None;
+            }
+        }
+        if self.route != previous_route || self.committed != previous_committed {
+            self.advance_all(context);
+        }
+    }
+
+    fn route_for(&self, facts: &LeaderFacts) -> Route {
+        match facts.write_access {
+            WriteAccess::Allowed => Route::Local,
+            WriteAccess::ReadOnly(state) if self.is_active && !facts.holds_writes => match state {
+                MirroringState::Mirroring => Route::Source,
+                MirroringState::Preparing
+                | MirroringState::Pausing
+                | MirroringState::Paused
+                | MirroringState::Failed => Route::Nowhere(state),
+                MirroringState::EpochFencing
+                | MirroringState::Stopping
+                | MirroringState::Stopped
+                | MirroringState::Unknown => Route::Held,
+            },
+            WriteAccess::ReadOnly(_) | WriteAccess::Unknown => Route::Held,
+        }
+    }
+
+    fn on_write(&mut self, write: Write<R>, context: &mut Context<'_>) {
+        let header = &write.batch.header;
+        let producer = producer_of(header);
+        let logged = (context.log)(header);
+        if !context.order.admit_forwarded(header, logged.next, context.now) {
+            let failure = Failure::EarlierBatchMissing;
+            self.effects.push_back(Effect::Fail { request: write.request, failure });
+            return;
+        }
+        self.last_write_number = self.last_write_number.wrapping_add(1);
+        self.queues.entry(producer).or_default().push_back(PendingWrite {
+            id: WriteId { producer, number: self.last_write_number },
+            write,
+            deadline: TimestampMs(context.now.0 + DEADLINE_MS),
+            stage: Stage::Queued,
+        });
+        self.advance(producer, context);
+    }
+
+    fn on_responded(&mut self, id: WriteId, outcome: ForwardOutcome, context: &mut Context<'_>) {
+        let mut queue = self.queues.get_mut(&id.producer).into_iter().flatten();
+        let Some(pending) = queue.find(|pending| pending.id == id) else { return };
+        debug_assert!(matches!(pending.stage, Stage::Sent), "each sent batch has one outcome");
+        match &outcome {
+            Ok(appended) => {
+                self.effects.push_back(Effect::RaiseCopyLimit(appended.last_offset.next()));
+                self.direct_writes.on_written(pending.header(), appended.last_offset);
+                context.order.on_written_at_source(pending.header(), context.now);
+            }
+            Err(error) if error.had_no_effect() => {
+                self.direct_writes.on_not_written(pending.header());
+            }
+            Err(_) => {}
+        }
+        pending.stage = Stage::Responded(outcome);
+        self.advance(id.producer, context);
+    }
+
+    fn advance_all(&mut self, context: &mut Context<'_>) {
+        for producer in Vec::from_iter(self.queues.keys().copied()) {
+            self.advance(producer, context);
+        }
+    }
+
+    /// Finishes as many of a producer's writes as possible, and sends those that may follow.
+    fn advance(&mut self, producer: ProducerId, context: &mut Context<'_>) {
+        let Some(mut queue) = self.queues.remove(&producer) else { return };
+        if producer == ProducerId::NONE {
+            self.finish_in_any_order(&mut queue, context);
+        } else {
+            self.finish_in_order(&mut queue, context);
+        }
+        if self.route == Route::Source {
+            self.send_queued(&mut queue, context);
+        }
+        if !queue.is_empty() {
+            self.queues.insert(producer, queue);
+        }
+    }
+
+    /// A producer's writes finish in order. If one fails, so do all writes behind it.
+    fn finish_in_order(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
+        while let Some(verdict) = queue.front().and_then(|first| self.judge(first, context)) {
+            let has_failed = matches!(verdict, Verdict::Fail(_));
+            let first = queue.pop_front().expect("the judged write is in the queue");
+            self.finish(first, verdict, context);
+            if has_failed {
+                for later in queue.drain(..) {
+                    let verdict = later.retry(RetryReason::EarlierBatchFailed);
+                    self.finish(later, verdict, context);
+                }
+            }
+        }
+    }
+
+    /// Writes without a producer id come from many clients, so none depends on another's outcome.
+    fn finish_in_any_order(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
+        let mut index = 0;
+        while let Some(pending) = queue.get(index) {
+            if let Some(verdict) = self.judge(pending, context) {
+                let pending = queue.remove(index).expect("the judged write is in the queue");
+                self.finish(pending, verdict, context);
+            } else {
+                index += 1;
+            }
+        }
+    }
+
+    fn finish(&mut self, pending: PendingWrite<R>, verdict: Verdict, context: &mut Context<'_>) {
+        match verdict {
+            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.problem = None,
+            Verdict::AppendLocally => debug_assert!(!pending.is_sent(), "one log gets a write"),
+            Verdict::Fail(_) => context.order.on_forwarding_failed(pending.header(), context.now),
+        }
+        self.effects.push_back(pending.into_effect(verdict));
+    }
+
+    /// Decides how a write ends; `None` while it has to wait. The first matching rule applies.
+    fn judge(&mut self, pending: &PendingWrite<R>, context: &Context<'_>) -> Option<Verdict> {
+        let Context { facts, log, now, .. } = *context;
+        let needs_copy = pending.write.acks == Acks::All;
+        let verdict = match (&pending.stage, self.route) {
+            (Stage::Responded(Ok(appended)), _) if !needs_copy => Verdict::Acknowledge(*appended),
+            (Stage::Responded(Ok(appended)), _) if appended.last_offset < self.committed => {
+                pending.judge_committed(*appended, log)
+            }
+            (Stage::Queued, Route::Local) => pending.judge_after_stop(log),
+            (_, Route::Local) => pending.retry(RetryReason::Stopped),
+            (_, Route::Nowhere(state)) => {
+                pending.retry(RetryReason::NotCopying { state, mirror: self.mirror.clone() })
+            }
+            (Stage::Responded(Err(error)), _) => match error {
+                ForwardError::Refused(refusal) => Verdict::Fail(Failure::Refused(refusal.clone())),
+                ForwardError::OutOfSequence(refusal) => pending.judge_sequence_error(refusal, log),
+                ForwardError::NotWritten(fault) | ForwardError::InDoubt(fault) => {
+                    self.report_and_retry(pending, RetryReason::Source(fault.clone()), now)
+                }
+            },
+            (Stage::Queued, Route::Source) if needs_copy && self.overdue.is_some() => {
+                self.report_and_retry(pending, RetryReason::NotCopied, now)
+            }
+            (Stage::Queued, Route::Source) if needs_copy && !facts.isr.is_sufficient() => {
+                Verdict::Fail(Failure::TooFewInSync(facts.isr))
+            }
+            (Stage::Queued, Route::Source) => return None,
+            (_, Route::Source | Route::Held) if now < pending.deadline => return None,
+            (Stage::Queued, Route::Held) => pending.retry(RetryReason::HeldTooLong),
+            (Stage::Sent, _) => self.report_and_retry(pending, RetryReason::SourceSilent, now),
+            (Stage::Responded(Ok(appended)), _) => {
+                self.note_overdue(appended.last_offset, now);
+                self.report_and_retry(pending, RetryReason::NotCopied, now)
+            }
+        };
+        Some(verdict)
+    }
+
+    fn note_overdue(&mut self, last_offset: Offset, now: TimestampMs) {
+        if self.overdue.is_none_or(|overdue| overdue.last_offset <= last_offset) {
+            self.overdue = Some(OverdueCopy { last_offset, standstill_since: now });
+        }
+    }
+
+    /// Makes the producer retry, and shows the reason in [`Forwarding::status`].
+    fn report_and_retry(
+        &mut self,
+        pending: &PendingWrite<R>,
+        reason: RetryReason,
+        now: TimestampMs,
+    ) -> Verdict {
+        self.problem = Some(Problem { reason: reason.clone(), at: now });
+        pending.retry(reason)
+    }
+
+    fn send_queued(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
+        let can_commit = self.overdue.is_none() && context.facts.isr.is_sufficient();
+        let sent = queue.partition_point(PendingWrite::is_sent);
+        for (index, pending) in queue.iter_mut().enumerate().skip(sent) {
+            let acks = pending.write.acks;
+            let awaits_predecessor = index > 0 && !may_pipeline(pending.header(), context);
+            if awaits_predecessor || acks == Acks::All && !can_commit {
+                return;
+            }
+            pending.stage = Stage::Sent;
+            context.order.on_sent(pending.header(), context.now);
+            self.direct_writes.on_sent(pending.header());
+            let batch = Arc::clone(&pending.write.batch);
+            self.effects.push_back(Effect::Send { id: pending.id, batch, acks });
+        }
+    }
+}
+
+/// The key of a batch's queue.
+fn producer_of(batch: &BatchHeader) -> ProducerId {
+    if batch.has_producer_id() { batch.producer_id } else { ProducerId::NONE }
+}
+
+/// Whether a batch may be sent before its predecessors have finished. A source that does not know
+/// the producer, or has expired it, would let the batch overtake a failed one.
+fn may_pipeline(batch: &BatchHeader, context: &Context<'_>) -> bool {
+    !batch.has_producer_id()
+        || !context.order.is_idle(batch.producer_id, context.now) && (context.log)(batch).is_known
+}
+
+#[cfg(test)]
+mod tests;

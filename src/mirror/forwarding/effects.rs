@@ -1,0 +1,68 @@
+//! The outputs of forwarding: what the leader has to do, and why writes fail.
+
+use std::sync::Arc;
+
+use protocol::batch::RecordBatch;
+use protocol::ids::Offset;
+
+use super::events::{Acks, IsrSize, WriteId};
+use super::outcome::{SourceAppend, SourceFault, SourceRefusal};
+use crate::states::MirroringState;
+
+/// An action for the leader. Effects must be executed in order.
+#[derive(Debug)]
+pub enum Effect<R> {
+    /// Send the batch to the source once, and report the outcome under `id`.
+    Send { id: WriteId, batch: Arc<RecordBatch>, acks: Acks },
+    /// Let the copy reach this offset even in an offset topic, because a write waits for it.
+    RaiseCopyLimit(Offset),
+    /// Respond with success.
+    Acknowledge { request: R, appended: SourceAppend },
+    /// Respond with success if the local log has these records where the source appended them,
+    /// and otherwise with [`RetryReason::NotFound`].
+    CompareRecords { request: R, batch: Arc<RecordBatch>, appended: SourceAppend },
+    /// Treat the request as an ordinary write to the local log, with all its checks.
+    AppendLocally(R),
+    /// Respond with an error.
+    Fail { request: R, failure: Failure },
+}
+
+/// Why a write has failed.
+#[derive(Debug)]
+pub enum Failure {
+    /// The source has refused the batch or its producer.
+    Refused(SourceRefusal),
+    /// The producer has to send an earlier batch again first.
+    EarlierBatchMissing,
+    /// The batch was repeated so late that the local log no longer knows its offset.
+    OutdatedBatch,
+    /// The copy of the batch could not be committed, so the batch was not sent.
+    TooFewInSync(IsrSize),
+    /// The producer should retry with this leader. If `is_in_doubt`, the source may have the batch.
+    Retry { reason: RetryReason, is_in_doubt: bool },
+}
+
+/// Why a write has failed through no fault of its producer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RetryReason {
+    #[error(transparent)]
+    Source(SourceFault),
+    #[error("the source does not answer writes")]
+    SourceSilent,
+    #[error("the source lacked an earlier batch of its producer")]
+    SourceLackedBatch,
+    #[error("writes are not copied back and committed in time")]
+    NotCopied,
+    #[error("it was not found at the offset that the source returned")]
+    NotFound,
+    #[error("an earlier batch of its producer has failed")]
+    EarlierBatchFailed,
+    #[error("the partition is {} in mirror {mirror}", .state.name())]
+    NotCopying { state: MirroringState, mirror: String },
+    #[error("its mirror is changing its state")]
+    HeldTooLong,
+    #[error("its mirror was stopped meanwhile")]
+    Stopped,
+    #[error("its mirror no longer forwards writes")]
+    NoLongerForwarded,
+}

@@ -1,0 +1,108 @@
+//! The inputs of forwarding: what has happened, and the facts that the leader supplies with it.
+
+use std::sync::Arc;
+
+use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::ids::{Offset, ProducerId, Sequence};
+
+use super::outcome::ForwardOutcome;
+use crate::machine::WriteAccess;
+
+/// Something that may let writes continue. `R` is the leader's handle for a client's request.
+#[derive(Debug)]
+pub enum Event<R> {
+    /// A client has sent a batch.
+    Write(Write<R>),
+    /// The source has responded to a write, or failed to.
+    Responded { id: WriteId, outcome: ForwardOutcome },
+    /// The [`LeaderFacts`] may have changed.
+    FactsChanged,
+    /// Time has passed, so writes may have missed their deadlines.
+    Tick,
+}
+
+/// Progress of the mirror's copy. It completes no write: only the high watermark does.
+#[derive(Debug, Clone, Copy)]
+pub enum CopyEvent<'a> {
+    /// A batch has arrived. The source had those below `history_end` before copying began.
+    Copied { batch: &'a BatchHeader, history_end: Offset },
+    /// The source has reported its high watermark.
+    SourceEnd(Offset),
+    /// The local log was truncated, so its offsets will be used again.
+    Truncated,
+}
+
+/// A client's write.
+#[derive(Debug)]
+pub struct Write<R> {
+    /// The batch as it was sent. Dropping it cancels a write that still waits for a connection.
+    pub batch: Arc<RecordBatch>,
+    pub acks: Acks,
+    /// Returned to the leader exactly once, in the effect that ends the write.
+    pub request: R,
+}
+
+/// Which acknowledgement a forwarded write waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acks {
+    /// The source's leader has the batch.
+    Leader,
+    /// Both clusters have committed the batch.
+    All,
+}
+
+/// Matches a response of the source with its write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WriteId {
+    pub(super) producer: ProducerId,
+    pub(super) number: u64,
+}
+
+/// The state of the partition's leader at the time of an event.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderFacts {
+    /// What the mirror's state machine allows.
+    pub write_access: WriteAccess,
+    /// Whether a drain, or a stop that the partition has not seen yet, holds writes back.
+    pub holds_writes: bool,
+    /// Whether a stop has left the reset of the log's producers to the next append.
+    pub is_reset_deferred: bool,
+    pub high_watermark: Offset,
+    pub isr: IsrSize,
+}
+
+/// The size of the ISR, and the effective `min.insync.replicas`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IsrSize {
+    pub in_sync: usize,
+    pub required: usize,
+}
+
+impl IsrSize {
+    /// Whether a write with acks=all can be committed.
+    #[must_use]
+    pub fn is_sufficient(self) -> bool {
+        self.in_sync >= self.required
+    }
+}
+
+/// Looks up a batch among the producers of the local log.
+pub type SequenceLookup<'a> = &'a dyn Fn(&BatchHeader) -> LoggedSequences;
+
+/// What the local log knows about a batch's producer, also from before a reset.
+#[derive(Debug, Clone, Copy)]
+pub struct LoggedSequences {
+    /// Whether the producer has written since the last reset, so that the log checks its order.
+    pub is_known: bool,
+    /// The sequence that continues the log in the batch's producer epoch.
+    pub next: Option<Sequence>,
+    /// The first offset of the batch with the same sequences, if the log still remembers it.
+    pub duplicate_at: Option<Offset>,
+}
+
+impl LoggedSequences {
+    /// Whether the log is beyond the batch's first sequence.
+    pub(super) fn has_passed(&self, batch: &BatchHeader) -> bool {
+        self.next.is_some_and(|next| batch.base_sequence.precedes(next))
+    }
+}

@@ -1,0 +1,119 @@
+//! Interprets the source's response to a forwarded batch: which errors are the producer's, and
+//! after which the source may have the batch.
+
+use protocol::batch::BatchHeader;
+use protocol::error_code::ErrorCode;
+use protocol::ids::Offset;
+use protocol::messages::produce_response::PartitionProduceResponse;
+
+/// What became of a batch at the source.
+pub type ForwardOutcome = Result<SourceAppend, ForwardError>;
+
+/// Where the source has appended a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceAppend {
+    pub first_offset: Offset,
+    pub last_offset: Offset,
+    /// The source's timestamp in milliseconds if the topic uses LogAppendTime, else −1.
+    pub log_append_time: i64,
+    pub log_start: Offset,
+}
+
+/// Why a forwarded batch has no offset.
+#[derive(Debug)]
+pub enum ForwardError {
+    /// The source has refused the batch or its producer.
+    Refused(SourceRefusal),
+    /// The source has refused the batch's sequence, perhaps only because it has lost records.
+    OutOfSequence(SourceRefusal),
+    /// A fault has kept the batch out of the source's log.
+    NotWritten(SourceFault),
+    /// A fault has left it unknown whether the source has the batch.
+    InDoubt(SourceFault),
+}
+
+impl ForwardError {
+    /// Whether the source is known not to have appended the batch.
+    pub(super) fn had_no_effect(&self) -> bool {
+        !matches!(self, ForwardError::InDoubt(_))
+    }
+}
+
+/// An error of the source that is passed on to the producer.
+#[derive(Debug, Clone)]
+pub struct SourceRefusal {
+    pub code: ErrorCode,
+    pub message: String,
+}
+
+/// A fault of the source or the mirror, which may be over when the producer retries.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourceFault {
+    #[error("the source does not answer")]
+    Unreachable,
+    #[error("the leader at the source is not known")]
+    UnknownLeader,
+    #[error("the link to the source failed: {message}")]
+    LinkFailed { message: String },
+    #[error("no response came from the source")]
+    NoResponse,
+    #[error("the source returned no offset")]
+    NoOffset,
+    #[error("the source cannot take writes: {message}")]
+    Unavailable { message: String },
+    #[error("the mirror's user lacks WRITE on topic {topic} at the source")]
+    LacksWrite { topic: String },
+    #[error("the mirror's user lacks IDEMPOTENT_WRITE at the source")]
+    LacksIdempotentWrite,
+}
+
+/// Interprets the source's response to a batch of `topic`.
+///
+/// # Errors
+/// The response has an error code, or no offset.
+pub fn outcome_of(
+    topic: &str,
+    batch: &BatchHeader,
+    response: &PartitionProduceResponse,
+) -> ForwardOutcome {
+    let code = ErrorCode::from_code(response.error_code);
+    if code != ErrorCode::None || response.base_offset < 0 {
+        let message = response.error_message.as_deref().unwrap_or(code.message());
+        return Err(error_of(topic, code, message.trim_end_matches('.')));
+    }
+    Ok(SourceAppend {
+        first_offset: Offset(response.base_offset),
+        last_offset: Offset(response.base_offset.saturating_add(batch.last_offset_delta.into())),
+        log_append_time: response.log_append_time_ms,
+        log_start: Offset(response.log_start_offset),
+    })
+}
+
+fn error_of(topic: &str, code: ErrorCode, message: &str) -> ForwardError {
+    let unavailable = || SourceFault::Unavailable { message: message.to_owned() };
+    let refusal = |hint: &str| SourceRefusal {
+        code,
+        message: format!("the source refused the write: {message}{hint}"),
+    };
+    match code {
+        ErrorCode::TopicAuthorizationFailed => {
+            ForwardError::NotWritten(SourceFault::LacksWrite { topic: topic.to_owned() })
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            ForwardError::NotWritten(SourceFault::LacksIdempotentWrite)
+        }
+        ErrorCode::NotEnoughReplicas => ForwardError::NotWritten(unavailable()),
+        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
+            let hint = " (it may require a producer that is new to it to begin with sequence 0)";
+            ForwardError::OutOfSequence(refusal(hint))
+        }
+        // Clients would take either code for a success.
+        ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
+            ForwardError::InDoubt(SourceFault::NoOffset)
+        }
+        _ if code.is_retriable() && code != ErrorCode::CorruptMessage => {
+            ForwardError::InDoubt(unavailable())
+        }
+        _ => ForwardError::Refused(refusal("")),
+    }
+}

@@ -1,0 +1,103 @@
+//! A write between its admission and its response, and what the local log proves about it.
+
+use protocol::batch::BatchHeader;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+
+use super::effects::{Effect, Failure, RetryReason};
+use super::events::{SequenceLookup, Write, WriteId};
+use super::outcome::{ForwardOutcome, SourceAppend, SourceRefusal};
+
+#[derive(Debug)]
+pub(super) struct PendingWrite<R> {
+    pub id: WriteId,
+    pub write: Write<R>,
+    pub deadline: TimestampMs,
+    pub stage: Stage,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    Queued,
+    Sent,
+    Responded(ForwardOutcome),
+}
+
+/// How a write ends. Each variant becomes the [`Effect`] of the same name.
+pub(super) enum Verdict {
+    Acknowledge(SourceAppend),
+    CompareRecords(SourceAppend),
+    AppendLocally,
+    Fail(Failure),
+}
+
+impl<R> PendingWrite<R> {
+    pub fn header(&self) -> &BatchHeader {
+        &self.write.batch.header
+    }
+
+    pub fn is_sent(&self) -> bool {
+        !matches!(self.stage, Stage::Queued)
+    }
+
+    /// The verdict that makes the producer send the batch again.
+    pub fn retry(&self, reason: RetryReason) -> Verdict {
+        let is_in_doubt = match &self.stage {
+            Stage::Queued => false,
+            Stage::Responded(Err(error)) => !error.had_no_effect(),
+            Stage::Sent | Stage::Responded(Ok(_)) => true,
+        };
+        Verdict::Fail(Failure::Retry { reason, is_in_doubt })
+    }
+
+    /// Judges a write whose offset is committed locally. Another batch may be at that offset,
+    /// because a source can lose the end of its log and use an offset again.
+    pub fn judge_committed(&self, appended: SourceAppend, log: SequenceLookup<'_>) -> Verdict {
+        let logged = log(self.header());
+        if logged.duplicate_at == Some(appended.first_offset) {
+            Verdict::Acknowledge(appended)
+        } else if !self.header().has_producer_id() || logged.has_passed(self.header()) {
+            Verdict::CompareRecords(appended)
+        } else {
+            self.retry(RetryReason::NotFound)
+        }
+    }
+
+    /// Judges an unsent write after a stop. The log has reset its producers, so it would append a
+    /// late duplicate of a batch that it no longer remembers.
+    pub fn judge_after_stop(&self, log: SequenceLookup<'_>) -> Verdict {
+        let logged = log(self.header());
+        if logged.has_passed(self.header()) && logged.duplicate_at.is_none() {
+            return Verdict::Fail(Failure::OutdatedBatch);
+        }
+        Verdict::AppendLocally
+    }
+
+    /// A sequence error is not the producer's fault if its batch fits the local log. But retrying
+    /// a new batch does not help if the source has forgotten the producer.
+    pub fn judge_sequence_error(
+        &self,
+        refusal: &SourceRefusal,
+        log: SequenceLookup<'_>,
+    ) -> Verdict {
+        let logged = log(self.header());
+        let continues_log = logged.next == Some(self.header().base_sequence);
+        let source_knows_producer = refusal.code != ErrorCode::UnknownProducerId;
+        if logged.duplicate_at.is_some() || continues_log && source_knows_producer {
+            return self.retry(RetryReason::SourceLackedBatch);
+        }
+        Verdict::Fail(Failure::Refused(refusal.clone()))
+    }
+
+    pub fn into_effect(self, verdict: Verdict) -> Effect<R> {
+        let Write { request, batch, .. } = self.write;
+        match verdict {
+            Verdict::Acknowledge(appended) => Effect::Acknowledge { request, appended },
+            Verdict::CompareRecords(appended) => {
+                Effect::CompareRecords { request, batch, appended }
+            }
+            Verdict::AppendLocally => Effect::AppendLocally(request),
+            Verdict::Fail(failure) => Effect::Fail { request, failure },
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Keeps each producer's batches in order where no log does.
+//!
+//! A producer has several batches in flight, and a log accepts any sequence from a producer that
+//! it does not know. That applies to the source's log before a producer's first forwarded write,
+//! and to the mirror's log after a stop. If one batch fails there, the next one could overtake it.
+//! So the leader remembers which sequence has to come next, and refuses later ones for a while.
+
+use std::collections::BTreeMap;
+
+use protocol::batch::BatchHeader;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+/// How many producers are remembered. A forgotten producer may have to retry a batch.
+const PRODUCERS_MAX: usize = 10_000;
+
+/// How long a missing batch is awaited. Its producer may have sent it to the source instead.
+const RETRY_MS: i64 = 30_000;
+
+/// After this long without a write, the source may have expired a producer.
+const IDLE_MS: i64 = 10_000;
+
+/// How far each producer has come on the leader of a mirror partition.
+#[derive(Debug, Default)]
+pub struct ProducerOrder {
+    by_producer: BTreeMap<ProducerId, Progress>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    epoch: ProducerEpoch,
+    /// The sequence after the last admitted batch, or the first of the earliest failed batch.
+    expected: Sequence,
+    /// When `expected` and `last_refused` expire.
+    expires_at: TimestampMs,
+    /// The highest sequence that was refused for the local log, until it is admitted. Admitting
+    /// only the first refused batch is not enough: a duplicate leaves its producer unknown there.
+    last_refused: Option<Sequence>,
+    /// The highest sequence that was sent to the source.
+    last_sent: Option<Sequence>,
+    /// When the source last accepted a batch.
+    written_at: Option<TimestampMs>,
+}
+
+impl ProducerOrder {
+    /// Admits a batch to the local log, unless it would overtake a refused batch.
+    pub fn admit_local(&mut self, batch: &BatchHeader, now: TimestampMs) -> bool {
+        if !self.has_refusals(batch.producer_id) {
+            return true;
+        }
+        let Some(progress) = self.progress(batch, now) else { return true };
+        if progress.overtakes_refused(batch) {
+            progress.add_refused(batch);
+            return false;
+        }
+        progress.advance_past(batch, now);
+        if progress.last_refused.is_none() {
+            self.by_producer.remove(&batch.producer_id);
+        }
+        true
+    }
+
+    /// Notes that the leader has refused a batch for the local log, and expects a retry.
+    pub fn on_refused(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        let Some(progress) = self.progress(batch, now) else { return };
+        if !progress.overtakes_refused(batch) {
+            progress.expect(batch.base_sequence, now);
+        }
+        progress.add_refused(batch);
+    }
+
+    /// Stops waiting for a producer's refused batches, because it will not retry them.
+    pub fn forget_refusals(&mut self, producer: ProducerId) {
+        if self.has_refusals(producer) {
+            self.by_producer.remove(&producer);
+        }
+    }
+
+    /// Admits a batch for forwarding if it follows the log, which continues at `next_in_log`, or
+    /// an admitted batch. Otherwise its predecessor may have failed on an earlier leader. The
+    /// batch is then refused once, which makes its producer begin again with its earliest batch.
+    pub(crate) fn admit_forwarded(
+        &mut self,
+        batch: &BatchHeader,
+        next_in_log: Option<Sequence>,
+        now: TimestampMs,
+    ) -> bool {
+        let Some(progress) = self.progress(batch, now) else { return true };
+        let first = batch.base_sequence;
+        let is_expired = now >= progress.expires_at;
+        let follows_log = next_in_log.map_or(first == Sequence(0), |next| !next.precedes(first));
+        let follows_admitted = !is_expired && !progress.expected.precedes(first);
+        if follows_log || follows_admitted {
+            progress.advance_past(batch, now);
+            return true;
+        }
+        if is_expired {
+            progress.expect(first, now);
+        }
+        false
+    }
+
+    /// Keeps the successors of an admitted batch from being forwarded until it is retried.
+    pub(crate) fn on_forwarding_failed(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        if let Some(progress) = self.progress(batch, now)
+            && !progress.expected.precedes(batch.base_sequence)
+        {
+            progress.expect(batch.base_sequence, now);
+        }
+    }
+
+    pub(crate) fn on_sent(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        if !self.was_sent(batch)
+            && let Some(progress) = self.progress(batch, now)
+        {
+            progress.last_sent = Some(batch.last_sequence());
+        }
+    }
+
+    pub(crate) fn on_written_at_source(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        if let Some(progress) = self.progress(batch, now) {
+            progress.written_at = Some(now);
+        }
+    }
+
+    /// Whether the source has accepted nothing from the producer lately.
+    pub(crate) fn is_idle(&self, producer: ProducerId, now: TimestampMs) -> bool {
+        let written_at = self.by_producer.get(&producer).and_then(|progress| progress.written_at);
+        written_at.is_none_or(|written_at| now.0 - written_at.0 >= IDLE_MS)
+    }
+
+    /// Whether this leader has forwarded the batch, or a later batch of its producer.
+    pub(crate) fn was_sent(&self, batch: &BatchHeader) -> bool {
+        let Some(progress) = self.by_producer.get(&batch.producer_id) else { return false };
+        if batch.producer_epoch == progress.epoch {
+            return progress.last_sent.is_some_and(|last| !last.precedes(batch.base_sequence));
+        }
+        // A producer that was only refused, as transactional ones are, has not been forwarded.
+        batch.producer_epoch < progress.epoch && progress.last_refused.is_none()
+    }
+
+    fn has_refusals(&self, producer: ProducerId) -> bool {
+        self.by_producer.get(&producer).is_some_and(|progress| progress.last_refused.is_some())
+    }
+
+    /// Finds or adds the batch's producer. Returns `None` if the batch has no sequences, or
+    /// belongs to an earlier producer epoch, which is for a log to judge.
+    fn progress(&mut self, batch: &BatchHeader, now: TimestampMs) -> Option<&mut Progress> {
+        if !batch.has_producer_id() || batch.is_control() {
+            return None;
+        }
+        let producer = batch.producer_id;
+        if self.by_producer.len() >= PRODUCERS_MAX && !self.by_producer.contains_key(&producer) {
+            self.forget_oldest();
+        }
+        let progress =
+            self.by_producer.entry(producer).or_insert_with(|| Progress::new(batch, now));
+        if progress.epoch < batch.producer_epoch {
+            *progress = Progress::new(batch, now);
+        }
+        if now >= progress.expires_at {
+            progress.last_refused = None;
+        }
+        (progress.epoch == batch.producer_epoch).then_some(progress)
+    }
+
+    fn forget_oldest(&mut self) {
+        let oldest = self.by_producer.iter().min_by_key(|(_, progress)| progress.expires_at);
+        if let Some((&producer, _)) = oldest {
+            self.by_producer.remove(&producer);
+        }
+    }
+}
+
+impl Progress {
+    /// It begins as expired, because nothing is expected of a new producer.
+    fn new(batch: &BatchHeader, now: TimestampMs) -> Progress {
+        Progress {
+            epoch: batch.producer_epoch,
+            expected: batch.base_sequence,
+            expires_at: now,
+            last_refused: None,
+            last_sent: None,
+            written_at: None,
+        }
+    }
+
+    fn overtakes_refused(&self, batch: &BatchHeader) -> bool {
+        self.last_refused.is_some() && self.expected.precedes(batch.base_sequence)
+    }
+
+    fn add_refused(&mut self, batch: &BatchHeader) {
+        if self.last_refused.is_none_or(|refused| !batch.last_sequence().precedes(refused)) {
+            self.last_refused = Some(batch.last_sequence());
+        }
+    }
+
+    fn advance_past(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        let last = batch.last_sequence();
+        self.expect(last.plus(1), now);
+        self.last_refused = self.last_refused.filter(|refused| last.precedes(*refused));
+    }
+
+    fn expect(&mut self, sequence: Sequence, now: TimestampMs) {
+        self.expected = sequence;
+        self.expires_at = TimestampMs(now.0 + RETRY_MS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+
+    use super::*;
+
+    const NOW: TimestampMs = TimestampMs(1);
+
+    fn batch(epoch: i16, sequence: i32) -> BatchHeader {
+        let batch =
+            BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(epoch), Sequence(sequence));
+        batch.record(NOW, None, None).build_batch().header
+    }
+
+    fn refused(sequences: &[i32]) -> ProducerOrder {
+        let mut order = ProducerOrder::default();
+        for sequence in sequences {
+            order.on_refused(&batch(1, *sequence), TimestampMs(0));
+        }
+        order
+    }
+
+    #[test]
+    fn refused_batches_are_admitted_only_in_order_also_where_sequences_wrap() {
+        for [one, two, three] in [[5, 6, 7], [i32::MAX, 0, 1]] {
+            let mut order = refused(&[one, two]);
+            let admitted = [three, one, three, two, three]
+                .map(|sequence| order.admit_local(&batch(1, sequence), NOW));
+            assert_eq!(admitted, [false, true, false, true, true]);
+            assert!(order.by_producer.is_empty());
+        }
+    }
+
+    #[test]
+    fn refused_batch_is_awaited_until_a_timeout_or_a_newer_epoch() {
+        let mut order = refused(&[5]);
+        assert!(order.admit_local(&batch(0, 9), NOW), "the log judges an older epoch");
+        assert!(!order.admit_local(&batch(1, 9), TimestampMs(RETRY_MS - 1)));
+        assert!(order.admit_local(&batch(1, 9), TimestampMs(RETRY_MS)));
+        assert!(refused(&[5]).admit_local(&batch(2, 9), NOW));
+    }
+
+    #[test]
+    fn forwarded_batch_does_not_overtake_a_batch_refused_for_the_local_log() {
+        let mut order = refused(&[5]);
+        let admitted =
+            [6, 6, 5, 6].map(|sequence| order.admit_forwarded(&batch(1, sequence), None, NOW));
+        assert_eq!(admitted, [false, false, true, true]);
+        assert!(order.admit_local(&batch(1, 7), NOW), "the refused batch is no longer awaited");
+    }
+
+    #[test]
+    fn held_batch_does_not_overtake_a_held_batch_that_is_refused_after_the_stop() {
+        let mut order = ProducerOrder::default();
+        assert!(order.admit_forwarded(&batch(1, 0), None, NOW));
+        assert!(order.admit_forwarded(&batch(1, 1), None, NOW));
+        order.on_refused(&batch(1, 0), NOW);
+        assert!(!order.admit_local(&batch(1, 1), NOW));
+        assert!(!order.admit_forwarded(&batch(1, 2), None, NOW));
+    }
+}
