@@ -37,8 +37,9 @@ use tokio_util::sync::CancellationToken;
 use crate::api;
 use crate::api::cluster::api_versions;
 use crate::host::peers::PeerService;
-use crate::limits::admission::{CONNECTION_REQUESTS_MAX, with_grant};
+use crate::limits::admission::with_grant;
 use crate::limits::log_limit::Shortened;
+use crate::limits::sizes::CONNECTION_REQUESTS_MAX;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
@@ -230,7 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let timed = pin!(throttle.timed(serve));
         let ended = tokio::select! {
             biased;
-            ended = pacing.run(&broker.time_slices, timed) => ended,
+            ended = pacing.run(&broker.budgets.time_slices, timed) => ended,
             () = closed.cancelled() => Ok(()),
             () = evicted => Ok(()),
             () = broker.host.stopped.cancelled() => Ok(()),
@@ -256,7 +257,11 @@ fn until_evicted<'a>(
             return std::future::pending().await;
         }
         let clock = &broker.host.clock;
-        broker.pending_logins.until_anonymous_evicted(&name, address, traffic, clock).await;
+        broker
+            .budgets
+            .pending_logins
+            .until_anonymous_evicted(&name, address, traffic, clock)
+            .await;
     }
 }
 

@@ -31,6 +31,7 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MirrorDesired, MirrorName, ResourceKind};
 
 use crate::host::Host;
+use crate::limits::sizes::ALL_MIRRORS_BYTES_MAX;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
@@ -42,7 +43,7 @@ use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 pub(crate) use handle::MirrorHandle;
 use mirror::{Mirror, MirrorArgs, MirrorMsg};
 pub(crate) use shared::MirrorShared;
-use shared_budget::{NODE_BYTES_MAX, SharedBudget};
+use shared_budget::SharedBudget;
 
 /// The mirrors that run on a node.
 pub type RunningMirrors = Running<MirrorName, MirrorHandle>;
@@ -100,7 +101,7 @@ impl Supervisor for MirrorsState {
             host,
             partitions,
             mirrors,
-            bytes: Arc::new(SharedBudget::new(NODE_BYTES_MAX)),
+            bytes: Arc::new(SharedBudget::new(ALL_MIRRORS_BYTES_MAX)),
             rate: Arc::new(ThrottledRate::new(rate)),
             children,
             shared: BTreeMap::new(),

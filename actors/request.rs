@@ -8,7 +8,6 @@ pub(crate) mod displaced;
 pub(crate) mod fetch_session_cache;
 pub mod listener_purpose;
 pub(crate) mod login;
-pub(crate) mod pending_logins;
 mod producer_ids;
 pub mod session;
 pub(crate) mod share_sessions;

@@ -79,7 +79,7 @@ pub(super) fn finish(broker: &Broker, line: AuditLine, response: &Response) {
     if outcomes.keys().any(|code| *code == 0 || *code == ErrorCode::RequestTimedOut.code()) {
         line.write(text);
     } else {
-        line.write_failure(text, &broker.audit_failures, broker.host.clock.now());
+        line.write_failure(text, &broker.budgets.audit_failures, broker.host.clock.now());
     }
 }
 

@@ -145,9 +145,9 @@ fn admit(
         let why = "Share groups are disabled: upgrade the feature share.version to 1.";
         return Err(Error::with_message(ErrorCode::UnsupportedVersion, why));
     }
-    let allowed = context.access().check(Operation::Read, ResourceType::Group, &member.0);
+    let allowed = context.access().check(Operation::Read, ResourceType::Group, &member.group);
     allowed.map_err(|denial| Error::with_message(denial.code(), denial.to_string()))?;
-    if member.0.is_empty() || !(1..=MEMBER_ID_BYTES_MAX).contains(&member.1.len()) {
+    if member.group.is_empty() || !(1..=MEMBER_ID_BYTES_MAX).contains(&member.id.len()) {
         return invalid("Give a group id, and a member id of 1 to 36 characters.");
     }
     let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];

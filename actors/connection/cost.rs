@@ -1,4 +1,4 @@
-//! What a connection and its requests cost, and whose account pays for them.
+//! Charges a connection and its requests to the right account and budget.
 
 use std::future::poll_fn;
 
@@ -10,38 +10,13 @@ use super::Error;
 use super::holding::Held;
 use super::pacing::Pacing;
 use crate::limits::log_limit::Shortened;
+use crate::limits::request_size::{
+    ENTRIES_MAX, LARGE_PRICE, PARTS_BYTES_MAX, PARTS_BYTES_UNGRANTED, RequestSize,
+};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::runtimes::run_slow;
-
-/// Maximum number of entries in all lists of a client's request.
-const ENTRIES_MAX: usize = 1_000_000;
-
-/// Memory for the result of one entry with an error message, and for their encoding.
-const ENTRY_BYTES: usize = 384;
-
-/// The parts of a request (lists and names) are copied to divide it, and its response repeats
-/// them. Records and other byte fields are no parts: they stay in their frame.
-const PARTS_COPIES: usize = 4;
-
-/// Maximum memory for the parts of one request: enough for some 400,000 groups, topics or
-/// partitions.
-const PARTS_BYTES_MAX: usize = 32 * 1024 * 1024;
-
-/// Parts up to this size are decoded before any memory is granted.
-const PARTS_BYTES_UNGRANTED: usize = 256 * 1024;
-
-/// A request below both limits costs nothing, so that it never waits.
-const FREE_PARTS_BYTES: usize = 16 * 1024;
-const FREE_ENTRIES: usize = 512;
-
-/// A client's request that queues behind others is free only below this price: many connections
-/// with full queues would add up.
-const FREE_QUEUED_PRICE: usize = 16 * 1024;
-
-/// From this price on, a client's request would hold up an async thread for too long.
-const LARGE_PRICE: usize = 1024 * 1024;
 
 /// What a request holds until its response is written.
 pub(super) struct Charge {
@@ -55,13 +30,13 @@ fn is_between_nodes(context: &RequestContext) -> bool {
         || context.listener == ListenerPurpose::Controller && context.access().is_node()
 }
 
-/// The memory for a connection's requests. Before its login, it takes none from other clients,
-/// and only nodes share the memory that the quorum depends on.
+/// The account that pays for the memory of a connection's requests. Callers that have not logged
+/// in, other nodes and clients have separate budgets, so that no kind can starve another.
 pub(super) fn request_account(context: &RequestContext) -> Account {
     let budget = match &context.login {
         Some(login) if login.user().is_none() => &login.listener.budget,
-        _ if is_between_nodes(context) => &context.broker.node_request_budget,
-        _ => &context.broker.client_request_budget,
+        _ if is_between_nodes(context) => &context.broker.budgets.node_request_bytes,
+        _ => &context.broker.budgets.client_request_bytes,
     };
     budget.account(context.session.owner())
 }
@@ -75,29 +50,26 @@ fn takes_turns(context: &RequestContext) -> bool {
     !awaits_login(context) && !is_between_nodes(context)
 }
 
-/// Charges the connection itself. `None` before its login, and for a node on a listener for nodes.
-/// `is_identified` once its first frame has shown whether it claims to be a node.
+/// Charges the connection itself. It is free before its login, and for a node on a listener for
+/// nodes. `is_identified` is true once its first frame has shown whether it claims to be a node.
 ///
 /// # Errors
-/// The account has its share of the connections.
+/// The account already has its share of the connections.
 pub(super) fn admit_connection(
     context: &RequestContext,
     pacing: &Pacing,
     is_identified: bool,
 ) -> Result<Option<Grant>, Error> {
-    let (host, session) = (&context.broker.host, &context.session);
+    let host = &context.broker.host;
+    let session = &context.session;
     pacing.set_owner(takes_turns(context).then(|| session.owner()));
     let is_for_nodes = context.listener == ListenerPurpose::Controller
         || context.is_broker() && !host.config.clients_share_inter_broker();
     if awaits_login(context) || is_for_nodes && context.access().is_node() {
         return Ok(None);
     }
-    let grant = context.broker.connection_budget.account(session.owner()).try_take(1);
-    let grant = grant.or_else(|| {
-        let may_claim = context.claimed_node.is_some() || !is_identified && context.is_broker();
-        let reserve = context.broker.node_connection_budget.account(session.owner());
-        (may_claim && context.access().is_node()).then(|| reserve.try_take(1))?
-    });
+    let grant = context.broker.budgets.client_connections.account(session.owner()).try_take(1);
+    let grant = grant.or_else(|| take_node_reserve(context, is_identified));
     grant.map(Some).ok_or_else(|| {
         host.log_limits.connections.admit(host.clock.now(), |suppressed| {
             tracing::warn!(
@@ -107,6 +79,15 @@ pub(super) fn admit_connection(
         });
         Error::TooManyConnections
     })
+}
+
+/// Charges a connection to the reserve for nodes, if its caller may be a node.
+fn take_node_reserve(context: &RequestContext, is_identified: bool) -> Option<Grant> {
+    let may_be_node = context.claimed_node.is_some() || !is_identified && context.is_broker();
+    if !may_be_node || !context.access().is_node() {
+        return None;
+    }
+    context.broker.budgets.node_connections.account(context.session.owner()).try_take(1)
 }
 
 /// How many entries the caller's requests may have.
@@ -120,7 +101,7 @@ pub(super) fn is_large(context: &RequestContext, price: usize) -> bool {
 }
 
 /// Decodes a request, and returns it with its price in bytes once `grant` covers that.
-/// `queued_bytes` is set if it has to queue behind others: what its frame holds without a grant.
+/// For `queued_bytes`, see [`RequestSize::queued_bytes`].
 pub(super) async fn decode(
     context: &RequestContext,
     api: ApiKey,
@@ -132,8 +113,12 @@ pub(super) async fn decode(
     let attempt = move |bytes: usize| {
         let mut reader = reader.clone().with_budget(bytes);
         let request = Request::decode_first(api, context.version, &mut reader)?;
-        let (parts, entries) = (bytes - reader.budget(), reader.entries());
-        let price = price(context, &request, parts, entries, queued_bytes);
+        let size = RequestSize {
+            parts_bytes: bytes - reader.budget(),
+            entries: reader.entries() + session_entries(&context.broker, &request),
+            queued_bytes,
+        };
+        let price = price(context, request.api_key(), size);
         Ok::<_, protocol::Error>((request, price))
     };
     let mut decoded = attempt(legal.min(PARTS_BYTES_UNGRANTED));
@@ -153,35 +138,26 @@ pub(super) async fn decode(
     Ok((request, price))
 }
 
-fn price(
-    context: &RequestContext,
-    request: &Request,
-    parts: usize,
-    mut entries: usize,
-    queued_bytes: Option<usize>,
-) -> usize {
+/// How many partitions a fetch involves through its session, without naming them.
+fn session_entries(broker: &Broker, request: &Request) -> usize {
     if let Request::Fetch(fetch) = request
         && fetch.session_id != 0
     {
-        entries +=
-            context.broker.fetch_sessions.implied_entries(fetch.session_id, fetch.session_epoch);
+        broker.fetch_sessions.implied_entries(fetch.session_id, fetch.session_epoch)
     } else if let Request::ShareFetch(fetch) = request {
-        entries += context.broker.share_sessions.implied_entries(fetch);
-    }
-    let whole = parts * PARTS_COPIES + entries * ENTRY_BYTES + queued_bytes.unwrap_or(0);
-    let is_free = match queued_bytes {
-        Some(_) => whole < FREE_QUEUED_PRICE,
-        None => parts < FREE_PARTS_BYTES && entries < FREE_ENTRIES,
-    };
-    if is_free {
-        0
-    } else if !is_between_nodes(context) {
-        whole
-    } else if parts < FREE_PARTS_BYTES || request.api_key() == ApiKey::Fetch {
-        // Followers must not queue behind requests that wait for them.
-        0
+        broker.share_sessions.implied_entries(fetch)
     } else {
-        parts
+        0
+    }
+}
+
+fn price(context: &RequestContext, api: ApiKey, size: RequestSize) -> usize {
+    if size.is_free() {
+        0
+    } else if is_between_nodes(context) {
+        size.price_for_node(api)
+    } else {
+        size.price_for_client()
     }
 }
 
@@ -193,10 +169,12 @@ pub(super) fn run_large<T>(
     work: impl Future<Output = T>,
 ) -> impl Future<Output = T> {
     // Boxed, so that small requests and idle connections do not hold the space.
-    let (mut work, mut turn) = (Box::pin(work), None);
+    let mut work = Box::pin(work);
+    let mut turn = None;
     poll_fn(move |waker| {
-        let acquire = turn
-            .get_or_insert_with(|| Box::pin(broker.large_requests.acquire_only(owner.clone())));
+        let acquire = turn.get_or_insert_with(|| {
+            Box::pin(broker.budgets.large_requests.acquire_only(owner.clone()))
+        });
         let _permit = std::task::ready!(acquire.as_mut().poll(waker));
         turn = None;
         run_slow(|| work.as_mut().poll(waker))
@@ -220,8 +198,9 @@ mod tests {
         let wait =
             |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
         let mut waiting = Vec::from_iter((0..10).map(wait));
-        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
-        let (runtimes, node) = (NodeRuntimes::start("large", 1).unwrap(), nodes.node(1).clone());
+        assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+        let runtimes = NodeRuntimes::start("large", 1).unwrap();
+        let node = nodes.node(1).clone();
         let work = async {
             let (done, other_task) = mpsc::sync_channel(1);
             tokio::spawn(async move { done.send(()) });
@@ -236,7 +215,8 @@ mod tests {
     #[tokio::test]
     async fn large_requests_of_one_account_leave_a_thread_to_the_others() {
         let nodes = TestNodes::start(1, "").await;
-        let (node, user) = (nodes.node(1), |name: &str| Owner::Principal(name.into()));
+        let node = nodes.node(1);
+        let user = |name: &str| Owner::Principal(name.into());
         let runs_at_once = |name| run_large(node, user(name), async {}).now_or_never().is_some();
         let meanwhile = run_large(node, user("a"), async { ["a", "b"].map(runs_at_once) }).await;
         assert_eq!(meanwhile, [false, true]);
@@ -245,10 +225,12 @@ mod tests {
     #[tokio::test]
     async fn nodes_keep_their_memory_on_a_listener_shared_with_clients() {
         let nodes = TestNodes::start(1, "").await;
-        let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+        let node = Arc::clone(nodes.node(1));
+        let listener = ListenerPurpose::InterBroker;
         let client = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
         let peer = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
-        let (account, before) = (request_account(&client), request_account(&peer).room());
+        let account = request_account(&client);
+        let before = request_account(&peer).room();
         let _all = account.clone().try_take(account.room()).unwrap();
         assert_eq!(request_account(&peer).room(), before);
     }
@@ -256,15 +238,17 @@ mod tests {
     #[tokio::test]
     async fn node_is_admitted_when_clients_of_its_address_have_all_connections() {
         let nodes = TestNodes::start(1, "").await;
-        let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+        let node = Arc::clone(nodes.node(1));
+        let listener = ListenerPurpose::InterBroker;
         let client = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
         let peer = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
-        let account = client.broker.connection_budget.account(client.session.owner());
+        let account = client.broker.budgets.client_connections.account(client.session.owner());
         let _all = account.clone().try_take(account.room()).unwrap();
-        let admitted =
-            [(&client, false), (&client, true), (&peer, true)].map(|(it, is_identified)| {
-                admit_connection(it, &Pacing::default(), is_identified).is_ok()
-            });
-        assert_eq!(admitted, [true, false, true]);
+        let admits = |caller, is_identified| {
+            admit_connection(caller, &Pacing::default(), is_identified).is_ok()
+        };
+        assert!(admits(&client, false), "it may still turn out to be a node");
+        assert!(!admits(&client, true));
+        assert!(admits(&peer, true));
     }
 }

@@ -30,7 +30,7 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
     mut requests: mpsc::Receiver<Box<InFlight>>,
 ) -> Result<(), Error> {
     let (traffic, broker) = (writer.traffic, writer.broker);
-    let account = broker.response_budget.account(Owner::Process);
+    let account = broker.budgets.response_bytes.account(Owner::Process);
     let responses = async {
         // Most links have one request at a time. It stays out of the set, which would wake its own
         // task whenever that request waits.

@@ -20,7 +20,7 @@ use super::sasl::BARE_VERSION;
 use super::traffic::Traffic;
 use super::{Error, InFlight, cost};
 use crate::api::callers;
-use crate::limits::admission::NODE_RESPONSE_BYTES_MAX;
+use crate::limits::sizes::STALLED_READER_ROOM_MIN;
 use crate::request::broker::Broker;
 use crate::request::started::Reply;
 
@@ -53,7 +53,7 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
             Reply::Close => return Ok(ControlFlow::Break(())),
         };
         let broker = self.broker;
-        let account = &broker.response_budget.account(charge.owner.clone());
+        let account = &broker.budgets.response_bytes.account(charge.owner.clone());
         let encode = move || {
             let admitted = admit(&response, version, correlation_id, account);
             // Only the encoding waits for the client.
@@ -148,7 +148,7 @@ async fn write<W: AsyncWrite + Unpin>(
         let now = traffic.written();
         let is_stalled = mem::replace(&mut seen, now) == now;
         stalled = if is_stalled { stalled + CHECK_INTERVAL } else { Duration::ZERO };
-        if is_stalled && account.room() < NODE_RESPONSE_BYTES_MAX / 4 {
+        if is_stalled && account.room() < STALLED_READER_ROOM_MIN {
             return Err(Error::NotRead { for_ms: stalled.as_millis() });
         }
     }

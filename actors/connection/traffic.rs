@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::request::pending_logins::Usage;
+use crate::limits::pending_logins::Usage;
 
 /// Checks per idle timeout.
 const CHECKS: u32 = 4;

@@ -6,28 +6,17 @@
 //! their account's turn, and then leave the async threads. One account thus keeps only one shard
 //! busy at a time, and the commands of others overtake its backlog.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{FairSemaphore, OnlyPermit, Owner};
-use parking_lot::Mutex;
+use net::{OnlyPermit, Owner};
 use tokio::time::Instant;
 
-use crate::limits::admission::LARGE_REQUEST_THREADS_MAX;
+use crate::limits::slow_accounts::{SLOW, SlowAccounts};
 use crate::runtime::runtimes::run_slow;
 
 /// From this many list entries on, a command is expected to be slow.
 const LARGE_ENTRIES: usize = 10_000;
-
-/// A command that takes this long is slow.
-const SLOW: Duration = Duration::from_millis(10);
-
-/// For how many times the duration of a slow command its account counts as slow.
-const SLOW_PERIOD_FACTOR: u32 = 10;
-
-/// Slow commands do not extend that period further ahead than this.
-const SLOW_PERIOD_MAX: Duration = Duration::from_secs(60);
 
 /// What is known about the work for a command before it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,33 +38,6 @@ impl Effort {
 
 /// Counts time towards a quota.
 pub(crate) type TimeMeter = Box<dyn FnOnce(Duration) + Send>;
-
-/// The accounts whose commands have been slow, for all shards of a node.
-#[derive(Debug)]
-pub(crate) struct SlowAccounts {
-    slow_until: Mutex<BTreeMap<Owner, Instant>>,
-    turns: FairSemaphore,
-}
-
-impl Default for SlowAccounts {
-    fn default() -> SlowAccounts {
-        let turns = FairSemaphore::new(LARGE_REQUEST_THREADS_MAX);
-        SlowAccounts { slow_until: Mutex::default(), turns }
-    }
-}
-
-impl SlowAccounts {
-    fn contains(&self, owner: &Owner) -> bool {
-        self.slow_until.lock().get(owner).is_some_and(|until| *until > Instant::now())
-    }
-
-    pub(super) fn add(&self, owner: Owner, took: Duration) {
-        let (mut slow_until, now) = (self.slow_until.lock(), Instant::now());
-        slow_until.retain(|_, until| *until > now);
-        let until = slow_until.entry(owner).or_insert(now);
-        *until = (*until + took * SLOW_PERIOD_FACTOR).min(now + SLOW_PERIOD_MAX);
-    }
-}
 
 /// The client that pays for one command.
 pub struct Sender {
@@ -113,7 +75,7 @@ impl Sender {
     }
 
     pub(super) async fn wait_for_turn(&mut self) {
-        self.turn = Some(self.accounts.turns.acquire_only(self.owner.clone()).await);
+        self.turn = Some(self.accounts.wait_for_turn(self.owner.clone()).await);
     }
 
     /// Does the work for the command, and charges its time.
@@ -138,6 +100,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::limits::slow_accounts::SLOW_PERIOD_FACTOR;
 
     fn sender(accounts: &Arc<SlowAccounts>, name: &str) -> Sender {
         Sender::new(Arc::clone(accounts), Owner::Principal(name.into()), None)

@@ -753,12 +753,13 @@ async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
     let node = coordinator(&cluster).await;
     let shard = locate::group_shard(&node.shards, GROUP).unwrap();
     let owner = |name: &str| net::Owner::Principal(name.into());
-    let sender = |name: &str| Sender::new(Arc::clone(&node.slow_accounts), owner(name), None);
+    let sender =
+        |name: &str| Sender::new(Arc::clone(&node.budgets.slow_accounts), owner(name), None);
     let describe = |name: &str, deadline: Duration| {
         let command = GroupCommand::DescribeGroup { group_id: GROUP.to_owned(), api_version: 5 };
         Box::pin(shard.call_for(Some(sender(name)), command, deadline))
     };
-    node.slow_accounts.add(owner("slow"), PATIENCE);
+    node.budgets.slow_accounts.add(owner("slow"), PATIENCE);
     let mut running = sender("slow");
     running.wait_for_turn().await;
     let mut backlog = Vec::new();

@@ -1,50 +1,15 @@
-//! Budgets that admit work. ractor's mailboxes are unbounded, so nothing enters one without a
+//! Permits that admit work. ractor's mailboxes are unbounded, so nothing enters one without a
 //! permit from here. Queues nothing itself.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use net::{Account, Budget, FairSemaphore, Grant, Owner};
-use storage::OpenFiles;
 use tokio::sync::Semaphore;
 
-/// Maximum requests in progress per connection.
-pub(crate) const CONNECTION_REQUESTS_MAX: usize = 16;
-
-/// Maximum bytes of produced records that one account has between socket and log.
-pub(crate) const NODE_APPEND_BYTES_MAX: usize = 256 * 1024 * 1024;
-
-/// Maximum bytes of requests in progress for one account, unless the settings set a limit.
-pub(crate) const NODE_REQUEST_BYTES_MAX: usize = 256 * 1024 * 1024;
-
-/// The same for requests from other brokers and the controller, which clients must not delay.
-pub(crate) const BROKER_REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Maximum bytes of records and other large responses that one account has yet to read.
-pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-
-/// Maximum bytes that the responses of one mirror's source take while they arrive and are decoded.
-const SOURCE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-
-/// Maximum memory for the lists and names in one response of a source: enough for the metadata of
-/// some 500,000 partitions.
-pub(crate) const SOURCE_PARTS_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Maximum number of threads that work on large requests at a time; each account gets one.
-pub(crate) const LARGE_REQUEST_THREADS_MAX: usize = 2;
-
-/// Maximum bytes of settings in one response; a client that needs more describes fewer resources
-/// at a time.
-pub(crate) const DESCRIBED_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Maximum number of long-running jobs that a node runs at a time.
-const LONG_WORK_MAX: usize = 4;
-
-/// Logs whose records a node counts at a time; more would take the threads that serve fetches.
-const RECORD_COUNTS_MAX: usize = 2;
-
-/// Samples of source logs that a node holds at a time. Each has at least one batch.
-const SOURCE_SAMPLES_MAX: usize = 128;
+use super::sizes::{
+    LONG_WORK_MAX, RECORD_COUNTS_MAX, SOURCE_RESPONSE_BYTES_MAX, SOURCE_SAMPLES_MAX,
+};
 
 /// What the smallest append costs: its messages take memory too.
 const APPEND_BYTES_MIN: usize = 1024;
@@ -139,13 +104,6 @@ impl LongWork {
         });
         running.await.ok()
     }
-}
-
-/// Maximum connections of one account: 55 % of the files that the process may open. All accounts
-/// together then leave a sixth to the logs and to other nodes.
-pub(crate) fn connections_max() -> usize {
-    let half = OpenFiles::of_process().limit();
-    half + half / 10
 }
 
 /// The same bytes, which keep `grant` until their last slice is dropped.

@@ -9,11 +9,12 @@ use protocol::ids::TimestampMs;
 use raft::MirrorName;
 use tokio::sync::{Notify, Semaphore};
 
-use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
+use super::shared_budget::SharedBudget;
 use super::source::survey::TopicListing;
 use super::source_offsets::SourceOffsets;
 use super::sync_status::SyncStatus;
 use crate::host::Host;
+use crate::limits::sizes::MIRROR_BYTES_MAX;
 use crate::runtime::clock::{Clock, SharedMoment};
 
 /// The state of a mirror that survives a restart of its actor.

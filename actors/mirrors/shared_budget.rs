@@ -6,12 +6,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Budget for all mirrors on one node, in bytes.
-pub const NODE_BYTES_MAX: usize = 256 << 20;
-
-/// Budget for one mirror on one node, in bytes.
-pub const MIRROR_BYTES_MAX: usize = 128 << 20;
-
 /// Fetchers pipeline: at most this many responses each are in memory.
 const RESPONSES_PER_FETCHER: usize = 2;
 

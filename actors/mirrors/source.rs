@@ -34,7 +34,7 @@ use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
 pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
-use crate::limits::admission::SOURCE_PARTS_BYTES_MAX;
+use crate::limits::sizes::SOURCE_PARTS_BYTES_MAX;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::runtimes::run_slow;
 

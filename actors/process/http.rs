@@ -22,10 +22,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use utoipa::openapi::OpenApi;
 
 use crate::host::security::http_tls;
+use crate::limits::pending_logins::PendingLogins;
 use crate::node::StopScope;
 use crate::process::chaos::Chaos;
 use crate::process::cluster;
-use crate::request::pending_logins::PendingLogins;
 use crate::runtime::clock::Clock;
 use crate::runtime::login_threads::{self, LoginThreads};
 use access::Caller;

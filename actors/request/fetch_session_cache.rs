@@ -20,10 +20,6 @@ use crate::runtime::clock::SharedMoment;
 /// for longer than this may be evicted by a more valuable one.
 const EVICT_AFTER_MS: i64 = 120_000;
 
-/// Maximum partitions in the sessions of one account, which take some 100 MB. Replicas only
-/// request partitions they hold.
-const CLIENT_PARTITIONS_MAX: usize = 500_000;
-
 /// This many bytes of a topic's name count as another partition.
 const NAME_BYTES_PER_PARTITION: usize = 128;
 
@@ -312,8 +308,7 @@ struct Cached {
 
 impl FetchSessions {
     /// A cache with room for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
-    pub fn new(slots: usize) -> FetchSessions {
-        let client_partitions = Budget::new(CLIENT_PARTITIONS_MAX);
+    pub fn new(slots: usize, client_partitions: Budget) -> FetchSessions {
         FetchSessions { slots, client_partitions, cache: Mutex::default() }
     }
 

@@ -21,10 +21,8 @@ use protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::limits::sizes::LISTENER_LOGIN_BYTES_MAX;
 use crate::runtime::clock::millis;
-
-/// Memory for large requests of clients that have not logged in, apart from everyone else's.
-const LISTENER_LOGIN_BYTES_MAX: usize = 8 << 20;
 
 /// Clients overflow when they convert a much longer lifetime to nanoseconds.
 const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);

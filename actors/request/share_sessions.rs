@@ -12,60 +12,100 @@ use protocol::messages::ShareFetchRequest;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::limits::sizes::CONNECTION_SHARE_SESSIONS_MAX;
 use crate::shares::SharePartitions;
 
 /// The session epochs that open and close a session.
 pub(crate) const OPEN: i32 = 0;
 pub(crate) const CLOSE: i32 = -1;
 
-/// The memory for all sessions, and the price of a partition in one.
-const BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The memory for a partition in a session, without its group's id.
 const PARTITION_BYTES: usize = 512;
 
-/// The most sessions of one connection. Clients open one.
-const PER_CONNECTION_MAX: usize = 16;
-
-/// A group's id and a member's.
-pub(crate) type Member = (Arc<str>, Arc<str>);
-
-pub(crate) fn member_of(request: &ShareFetchRequest) -> Member {
-    [&request.group_id, &request.member_id]
-        .map(|id| id.as_deref().unwrap_or_default().into())
-        .into()
+/// A member of a share group. It has at most one session on a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Member {
+    pub group: Arc<str>,
+    pub id: Arc<str>,
 }
 
-fn key_of((group, _): &Member, (topic_id, partition): (Uuid, i32)) -> ShareKey {
-    ShareKey { group: Arc::clone(group), topic_id, partition }
+pub(crate) fn member_of(request: &ShareFetchRequest) -> Member {
+    Member {
+        group: request.group_id.as_deref().unwrap_or_default().into(),
+        id: request.member_id.as_deref().unwrap_or_default().into(),
+    }
+}
+
+impl Member {
+    fn share_key(&self, SessionPartition { topic_id, index }: SessionPartition) -> ShareKey {
+        ShareKey { group: Arc::clone(&self.group), topic_id, partition: index }
+    }
+
+    /// The group's id counts, because the name of each partition's actor repeats it.
+    fn bytes_per_partition(&self) -> usize {
+        PARTITION_BYTES + self.group.len()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SessionPartition {
+    topic_id: Uuid,
+    index: i32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Interest {
+    Fetched,
+    /// The member no longer fetches the partition, but may still hold locks on its records.
+    Forgotten,
 }
 
 #[derive(Debug)]
 struct ShareSession {
     next_epoch: i32,
-    /// Whether each is still fetched. The member may hold records of the others too.
-    partitions: BTreeMap<(Uuid, i32), bool>,
+    partitions: BTreeMap<SessionPartition, Interest>,
     ended: CancellationToken,
     disconnected: Arc<CancellationToken>,
     memory: Grant,
     _slot: Grant,
 }
 
+impl ShareSession {
+    /// Marks a partition as fetched, and charges `price` bytes if it is new to the session.
+    fn add(&mut self, partition: SessionPartition, price: usize) -> Result<(), ErrorCode> {
+        if !self.partitions.contains_key(&partition) {
+            if self.memory.account().room() < price {
+                return Err(ErrorCode::ShareSessionLimitReached);
+            }
+            self.memory.set(self.memory.amount() + price);
+        }
+        self.partitions.insert(partition, Interest::Fetched);
+        Ok(())
+    }
+
+    fn forget(&mut self, partition: SessionPartition) {
+        if let Some(interest) = self.partitions.get_mut(&partition) {
+            *interest = Interest::Forgotten;
+        }
+    }
+}
+
 /// The share sessions of a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareSessions {
     sessions: Arc<Mutex<BTreeMap<Member, ShareSession>>>,
-    budget: Arc<Budget>,
     /// Counts sessions, so that an account with the maximum does not lock out the others.
-    slots: Arc<Budget>,
+    slots: Budget,
+    memory: Budget,
     pub(crate) partitions: SharePartitions,
 }
 
 impl ShareSessions {
-    pub(crate) fn new(count_max: usize) -> ShareSessions {
-        let budget = Arc::new(Budget::new(BYTES_MAX));
+    pub(crate) fn new(slots: Budget, memory: Budget) -> ShareSessions {
         ShareSessions {
             sessions: Arc::default(),
-            budget,
-            slots: Arc::new(Budget::new(count_max)),
+            slots,
+            memory,
             partitions: SharePartitions::default(),
         }
     }
@@ -74,7 +114,7 @@ impl ShareSessions {
         self.sessions.lock().len()
     }
 
-    /// Opens a session, in place of the member's previous one. Its locks last until this one ends.
+    /// Opens a session. It replaces the member's previous session, and takes over its locks.
     pub(crate) fn open(
         &self,
         member: &Member,
@@ -89,66 +129,58 @@ impl ShareSessions {
             }
             None => (member.clone(), BTreeMap::new()),
         };
-        partitions.values_mut().for_each(|is_fetched| *is_fetched = false);
-        let price = (partitions.len() + 1) * (PARTITION_BYTES + member.0.len());
-        let memory = self.budget.account(owner.clone()).try_take(price);
-        let siblings = sessions.values().filter(|it| Arc::ptr_eq(&it.disconnected, &disconnected));
-        let slot = self.slots.account(owner).try_take(1);
-        let Some((memory, _slot)) =
-            memory.zip(slot).filter(|_| siblings.count() < PER_CONNECTION_MAX)
-        else {
-            for id in partitions.keys() {
-                self.partitions.release(&key_of(&member, *id), &member.1);
-            }
-            return Err(ErrorCode::ShareSessionLimitReached);
-        };
-        let session = ShareSession {
-            next_epoch: OPEN,
-            partitions,
-            ended: CancellationToken::new(),
-            disconnected: Arc::clone(&disconnected),
-            memory,
-            _slot,
-        };
-        let (this, ended) = (self.clone(), session.ended.clone());
-        sessions.insert(member.clone(), session);
-        tokio::spawn(async move {
-            ended.run_until_cancelled(disconnected.cancelled()).await;
-            this.close(&member, &ended);
-        });
-        Ok(())
+        partitions.values_mut().for_each(|interest| *interest = Interest::Forgotten);
+        let price = (partitions.len() + 1) * member.bytes_per_partition();
+        let of_connection =
+            sessions.values().filter(|session| Arc::ptr_eq(&session.disconnected, &disconnected));
+        if let Some(memory) = self.memory.account(owner.clone()).try_take(price)
+            && let Some(slot) = self.slots.account(owner).try_take(1)
+            && of_connection.count() < CONNECTION_SHARE_SESSIONS_MAX
+        {
+            let ended = CancellationToken::new();
+            let session = ShareSession {
+                next_epoch: OPEN,
+                partitions,
+                ended,
+                disconnected,
+                memory,
+                _slot: slot,
+            };
+            self.close_when_disconnected(member.clone(), &session);
+            sessions.insert(member, session);
+            Ok(())
+        } else {
+            self.release_locks(&member, &partitions);
+            Err(ErrorCode::ShareSessionLimitReached)
+        }
     }
 
-    /// Checks a request's epoch, and applies its partitions if it `fetches`. Returns a token that
-    /// is cancelled when the session ends.
+    /// Checks a request's epoch, and adds its partitions to the session if it `is_fetch`. Returns
+    /// a token that is cancelled when the session ends.
     pub(crate) fn resume(
         &self,
         member: &Member,
         request: &ShareFetchRequest,
-        fetches: bool,
+        is_fetch: bool,
     ) -> Result<CancellationToken, ErrorCode> {
         let mut sessions = self.sessions.lock();
         let session = sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
-        if ![session.next_epoch, CLOSE].contains(&request.share_session_epoch) {
+        let epoch = request.share_session_epoch;
+        if epoch != session.next_epoch && epoch != CLOSE {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
         session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
-        for topic in request.topics.iter().filter(|_| fetches) {
-            for key in topic.partitions.iter().map(|it| (topic.topic_id, it.partition_index)) {
-                if !session.partitions.contains_key(&key) {
-                    // The name of the partition's actor repeats the group's id.
-                    let price = PARTITION_BYTES + member.0.len();
-                    if session.memory.account().room() < price {
-                        return Err(ErrorCode::ShareSessionLimitReached);
-                    }
-                    session.memory.set(session.memory.amount() + price);
+        if is_fetch {
+            for topic in &request.topics {
+                for index in topic.partitions.iter().map(|partition| partition.partition_index) {
+                    let partition = SessionPartition { topic_id: topic.topic_id, index };
+                    session.add(partition, member.bytes_per_partition())?;
                 }
-                session.partitions.insert(key, true);
             }
         }
         for topic in &request.forgotten_topics_data {
-            for index in &topic.partitions {
-                session.partitions.entry((topic.topic_id, *index)).and_modify(|it| *it = false);
+            for &index in &topic.partitions {
+                session.forget(SessionPartition { topic_id: topic.topic_id, index });
             }
         }
         Ok(session.ended.clone())
@@ -157,16 +189,16 @@ impl ShareSessions {
     /// How many partitions a request involves without naming them.
     pub(crate) fn implied_entries(&self, request: &ShareFetchRequest) -> usize {
         let member = member_of(request);
-        self.sessions.lock().get(&member).map_or(0, |it| it.partitions.len())
+        self.sessions.lock().get(&member).map_or(0, |session| session.partitions.len())
     }
 
     /// The partitions that a member fetches.
     pub(crate) fn fetched(&self, member: &Member) -> Vec<ShareKey> {
         let sessions = self.sessions.lock();
-        let partitions = sessions.get(member).into_iter().flat_map(|it| &it.partitions);
+        let partitions = sessions.get(member).into_iter().flat_map(|session| &session.partitions);
         partitions
-            .filter(|(_, is_fetched)| **is_fetched)
-            .map(|(id, _)| key_of(member, *id))
+            .filter(|(_, interest)| **interest == Interest::Fetched)
+            .map(|(partition, _)| member.share_key(*partition))
             .collect()
     }
 
@@ -177,9 +209,23 @@ impl ShareSessions {
             && let Some(session) = sessions.remove(member)
         {
             ended.cancel();
-            for id in session.partitions.keys() {
-                self.partitions.release(&key_of(member, *id), &member.1);
-            }
+            self.release_locks(member, &session.partitions);
+        }
+    }
+
+    fn close_when_disconnected(&self, member: Member, session: &ShareSession) {
+        let sessions = self.clone();
+        let ended = session.ended.clone();
+        let disconnected = Arc::clone(&session.disconnected);
+        tokio::spawn(async move {
+            ended.run_until_cancelled(disconnected.cancelled()).await;
+            sessions.close(&member, &ended);
+        });
+    }
+
+    fn release_locks(&self, member: &Member, partitions: &BTreeMap<SessionPartition, Interest>) {
+        for partition in partitions.keys() {
+            self.partitions.release(&member.share_key(*partition), &member.id);
         }
     }
 }
@@ -192,12 +238,16 @@ mod tests {
 
     #[tokio::test]
     async fn neither_a_connection_nor_an_account_takes_all_sessions() {
-        let sessions = ShareSessions::new(21);
+        let sessions = ShareSessions::new(Budget::new(21), Budget::new(usize::MAX));
         let open_all = |group: &str, user: &str| {
-            let (connection, owner) = (Arc::default(), Owner::Principal(user.into()));
-            let members = (0..99).map(|id| (group.into(), id.to_string().into()));
+            let connection = Arc::default();
+            let owner = Owner::Principal(user.into());
+            let members =
+                (0..99).map(|id| Member { group: group.into(), id: id.to_string().into() });
             members
-                .filter(|it| sessions.open(it, owner.clone(), Arc::clone(&connection)).is_ok())
+                .filter(|member| {
+                    sessions.open(member, owner.clone(), Arc::clone(&connection)).is_ok()
+                })
                 .count()
         };
         assert_eq!([open_all("a", "eve"), open_all("b", "eve"), open_all("c", "bob")], [16, 5, 7]);
@@ -205,7 +255,8 @@ mod tests {
 
     #[tokio::test]
     async fn reopened_session_pays_for_earlier_partitions_but_does_not_fetch_them() {
-        let (sessions, empty) = (ShareSessions::new(1), ShareFetchRequest::default());
+        let sessions = ShareSessions::new(Budget::new(1), Budget::new(usize::MAX));
+        let empty = ShareFetchRequest::default();
         let topic =
             FetchTopic { partitions: vec![FetchPartition::default()], ..Default::default() };
         let member = member_of(&empty);

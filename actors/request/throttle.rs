@@ -153,7 +153,7 @@ async fn admit_first_write(
     let windows = broker.host.config.network.quota_windows;
     let count = |bytes: usize| {
         quota_of(context, QuotaKey::ProducerByteRate).map_or(Duration::ZERO, |quota| {
-            broker.first_writes.spend(&context.session.owner(), quota, bytes as f64)
+            broker.budgets.first_writes.spend(&context.session.owner(), quota, bytes as f64)
         })
     };
     let mut earlier = count(0);
@@ -240,15 +240,18 @@ impl<'a> FetchQuota<'a> {
         let broker = &self.context.broker;
         let windows = broker.host.config.network.quota_windows;
         let bytes_in = |time: Duration| self.quota.value * time.as_secs_f64();
-        let debt = -broker.quota_usage.balance(&self.context.session.owner(), self.quota);
+        let debt = -broker.budgets.quota_usage.balance(&self.context.session.owner(), self.quota);
         if debt > bytes_in(windows.total) { 0 } else { bytes_in(windows.single) as usize }
     }
 
     /// Counts the bytes that were read, and returns the throttle time in milliseconds.
     pub(crate) fn spend(&self, bytes: usize) -> i32 {
         let broker = &self.context.broker;
-        let wait =
-            broker.quota_usage.spend(&self.context.session.owner(), self.quota, bytes as f64);
+        let wait = broker.budgets.quota_usage.spend(
+            &self.context.session.owner(),
+            self.quota,
+            bytes as f64,
+        );
         whole_millis(wait.min(broker.host.config.network.quota_windows.total))
     }
 }
@@ -266,14 +269,18 @@ impl RequestContext {
                 spend_time(&context, time);
             }) as TimeMeter
         });
-        Some(Sender::new(Arc::clone(&self.broker.slow_accounts), self.session.owner(), meter))
+        Some(Sender::new(
+            Arc::clone(&self.broker.budgets.slow_accounts),
+            self.session.owner(),
+            meter,
+        ))
     }
 }
 
 /// Counts an amount and returns the time until the debt is repaid, if the caller has this quota.
 fn spend(context: &RequestContext, key: QuotaKey, amount: f64) -> Option<Duration> {
     let quota = quota_of(context, key)?;
-    Some(context.broker.quota_usage.spend(&context.session.owner(), quota, amount))
+    Some(context.broker.budgets.quota_usage.spend(&context.session.owner(), quota, amount))
 }
 
 /// As in Kafka, the wait for this quota is at most a window, so that heartbeats get through.

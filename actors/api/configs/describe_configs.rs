@@ -16,7 +16,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::loggers;
 use crate::api::merging;
 use crate::error::Error;
-use crate::limits::admission::DESCRIBED_BYTES_MAX;
+use crate::limits::sizes::DESCRIBED_BYTES_MAX;
 use crate::request::context::RequestContext;
 
 /// Handles a DescribeConfigs request. Resources beyond the size limit get an error.

@@ -26,7 +26,7 @@ pub async fn describe_log_dirs(
     let (disk, path) = (directory.disk().clone(), directory.path().to_owned());
     let log_dir = std::path::absolute(&path).as_ref().unwrap_or(&path).display().to_string();
     let measure = move || io::Result::Ok((disk.total_bytes(&path)?, disk.free_bytes(&path)?));
-    let result = match broker.long_lookups.run(context.session.owner(), measure).await {
+    let result = match broker.budgets.long_lookups.run(context.session.owner(), measure).await {
         Some(Ok((total, free))) => DescribeLogDirsResult {
             log_dir,
             topics: logs(broker, request.topics),

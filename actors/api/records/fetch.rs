@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
-use crate::limits::admission::NODE_RESPONSE_BYTES_MAX;
+use crate::limits::sizes::WAITING_FETCH_ROOM_MIN;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
@@ -88,13 +88,12 @@ impl Reads {
     fn are_enough(&self, context: &RequestContext, min_bytes: usize) -> bool {
         self.records_len >= min_bytes
             || self.urgent > 0
-            || self.records_len > 0
-                && response_account(context).room() < NODE_RESPONSE_BYTES_MAX / 2
+            || self.records_len > 0 && response_account(context).room() < WAITING_FETCH_ROOM_MIN
     }
 }
 
 fn response_account(context: &RequestContext) -> net::Account {
-    context.broker.response_budget.account(context.session.owner())
+    context.broker.budgets.response_bytes.account(context.session.owner())
 }
 
 /// What happens to the session of a request.

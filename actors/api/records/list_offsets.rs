@@ -218,7 +218,8 @@ async fn read(
         Err(LogError::WouldBlock) => {
             let view = Arc::clone(view);
             let search = move || lookup(&view, ReadMode::MayBlock);
-            let found = context.broker.long_lookups.run(context.session.owner(), search).await;
+            let found =
+                context.broker.budgets.long_lookups.run(context.session.owner(), search).await;
             found.unwrap_or(Err(LogError::WouldBlock))
         }
         found => found,

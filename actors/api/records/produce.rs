@@ -278,7 +278,7 @@ async fn append(
     acks: Acks,
     guard: TransactionGuard,
 ) -> Pending {
-    let account = context.broker.append_budget.account(context.session.owner());
+    let account = context.broker.budgets.append_bytes.account(context.session.owner());
     let permit = AppendPermit::acquire(account, batch.bytes.len()).await;
     let (sender, taken) = oneshot::channel();
     let append = AppendRequest {

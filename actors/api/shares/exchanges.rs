@@ -52,7 +52,7 @@ struct PendingWrite {
 /// Acknowledges what the request says, and acquires records of the `fetched` partitions.
 pub(super) async fn run(
     context: &RequestContext,
-    (group, member): &Member,
+    Member { group, id: member }: &Member,
     request: ShareFetchRequest,
     fetched: Vec<ShareKey>,
     injected: &Injected,
@@ -121,7 +121,7 @@ fn limits_of(context: &RequestContext, request: &ShareFetchRequest) -> ReadLimit
         bytes_max: size(request.max_bytes)
             .clamp(1, context.broker.host.config.network.fetch_max_bytes),
         is_first: true,
-        account: context.broker.response_budget.account(context.session.owner()),
+        account: context.broker.budgets.response_bytes.account(context.session.owner()),
     }
 }
 

@@ -67,7 +67,8 @@ impl AddressGate {
         };
         let quota = host.image().quotas.of_address(address).filter(|_| is_for_clients);
         let Some(quota) = quota else { return Some(permit) };
-        let Some(wait) = broker.quota_usage.try_spend(&net::Owner::Process, quota, 1.0) else {
+        let Some(wait) = broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0)
+        else {
             return refuse(quota.key.name());
         };
         tokio::time::sleep(wait).await;

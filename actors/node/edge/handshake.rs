@@ -26,20 +26,21 @@ pub(super) async fn serve(
     let (broker, name) = (Arc::clone(&connection.broker), Arc::clone(&connection.listener_name));
     let (host, purpose, address) = (&broker.host, connection.listener, connection.peer.ip());
     let mut serving: BoxFuture<'static, ()> = Box::pin(secure_and_run(connection));
-    let is_node =
-        if host.security.tls(&name).is_some() || broker.sasl_listeners.contains_key(&*name) {
-            // Counted here, so that the limit holds however busy the login threads are.
-            let authenticated = tokio::select! {
-                biased;
-                rest = threads.run(address, serving) => rest,
-                () = broker.pending_logins.until_evicted(&name, address, &host.clock) => None,
-            };
-            let Some((is_node, rest)) = authenticated else { return };
-            serving = Box::pin(rest);
-            is_node
-        } else {
-            is_node(&broker, purpose, &name, Session::anonymous(address))
+    let is_node = if host.security.tls(&name).is_some()
+        || broker.sasl_listeners.contains_key(&*name)
+    {
+        // Counted here, so that the limit holds however busy the login threads are.
+        let authenticated = tokio::select! {
+            biased;
+            rest = threads.run(address, serving) => rest,
+            () = broker.budgets.pending_logins.until_evicted(&name, address, &host.clock) => None,
         };
+        let Some((is_node, rest)) = authenticated else { return };
+        serving = Box::pin(rest);
+        is_node
+    } else {
+        is_node(&broker, purpose, &name, Session::anonymous(address))
+    };
     // Only nodes may use the time of Raft's thread.
     if purpose != ListenerPurpose::Controller || !is_node {
         serving.await;

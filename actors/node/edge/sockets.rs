@@ -204,7 +204,7 @@ impl Sockets {
         newcomer: IpAddr,
     ) -> Room {
         let config = &broker.host.config;
-        broker.pending_logins.make_room(newcomer, |name| {
+        broker.budgets.pending_logins.make_room(newcomer, |name| {
             // Other names are those of bootstrap ports.
             let other = self.get(name).map_or(ListenerPurpose::Client, |socket| socket.kind);
             limited_as(config, other) == limited_as(config, kind)

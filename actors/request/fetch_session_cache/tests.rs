@@ -45,7 +45,7 @@ fn resume(sessions: &FetchSessions, id: i32, epoch: i32, now: i64) -> Result<(),
 
 #[test]
 fn epochs_count_up_and_nothing_else_is_taken() {
-    let sessions = FetchSessions::new(2);
+    let sessions = FetchSessions::new(2, Budget::new(usize::MAX));
     let opened = open(&sessions, 0, false, 1).unwrap();
     assert_eq!(resume(&sessions, opened, 1, 1), Ok(()));
     assert_eq!(resume(&sessions, opened, 2, 1), Ok(()));
@@ -55,7 +55,7 @@ fn epochs_count_up_and_nothing_else_is_taken() {
 
 #[test]
 fn a_session_goes_on_naming_topics_as_it_began() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     let opened = open(&sessions, 0, false, 1).unwrap();
     let by_id = Continuation {
         id: opened,
@@ -71,7 +71,7 @@ fn a_session_goes_on_naming_topics_as_it_began() {
 
 #[test]
 fn a_session_without_a_partition_is_closed() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     let opened = open(&sessions, 0, false, 1).unwrap();
     let request = Continuation {
         id: opened,
@@ -86,7 +86,7 @@ fn a_session_without_a_partition_is_closed() {
 
 #[test]
 fn a_client_evicts_the_stale_and_the_old_that_are_smaller() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     let first = open(&sessions, 0, false, 2).unwrap();
     assert!(open(&sessions, 1_000, false, 9).is_none(), "the first is in use and young");
     let second = open(&sessions, EVICT_AFTER_MS + 1, false, 2).unwrap();
@@ -99,7 +99,7 @@ fn a_client_evicts_the_stale_and_the_old_that_are_smaller() {
 
 #[test]
 fn a_replica_takes_a_clients_place_and_keeps_it_while_it_fetches() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     open(&sessions, 0, false, 9).unwrap();
     let replica = open(&sessions, 1, true, 1).unwrap();
     assert!(open(&sessions, 2, true, 9).is_none(), "a young replica's session is safe");
@@ -112,7 +112,7 @@ fn a_replica_takes_a_clients_place_and_keeps_it_while_it_fetches() {
 
 #[test]
 fn a_replica_that_went_idle_makes_room_for_a_client() {
-    let sessions = FetchSessions::new(1);
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     open(&sessions, 0, true, 9).unwrap();
     assert!(open(&sessions, EVICT_AFTER_MS, false, 1).is_none());
     assert!(open(&sessions, EVICT_AFTER_MS + 1, false, 1).is_some());
@@ -183,7 +183,7 @@ fn response_does_not_hide_what_a_later_request_adds() {
 
 #[test]
 fn clients_sessions_are_bounded_in_their_partitions_together() {
-    let sessions = FetchSessions { client_partitions: Budget::new(5), ..FetchSessions::new(10) };
+    let sessions = FetchSessions::new(10, Budget::new(5));
     let first = open(&sessions, 0, false, 3).unwrap();
     assert!(open(&sessions, 1, false, 3).is_none());
     assert!(open(&sessions, 1, true, 9).is_some(), "replicas have no limit");
@@ -203,7 +203,7 @@ fn clients_sessions_are_bounded_in_their_partitions_together() {
 
 #[test]
 fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
-    let sessions = FetchSessions { client_partitions: Budget::new(12), ..FetchSessions::new(4) };
+    let sessions = FetchSessions::new(4, Budget::new(12));
     assert!((0..4).all(|now| open(&sessions, now, false, 3).is_some()));
     let opened = [1_000, 2_000, 3_000].map(|id| {
         let (owner, session) = (Owner::Principal("other".into()), Arc::new(session(1).into()));
@@ -215,7 +215,8 @@ fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
 
 #[test]
 fn incremental_request_pays_for_due_partitions_and_long_names() {
-    let (sessions, session) = (FetchSessions::new(1), Arc::new(Mutex::new(session(3))));
+    let (sessions, session) =
+        (FetchSessions::new(1, Budget::new(usize::MAX)), Arc::new(Mutex::new(session(3))));
     let id = sessions.open(|| 1, Owner::Process, None, TimestampMs(0), session.clone()).unwrap();
     assert_eq!(sessions.implied_entries(id, 1), 3);
     respond(&mut session.lock(), false, false);

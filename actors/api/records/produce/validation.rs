@@ -37,7 +37,8 @@ impl<'a> Validation<'a> {
             return self
                 .context
                 .broker
-                .long_work
+                .budgets
+                .long_validations
                 .run(self.context.session.owner(), validate)
                 .await;
         };

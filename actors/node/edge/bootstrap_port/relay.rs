@@ -57,7 +57,7 @@ impl Relay {
         let (host, port) = (&self.broker.host, Arc::from(super::name(&self.mirror)));
         // Nobody here authenticates these connections, so they count as pending logins.
         let evicted =
-            self.broker.pending_logins.until_evicted(&port, client.peer.ip(), &host.clock);
+            self.broker.budgets.pending_logins.until_evicted(&port, client.peer.ip(), &host.clock);
         let outcome = tokio::select! {
             biased;
             outcome = self.relay(&mut client) => outcome,

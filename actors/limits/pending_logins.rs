@@ -17,19 +17,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use net::Room;
 use parking_lot::Mutex;
-use storage::OpenFiles;
 use tokio::sync::oneshot;
 
 use crate::limits::log_limit::LogLimit;
 use crate::runtime::clock::Clock;
-
-/// Per listener, however many files the process may open: each connection also holds buffers.
-const PENDING_MAX: usize = 4_096;
-
-/// How many connections of a listener may be pending. Sockets get as many descriptors as logs do.
-pub(crate) fn limit() -> usize {
-    (OpenFiles::of_process().limit() / 8).clamp(1, PENDING_MAX)
-}
 
 /// Shows how much a connection is used.
 pub(crate) trait Usage: Debug + Send + Sync {
@@ -80,8 +71,12 @@ struct Registration<'a> {
 
 impl PendingLogins {
     pub(crate) fn new(limit: usize) -> PendingLogins {
-        let (pools, arrivals) = (Mutex::default(), AtomicU64::new(0));
-        PendingLogins { limit, pools, arrivals, evictions: LogLimit::default() }
+        PendingLogins {
+            limit,
+            pools: Mutex::default(),
+            arrivals: AtomicU64::new(0),
+            evictions: LogLimit::default(),
+        }
     }
 
     /// Counts a connection as pending until this future is dropped. Completes if it has to close.
@@ -107,7 +102,8 @@ impl PendingLogins {
         usage: Option<Arc<dyn Usage>>,
         clock: &Clock,
     ) {
-        let ((keep, evicted), address) = (oneshot::channel(), address.to_canonical());
+        let (keep, evicted) = oneshot::channel();
+        let address = address.to_canonical();
         let pool = PoolName { listener: Arc::clone(listener), is_anonymous: usage.is_some() };
         let limit = if pool.is_anonymous { usize::MAX } else { self.limit };
         let number = self.arrivals.fetch_add(1, Ordering::Relaxed);
@@ -205,7 +201,7 @@ mod tests {
         let mut pending = [1, 2, 2, 2].map(|host| {
             Box::pin(logins.until_evicted(&listener, [10, 0, 0, host].into(), &clock))
         });
-        let mut evicted = || pending.each_mut().map(|it| it.now_or_never().is_some());
+        let mut evicted = || pending.each_mut().map(|login| login.now_or_never().is_some());
         assert_eq!(evicted(), [false; 4]);
         assert_eq!(evicted(), [false, true, false, false]);
     }
