@@ -352,7 +352,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         if has_outdated_metadata(&context) && is_client(&context) {
             return Err(Error::OutdatedMetadata);
         }
-        if context.arrival.as_ref().is_some_and(|arrival| arrival.is_dismissed()) {
+        if context.connection.as_ref().is_some_and(|connection| connection.must_close()) {
             return Err(Error::Displaced);
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {

@@ -14,9 +14,11 @@ use tokio::time::Instant;
 
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
-/// The time of one connection.
+/// Tracks the time slice of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Pacing(Mutex<State>);
+pub(super) struct Pacing {
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -28,10 +30,10 @@ struct State {
 impl Pacing {
     /// Sets the account in whose name the connection queues. Without one, it only yields.
     pub(super) fn set_owner(&self, owner: Option<Owner>) {
-        self.0.lock().owner = owner;
+        self.state.lock().owner = owner;
     }
 
-    /// Runs the connection.
+    /// Runs the connection, and makes it queue at `turns` after each time slice that it has used.
     pub(super) async fn run<F: Future>(
         &self,
         turns: &FairSemaphore,
@@ -41,7 +43,7 @@ impl Pacing {
             let mut left = TIME_SLICE;
             let slice = poll_fn(|waker| {
                 let ends_at = Instant::now() + left;
-                self.0.lock().ends_at = Some(ends_at);
+                self.state.lock().ends_at = Some(ends_at);
                 let polled = connection.as_mut().poll(waker).map(Some);
                 left = ends_at.duration_since(Instant::now());
                 if polled.is_pending() && left.is_zero() { Poll::Ready(None) } else { polled }
@@ -49,7 +51,8 @@ impl Pacing {
             if let Some(ended) = slice.await {
                 return ended;
             }
-            let owner = self.0.lock().owner.clone();
+            let owner = self.state.lock().owner.clone();
+            // The turn is held across the yield, which limits how many connections pass at once.
             let _turn = match owner {
                 // Boxed, so that an idle connection does not hold its space.
                 Some(owner) => Some(Box::pin(turns.acquire(owner)).await),
@@ -61,7 +64,7 @@ impl Pacing {
 
     /// Ends the poll if the slice is used up. Call it between two requests.
     pub(super) async fn yield_if_due(&self) {
-        if self.0.lock().ends_at.is_some_and(|end| end <= Instant::now()) {
+        if self.state.lock().ends_at.is_some_and(|end| end <= Instant::now()) {
             yield_now().await;
         }
     }

@@ -1,5 +1,5 @@
-//! Writes the lines of the audit log. Every change gets one. Attempts that changed nothing need no
-//! right, so their rate is limited.
+//! Writes the lines of the audit log. Every change gets a line. Anyone can send requests that
+//! fail, so the rate of their lines is limited.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,10 +21,18 @@ pub(crate) fn is_enabled() -> bool {
     tracing::enabled!(target: AUDIT, tracing::Level::INFO)
 }
 
-/// Counts the failed attempts on a node or an HTTP port. Principals are hashed to several counts,
-/// so that one cannot suppress the lines of all others.
+/// Counts the failed attempts on a node or an HTTP port. Principals are hashed to several buckets,
+/// so that one principal cannot suppress the lines of all others.
 #[derive(Debug, Default)]
-pub struct FailureLimit([Failures; 32]);
+pub struct FailureLimit {
+    buckets: [Failures; 32],
+}
+
+impl FailureLimit {
+    fn bucket_of(&self, principal: &str) -> &Failures {
+        &self.buckets[crc32c(principal.as_bytes()) as usize % self.buckets.len()]
+    }
+}
 
 #[derive(Debug, Default)]
 struct Failures {
@@ -40,20 +48,20 @@ pub(crate) struct AuditLine {
     action: String,
     /// What was requested, on one line and without secrets.
     pub request: String,
-    /// Replaces a shortened `request`, unless that fails as a whole.
+    /// The full text, if `request` is shortened. It is logged unless the whole request fails.
     pub whole_request: Option<String>,
     /// `None` if the line is not to be written.
     outcome: Option<String>,
+    /// How many failed attempts got no line in the previous interval.
     suppressed: Option<u64>,
 }
 
 impl AuditLine {
     pub fn new(principal: &str, address: IpAddr, action: &str, request: String) -> AuditLine {
-        let (principal, action) = (principal.to_owned(), action.to_owned());
         AuditLine {
-            principal,
+            principal: principal.to_owned(),
             address,
-            action,
+            action: action.to_owned(),
             request,
             whole_request: None,
             outcome: None,
@@ -61,25 +69,25 @@ impl AuditLine {
         }
     }
 
-    /// From now on the request may change something.
+    /// Ensures that a line is written, because the request may change something from now on.
     pub fn on_authorized(&mut self) {
         self.outcome = Some("unknown: the connection was closed".to_owned());
     }
 
-    /// For a request that has changed something, or may have.
+    /// Logs a request that has changed something, or may have.
     pub fn write(mut self, outcome: String) {
         self.outcome = Some(outcome);
     }
 
-    /// For a request that has failed as a whole.
+    /// Logs a request that has failed as a whole, unless its principal has reached the limit.
     pub fn write_failure(mut self, outcome: String, limit: &FailureLimit, now: TimestampMs) {
-        let limit = &limit.0[crc32c(self.principal.as_bytes()) as usize % limit.0.len()];
+        let failures = limit.bucket_of(&self.principal);
         self.whole_request = None;
-        limit.interval.admit(now, |_| {
-            let count = limit.count.swap(0, Ordering::Relaxed);
+        failures.interval.admit(now, |_| {
+            let count = failures.count.swap(0, Ordering::Relaxed);
             self.suppressed = (count > FAILURES_MAX).then(|| count - FAILURES_MAX);
         });
-        let is_admitted = limit.count.fetch_add(1, Ordering::Relaxed) < FAILURES_MAX;
+        let is_admitted = failures.count.fetch_add(1, Ordering::Relaxed) < FAILURES_MAX;
         self.outcome = is_admitted.then_some(outcome);
     }
 }
@@ -88,10 +96,12 @@ impl Drop for AuditLine {
     fn drop(&mut self) {
         let AuditLine { principal, address, action, suppressed, .. } = &*self;
         let Some(outcome) = &self.outcome else { return };
-        let mut rest = [self.whole_request.as_ref().unwrap_or(&self.request).as_str(), outcome];
+        let mut request_left = self.whole_request.as_deref().unwrap_or(&self.request);
+        let mut outcome_left = outcome.as_str();
         for number in 1_u32.. {
-            let [request, outcome] = rest.each_mut().map(take_part);
-            let is_last = rest == ["", ""];
+            let request = take_part(&mut request_left);
+            let outcome = take_part(&mut outcome_left);
+            let is_last = request_left.is_empty() && outcome_left.is_empty();
             let part = (number > 1 || !is_last).then_some(number);
             tracing::info!(
                 target: AUDIT,
@@ -105,7 +115,8 @@ impl Drop for AuditLine {
     }
 }
 
-/// Ends after a comma if possible, so that a search finds each name.
+/// Removes as much from the start of `text` as fits into a line. The part ends after a comma if
+/// possible, so that no name is split and a search finds each.
 fn take_part<'a>(text: &mut &'a str) -> &'a str {
     let mut end = text.floor_char_boundary(PART_BYTES_MAX);
     if end < text.len() {

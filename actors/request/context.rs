@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::AccessCache;
 use super::broker::Broker;
-use super::displaced::{Arrival, Demotion};
+use super::displaced::{ClientConnection, DemotedTopicRequest};
 use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
@@ -26,7 +26,7 @@ pub struct RequestContext {
     /// Shared by the requests of a connection, if ACLs are enforced.
     pub(crate) access_cache: Option<Arc<Mutex<AccessCache>>>,
     /// Shared by the requests of a connection; `None` on a local link.
-    pub(crate) arrival: Option<Arc<Arrival>>,
+    pub(crate) connection: Option<Arc<ClientConnection>>,
     /// Whether the connection's client has named Heliograph as its software. `None` unless the
     /// cluster presents a Kafka release.
     pub(crate) is_heliograph: Option<Arc<AtomicBool>>,
@@ -66,7 +66,7 @@ impl RequestContext {
     ) -> RequestContext {
         RequestContext {
             access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
-            arrival: Some(Arrival::new(broker.host.clock.now())),
+            connection: Some(ClientConnection::new(broker.host.clock.now())),
             is_heliograph: broker
                 .host
                 .peers
@@ -97,7 +97,7 @@ impl RequestContext {
             listener: ListenerPurpose::Controller,
             listener_name: Arc::from(listener_name),
             access_cache: None,
-            arrival: None,
+            connection: None,
             is_heliograph: None,
             broker,
             version,
@@ -147,18 +147,18 @@ impl RequestContext {
     }
 
     /// The last start that has made one of these topics read-only, if any has.
-    pub(crate) fn demotion(
+    pub(crate) fn demoted_topic_request(
         &self,
         topics: impl IntoIterator<Item = TopicId>,
-    ) -> Option<Demotion<'_>> {
+    ) -> Option<DemotedTopicRequest<'_>> {
         // Clients can stay with a topic that forwards their writes.
         let topics =
             topics.into_iter().filter(|id| !self.broker.host.image().forwards_writes(*id));
-        Some(Demotion {
-            arrival: self.arrival.as_ref()?,
+        Some(DemotedTopicRequest {
+            connection: self.connection.as_deref()?,
             address: self.session.address,
             client_id: self.client_id.as_deref().unwrap_or_default(),
-            started_at: self.broker.host.demotions.latest_of(topics)?,
+            demoted_at: self.broker.host.demotions.latest_of(topics)?,
             now: self.broker.host.clock.now(),
         })
     }
@@ -166,7 +166,8 @@ impl RequestContext {
     /// Whether an error may name a partition's leader (KIP-951). A client that has to be sent back
     /// would skip its Metadata request, and learn an epoch above that of the other cluster.
     pub(crate) fn may_name_leader(&self, topic: TopicId) -> bool {
-        self.demotion([topic]).is_none_or(|it| !self.broker.displaced_clients.must_leave(it))
+        self.demoted_topic_request([topic])
+            .is_none_or(|request| !self.broker.displaced_clients.must_leave(request))
     }
 
     /// The Kafka release that limits this caller; `None` for our own nodes, mirrors and tools.

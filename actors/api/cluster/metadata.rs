@@ -73,7 +73,8 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             create_missing(&context, &image, topics).await;
         }
         let ids = topics.iter().filter_map(|it| find(&image, it)).map(|topic| topic.id);
-        if context.demotion(ids).is_some_and(|it| context.broker.displaced_clients.sends_back(it))
+        if let Some(demoted) = context.demoted_topic_request(ids)
+            && context.broker.displaced_clients.sends_back(demoted)
         {
             // The response is complete anyway, for clients that ignore this.
             response.error_code = ErrorCode::RebootstrapRequired.code();

@@ -48,7 +48,7 @@ pub async fn commit(
 ) -> OffsetCommitResponse {
     let (api_version, by_id) = (context.version, context.version >= TOPIC_IDS_VERSION);
     let command = |request| {
-        dismiss_if_displaced(context, &request);
+        disconnect_if_displaced(context, &request);
         ready(Ok(match is_from_mirror(context) {
             true => GroupCommand::CopyOffsets(request),
             false => GroupCommand::CommitOffsets { request, api_version },
@@ -59,10 +59,12 @@ pub async fn commit(
 }
 
 /// A member that was sent to another cluster keeps its coordinator here until it is disconnected.
-fn dismiss_if_displaced(context: &RequestContext, request: &OffsetCommitRequest) {
-    let demotion = context.demotion(request.topics.iter().map(|topic| TopicId(topic.topic_id)));
-    if let Some(it) = demotion.filter(|_| !request.member_id.is_empty()) {
-        it.arrival.dismiss_if_moved(it.started_at, it.now);
+fn disconnect_if_displaced(context: &RequestContext, request: &OffsetCommitRequest) {
+    let topics = request.topics.iter().map(|topic| TopicId(topic.topic_id));
+    if !request.member_id.is_empty()
+        && let Some(demoted) = context.demoted_topic_request(topics)
+    {
+        demoted.close_old_connection();
     }
 }
 

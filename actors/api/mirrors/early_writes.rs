@@ -85,7 +85,7 @@ fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'s
     if host.drains.is_draining(topic) {
         return Some((ErrorCode::NotEnoughReplicas, "it is being drained"));
     }
-    let write = context.demotion([topic])?;
+    let write = context.demoted_topic_request([topic])?;
     let code = context.broker.displaced_clients.retriable_code(write)?;
     Some((code, "its clients are moving to the source"))
 }
