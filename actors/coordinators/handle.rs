@@ -17,11 +17,8 @@ use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use crate::error::{Error, Refusal};
+use crate::limits::sizes::SHARD_REQUESTS_MAX;
 use crate::runtime::mailbox;
-
-/// Maximum concurrent requests of one account per shard, including those that wait for their turn
-/// and waiting joins and syncs. An account that has them all leaves room for others.
-pub(super) const SHARD_REQUESTS_MAX: usize = 16_384;
 
 /// A cheap handle to a running shard.
 pub struct CoordinatorShardHandle<M: ShardMachine> {

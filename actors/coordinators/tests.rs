@@ -38,12 +38,12 @@ use protocol::messages::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::handle::SHARD_REQUESTS_MAX;
 use super::sender::Sender;
 use super::{ShardHandle, ShardId, ShardKind, Shards, locate, mirror_states, served_states};
 use crate::api;
 use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::LinkMode;
+use crate::limits::sizes::SHARD_REQUESTS_MAX;
 use crate::process::ProcessHandle;
 use crate::process::dev::{DevCluster, DevSpec, World};
 use crate::request::broker::Broker;

@@ -28,6 +28,9 @@ pub(crate) const WAITING_FETCH_ROOM_MIN: usize = RESPONSE_BYTES_MAX / 2;
 /// With less room for responses, a client that has stopped reading is disconnected.
 pub(crate) const STALLED_READER_ROOM_MIN: usize = RESPONSE_BYTES_MAX / 4;
 
+/// Requests at one coordinator shard, including those that wait for their turn or for a rebalance.
+pub(crate) const SHARD_REQUESTS_MAX: usize = 16_384;
+
 /// The settings in one response. A client that needs more describes fewer resources at a time.
 pub(crate) const DESCRIBED_BYTES_MAX: usize = 64 * MIB;
 

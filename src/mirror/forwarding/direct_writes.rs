@@ -62,7 +62,7 @@ impl DirectWrites {
 
     pub(super) fn on_sent(&mut self, batch: &BatchHeader) {
         if batch.has_producer_id() {
-            // The producer has moved to this cluster, or an earlier leader had forwarded its batches.
+            // The producer has moved to this cluster, or an earlier leader forwarded for it.
             self.producers.remove(&batch.producer_id);
         } else {
             self.awaited_records += i64::from(batch.record_count);

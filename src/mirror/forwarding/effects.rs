@@ -38,7 +38,7 @@ pub enum Failure {
     OutdatedBatch,
     /// The copy of the batch could not be committed, so the batch was not sent.
     TooFewInSync(IsrSize),
-    /// The producer should retry with this leader. If `is_in_doubt`, the source may have the batch.
+    /// The producer should retry. If `is_in_doubt`, the source may have the batch.
     Retry { reason: RetryReason, is_in_doubt: bool },
 }
 
