@@ -20,17 +20,18 @@ pub(crate) mod quotas;
 mod replication;
 pub(crate) mod sasl;
 pub(crate) mod security;
+pub(crate) mod share_groups;
+pub(crate) mod streams_groups;
 mod topics;
 pub(crate) mod transactions;
 
 // What applies to all areas.
+pub(crate) mod bounded;
 pub(crate) mod dynamic;
 mod ignored;
 pub(crate) mod layers;
 pub(crate) mod listener_prefix;
 pub(crate) mod not_built;
-pub(crate) mod share_groups;
-pub(crate) mod streams_groups;
 pub(crate) mod table;
 pub(crate) mod timing;
 

@@ -16,6 +16,7 @@ pub const CLIENT_METRICS_KEYS: &[Key] = &[
     Key::new("metrics", List, Some(""), "Prefixes of the metrics that they report.").stored(),
 ];
 
+/// The properties of a client that the setting `match` can refer to.
 const SELECTORS: [&str; 6] = [
     "client_id",
     "client_instance_id",
@@ -27,13 +28,14 @@ const SELECTORS: [&str; 6] = [
 
 /// Checks the name and value of a subscription's setting.
 pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), Fault> {
-    let keys = CLIENT_METRICS_KEYS.iter();
-    let key = keys.clone().find(|key| key.name == name);
-    key.ok_or_else(|| Fault::unknown(name, keys.map(|key| key.name)))?.parse(raw)?;
-    let selects = |entry: &String| {
+    let Some(key) = CLIENT_METRICS_KEYS.iter().find(|key| key.name == name) else {
+        return Err(Fault::unknown(name, CLIENT_METRICS_KEYS.iter().map(|key| key.name)));
+    };
+    key.parse(raw)?;
+    let has_known_selector = |entry: &String| {
         entry.split_once('=').is_some_and(|(selector, _)| SELECTORS.contains(&selector.trim()))
     };
-    if name != "match" || split_list(raw).iter().all(selects) {
+    if name != "match" || split_list(raw).iter().all(has_known_selector) {
         return Ok(());
     }
     let selectors = SELECTORS.join(", ");

@@ -24,6 +24,7 @@ mod syntax;
 mod topic;
 
 pub use broker::authorizer::{AuthorizerConfig, STANDARD_AUTHORIZER};
+pub use broker::bounded::GroupTimingSettings;
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
 pub use broker::console::ConsoleConfig;
@@ -52,12 +53,12 @@ pub use client_metrics::{
 };
 pub use describe::{Described, Source, Synonym};
 pub use error::{Error, Fault};
-pub use group::{GroupSettings, check_group_setting, describe_group};
+pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{
     BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, OFFSET_TOPICS, QUOTAS_INCLUDE, mirror_key_name,
 };
-pub use mirror::start_position::StartPosition;
+pub use mirror::start_position::{StartPosition, StartPositionError};
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
     deletion_delay_ms, describe_mirror, follows_truncation, forwards_writes, groups_sync_interval,

@@ -241,9 +241,10 @@ pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
             }
             Ok(())
         }),
-        START_POSITION => {
-            raw.parse::<StartPosition>().map(drop).map_err(|why| Fault::invalid(name, raw, why))
-        }
+        START_POSITION => raw
+            .parse::<StartPosition>()
+            .map(drop)
+            .map_err(|error| Fault::invalid(name, raw, error.to_string())),
         _ => connection::check_setting(name, raw),
     }
 }

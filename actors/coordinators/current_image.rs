@@ -105,41 +105,31 @@ impl ClusterMetadata for CurrentImage {
     }
 
     fn timing(&self, kind: GroupKind, group_id: &str) -> GroupTiming {
-        let (config, image) = (&self.0.config.groups, self.0.image());
+        let config = &self.0.config.groups;
+        let image = self.0.image();
         let own = image.configs.settings(ResourceKind::Group, group_id);
         let timing = match kind {
-            GroupKind::Consumer => {
-                let (it, own) = (&config.consumer, &image.group_settings(group_id));
-                [
-                    it.session_timeout_of(own),
-                    it.heartbeat_interval_of(own),
-                    it.assignment_interval_of(own),
-                ]
-            }
-            GroupKind::Share => {
-                let it = config.share.settings_of(own);
-                [it.session_timeout, it.heartbeat_interval, it.assignment_interval]
-            }
-            GroupKind::Streams => {
-                let it = config.streams.settings_of(own);
-                [it.session_timeout, it.heartbeat_interval, it.assignment_interval]
-            }
+            GroupKind::Consumer => config.consumer.timing_of(own),
+            GroupKind::Share => config.share.settings_of(own).timing,
+            GroupKind::Streams => config.streams.settings_of(own).timing,
         };
-        let [session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms] =
-            timing.map(wire_millis);
-        GroupTiming { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
+        GroupTiming {
+            session_timeout_ms: wire_millis(timing.session_timeout),
+            heartbeat_interval_ms: wire_millis(timing.heartbeat_interval),
+            assignment_interval_ms: wire_millis(timing.assignment_interval),
+        }
     }
 
     fn streams_settings(&self, group_id: &str) -> StreamsSettings {
         let image = self.0.image();
         let own = image.configs.settings(ResourceKind::Group, group_id);
-        let it = self.0.config.groups.streams.settings_of(own);
+        let settings = self.0.config.groups.streams.settings_of(own);
         StreamsSettings {
-            standby_replicas: it.num_standby_replicas,
-            initial_rebalance_delay_ms: wire_millis(it.initial_rebalance_delay),
-            task_offset_interval_ms: wire_millis(it.task_offset_interval),
-            acceptable_recovery_lag: it.acceptable_recovery_lag,
-            rack_aware_tags: it.rack_aware_assignment_tags,
+            standby_replicas: settings.num_standby_replicas,
+            initial_rebalance_delay_ms: wire_millis(settings.initial_rebalance_delay),
+            task_offset_interval_ms: wire_millis(settings.task_offset_interval),
+            acceptable_recovery_lag: settings.acceptable_recovery_lag,
+            rack_aware_tags: settings.rack_aware_assignment_tags,
         }
     }
 }

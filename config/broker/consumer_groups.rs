@@ -1,12 +1,13 @@
 //! Settings of the consumer groups of KIP-848, whose assignments the coordinator computes.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::bounded::{Bounded, BoundedSettings, GroupTimingSettings, bound_name};
 use crate::error::Fault;
 use crate::resolved::Resolved;
 use crate::schema::Kind::{Int, List, String as Text};
 use crate::schema::{Key, Valid};
+use crate::syntax::properties::Properties;
 
 pub(super) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
@@ -18,6 +19,39 @@ const BUILT_IN: [(&str, &str); 2] = [
     ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
 ];
 
+const ASSIGNMENT_INTERVAL: Key = Key::new(
+    "consumer.assignment.interval.ms",
+    Int,
+    Some("1000"),
+    "Minimum time between two assignments of a group with group.protocol=consumer.",
+)
+.at_least(0)
+.from_broker(&["group.consumer.assignment.interval.ms"]);
+
+const HEARTBEAT_INTERVAL: Key = Key::new(
+    "consumer.heartbeat.interval.ms",
+    Int,
+    Some("5000"),
+    "Time between two heartbeats of a member with group.protocol=consumer.",
+)
+.at_least(1)
+.from_broker(&["group.consumer.heartbeat.interval.ms"]);
+
+const SESSION_TIMEOUT: Key = Key::new(
+    "consumer.session.timeout.ms",
+    Int,
+    Some("45000"),
+    "A member with group.protocol=consumer that sends no heartbeat for this long is removed.",
+)
+.at_least(1)
+.from_broker(&["group.consumer.session.timeout.ms"]);
+
+/// The settings of a single group.
+pub(crate) const GROUP_KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+
+const BOUNDED_KEYS: &[Key] = &[SESSION_TIMEOUT, HEARTBEAT_INTERVAL, ASSIGNMENT_INTERVAL];
+
+/// The settings of a broker.
 pub(super) const KEYS: &[Key] = &[
     Key::new(
         "group.consumer.assignment.interval.ms",
@@ -127,12 +161,6 @@ pub(super) const KEYS: &[Key] = &[
 pub struct ConsumerGroupConfig {
     /// Whether `group.coordinator.rebalance.protocols` names `consumer`.
     pub is_enabled: bool,
-    /// `group.consumer.session.timeout.ms`.
-    pub session_timeout: Duration,
-    /// `group.consumer.heartbeat.interval.ms`.
-    pub(crate) heartbeat_interval: Duration,
-    /// `group.consumer.assignment.interval.ms`.
-    pub(crate) assignment_interval: Duration,
     /// `group.consumer.regex.refresh.interval.ms`.
     pub regex_refresh_interval: Duration,
     /// `group.consumer.max.size`.
@@ -141,9 +169,35 @@ pub struct ConsumerGroupConfig {
     pub assignors: Vec<String>,
     /// `group.consumer.migration.policy`.
     pub migration_policy: MigrationPolicy,
-    pub(crate) session_timeouts: RangeInclusive<Duration>,
-    pub(crate) heartbeat_intervals: RangeInclusive<Duration>,
-    pub(crate) assignment_intervals: RangeInclusive<Duration>,
+    bounded: BoundedSettings,
+}
+
+impl ConsumerGroupConfig {
+    /// The timing in force for a group that has set `own`.
+    pub fn timing_of(&self, own: &Properties) -> GroupTimingSettings {
+        GroupTimingSettings {
+            session_timeout: self.bounded.millis(&SESSION_TIMEOUT, own),
+            heartbeat_interval: self.bounded.millis(&HEARTBEAT_INTERVAL, own),
+            assignment_interval: self.bounded.millis(&ASSIGNMENT_INTERVAL, own),
+        }
+    }
+
+    /// Checks a group's settings against this broker's bounds, and against each other.
+    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+        // The controller reports the values that are invalid under any bounds.
+        let mut valid = own.clone();
+        valid.retain(|name, raw| {
+            GROUP_KEYS.iter().any(|key| key.name == name && key.parse(raw).is_ok())
+        });
+        self.bounded.check(&valid)?;
+        let timing = self.timing_of(&valid);
+        if timing.heartbeat_interval >= timing.session_timeout {
+            let text =
+                format!("'{}' must be below '{}'", HEARTBEAT_INTERVAL.name, SESSION_TIMEOUT.name);
+            return Err(Fault::conflict(text));
+        }
+        Ok(())
+    }
 }
 
 /// In which direction a group with members may change its protocol.
@@ -176,12 +230,9 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ConsumerGroupC
     if !protocols.iter().any(|name| name == "classic") {
         faults.push(Fault::invalid(PROTOCOLS, &protocols.join(","), "it must name classic"));
     }
-    let (session_timeout, session_timeouts) = bounded(values, "session.timeout.ms", faults);
-    let (heartbeat_interval, heartbeat_intervals) =
-        bounded(values, "heartbeat.interval.ms", faults);
-    let (assignment_interval, assignment_intervals) =
-        bounded(values, "assignment.interval.ms", faults);
-    if heartbeat_interval >= session_timeout {
+    let bounded = BoundedSettings::read(values, BOUNDED_KEYS, KEYS);
+    faults.extend(bounded.iter().filter_map(|setting| check_default(setting).err()));
+    if bounded.get(&HEARTBEAT_INTERVAL).default >= bounded.get(&SESSION_TIMEOUT).default {
         faults.push(Fault::conflict(
             "'group.consumer.heartbeat.interval.ms' must be below \
              'group.consumer.session.timeout.ms'",
@@ -189,36 +240,24 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ConsumerGroupC
     }
     ConsumerGroupConfig {
         is_enabled: protocols.iter().any(|name| name == "consumer"),
-        session_timeout,
-        heartbeat_interval,
-        assignment_interval,
         regex_refresh_interval: values.millis("group.consumer.regex.refresh.interval.ms"),
         max_size: values.size("group.consumer.max.size"),
         assignors: assignors(values, faults),
         migration_policy: migration_policy(values, faults),
-        session_timeouts,
-        heartbeat_intervals,
-        assignment_intervals,
+        bounded,
     }
 }
 
-/// A default, and the range that it and the values of single groups must lie in.
-fn bounded(
-    values: &Resolved,
-    suffix: &str,
-    faults: &mut Vec<Fault>,
-) -> (Duration, RangeInclusive<Duration>) {
-    let [name, min, max] = ["", "min.", "max."].map(|end| format!("group.consumer.{end}{suffix}"));
-    let (value, range) = (values.millis(&name), values.millis(&min)..=values.millis(&max));
-    if !range.contains(&value) {
-        faults.push(Fault::conflict(format!(
-            "'{name}' ({}) must be between '{min}' ({}) and '{max}' ({})",
-            value.as_millis(),
-            range.start().as_millis(),
-            range.end().as_millis(),
-        )));
+fn check_default(setting: &Bounded) -> Result<(), Fault> {
+    let Bounded { name, default, min, max } = *setting;
+    if setting.allows(default) {
+        return Ok(());
     }
-    (value, range)
+    Err(Fault::conflict(format!(
+        "'group.{name}' ({default}) must be between '{}' ({min}) and '{}' ({max})",
+        bound_name(name, "min"),
+        bound_name(name, "max")
+    )))
 }
 
 fn assignors(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<String> {

@@ -1,37 +1,119 @@
 //! Settings of share groups (KIP-932) and of their coordinators.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::bounded::{BoundedSettings, GroupTimingSettings, broker_default};
 use crate::error::Fault;
 use crate::mirror::start_position::StartPosition;
 use crate::resolved::Resolved;
 use crate::schema::Key;
 use crate::schema::Kind::{Boolean, Int, Short, String as Text};
 use crate::schema::Valid::{Between, OneOf};
+use crate::syntax::properties::Properties;
 
+const ASSIGNMENT_INTERVAL: Key = Key::new(
+    "share.assignment.interval.ms",
+    Int,
+    Some("1000"),
+    "Minimum time between two assignments of a share group.",
+)
+.at_least(0)
+.from_broker(&["group.share.assignment.interval.ms"]);
+
+const OFFSET_RESET: Key = Key::new(
+    "share.auto.offset.reset",
+    Text,
+    Some("latest"),
+    "Where a share group begins: earliest, latest, or an age such as by_duration:PT1H.",
+);
+
+const DELIVERY_LIMIT: Key = Key::new(
+    "share.delivery.count.limit",
+    Int,
+    Some("5"),
+    "How often a record is delivered to a share group before it is given up.",
+)
+.at_least(2)
+.from_broker(&["group.share.delivery.count.limit"]);
+
+const HEARTBEAT_INTERVAL: Key = Key::new(
+    "share.heartbeat.interval.ms",
+    Int,
+    Some("5000"),
+    "Time between two heartbeats of a member of a share group.",
+)
+.at_least(1)
+.from_broker(&["group.share.heartbeat.interval.ms"]);
+
+const ISOLATION_LEVEL: Key = Key::new(
+    "share.isolation.level",
+    Text,
+    Some("read_uncommitted"),
+    "Whether a share group gets the records of open and aborted transactions.",
+)
+.valid(OneOf(&["read_committed", "read_uncommitted"]));
+
+const MAX_LOCKS: Key = Key::new(
+    "share.partition.max.record.locks",
+    Int,
+    Some("2000"),
+    "How many offsets a share group may read past its oldest unfinished record.",
+)
+.at_least(100)
+.from_broker(&["group.share.partition.max.record.locks"]);
+
+const LOCK_DURATION: Key = Key::new(
+    "share.record.lock.duration.ms",
+    Int,
+    Some("30000"),
+    "How long a member of a share group holds a record before another may get it.",
+)
+.at_least(1000)
+.from_broker(&["group.share.record.lock.duration.ms"]);
+
+const RENEWAL: Key = Key::new(
+    "share.renew.acknowledge.enable",
+    Boolean,
+    Some("true"),
+    "Whether members of a share group may renew their locks.",
+);
+
+const SESSION_TIMEOUT: Key = Key::new(
+    "share.session.timeout.ms",
+    Int,
+    Some("45000"),
+    "A member of a share group that sends no heartbeat for this long is removed.",
+)
+.at_least(1)
+.from_broker(&["group.share.session.timeout.ms"]);
+
+/// The settings of a single group.
+pub(crate) const GROUP_KEYS: &[Key] = &[
+    ASSIGNMENT_INTERVAL,
+    OFFSET_RESET,
+    DELIVERY_LIMIT,
+    HEARTBEAT_INTERVAL,
+    ISOLATION_LEVEL,
+    MAX_LOCKS,
+    LOCK_DURATION,
+    RENEWAL,
+    SESSION_TIMEOUT,
+];
+
+const BOUNDED_KEYS: &[Key] = &[
+    ASSIGNMENT_INTERVAL,
+    DELIVERY_LIMIT,
+    HEARTBEAT_INTERVAL,
+    MAX_LOCKS,
+    LOCK_DURATION,
+    SESSION_TIMEOUT,
+];
+
+/// The settings of a broker.
 pub(super) const KEYS: &[Key] = &[
-    Key::new(
-        "group.share.assignment.interval.ms",
-        Int,
-        Some("1000"),
-        "Minimum time between two assignments of a share group.",
-    )
-    .at_least(0),
-    Key::new(
-        "group.share.delivery.count.limit",
-        Int,
-        Some("5"),
-        "How often a record is delivered to a share group before it is given up.",
-    )
-    .valid(Between(2, 10)),
-    Key::new(
-        "group.share.heartbeat.interval.ms",
-        Int,
-        Some("5000"),
-        "Time between two heartbeats of a member of a share group.",
-    )
-    .at_least(1),
+    broker_default(&ASSIGNMENT_INTERVAL),
+    broker_default(&DELIVERY_LIMIT).valid(Between(2, 10)),
+    broker_default(&HEARTBEAT_INTERVAL),
     Key::new(
         "group.share.max.assignment.interval.ms",
         Int,
@@ -130,27 +212,9 @@ pub(super) const KEYS: &[Key] = &[
         "Lower bound of a group's share.session.timeout.ms.",
     )
     .at_least(1),
-    Key::new(
-        "group.share.partition.max.record.locks",
-        Int,
-        Some("2000"),
-        "How many offsets a share group may read past its oldest unfinished record.",
-    )
-    .valid(Between(100, 10_000)),
-    Key::new(
-        "group.share.record.lock.duration.ms",
-        Int,
-        Some("30000"),
-        "How long a member of a share group holds a record before another may get it.",
-    )
-    .valid(Between(1_000, 3_600_000)),
-    Key::new(
-        "group.share.session.timeout.ms",
-        Int,
-        Some("45000"),
-        "A member of a share group that sends no heartbeat for this long is removed.",
-    )
-    .at_least(1),
+    broker_default(&MAX_LOCKS).valid(Between(100, 10_000)),
+    broker_default(&LOCK_DURATION).valid(Between(1_000, 3_600_000)),
+    broker_default(&SESSION_TIMEOUT),
     Key::new(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Int,
@@ -203,89 +267,6 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1),
 ];
 
-/// The settings of a single group.
-pub(crate) const GROUP_KEYS: &[Key] = &[
-    Key::new(
-        "share.assignment.interval.ms",
-        Int,
-        Some("1000"),
-        "Minimum time between two assignments of a share group.",
-    )
-    .at_least(0)
-    .from_broker(&["group.share.assignment.interval.ms"]),
-    Key::new(
-        "share.auto.offset.reset",
-        Text,
-        Some("latest"),
-        "Where a share group begins: earliest, latest, or an age such as by_duration:PT1H.",
-    ),
-    Key::new(
-        "share.delivery.count.limit",
-        Int,
-        Some("5"),
-        "How often a record is delivered to a share group before it is given up.",
-    )
-    .at_least(2)
-    .from_broker(&["group.share.delivery.count.limit"]),
-    Key::new(
-        "share.heartbeat.interval.ms",
-        Int,
-        Some("5000"),
-        "Time between two heartbeats of a member of a share group.",
-    )
-    .at_least(1)
-    .from_broker(&["group.share.heartbeat.interval.ms"]),
-    Key::new(
-        "share.isolation.level",
-        Text,
-        Some("read_uncommitted"),
-        "Whether a share group gets the records of open and aborted transactions.",
-    )
-    .valid(OneOf(&["read_committed", "read_uncommitted"])),
-    Key::new(
-        "share.partition.max.record.locks",
-        Int,
-        Some("2000"),
-        "How many offsets a share group may read past its oldest unfinished record.",
-    )
-    .at_least(100)
-    .from_broker(&["group.share.partition.max.record.locks"]),
-    Key::new(
-        "share.record.lock.duration.ms",
-        Int,
-        Some("30000"),
-        "How long a member of a share group holds a record before another may get it.",
-    )
-    .at_least(1000)
-    .from_broker(&["group.share.record.lock.duration.ms"]),
-    Key::new(
-        "share.renew.acknowledge.enable",
-        Boolean,
-        Some("true"),
-        "Whether members of a share group may renew their locks.",
-    ),
-    Key::new(
-        "share.session.timeout.ms",
-        Int,
-        Some("45000"),
-        "A member of a share group that sends no heartbeat for this long is removed.",
-    )
-    .at_least(1)
-    .from_broker(&["group.share.session.timeout.ms"]),
-];
-
-const OFFSET_RESET: &str = "share.auto.offset.reset";
-
-/// The settings of a group for which a broker has a default and bounds.
-const BOUNDED: [&str; 6] = [
-    "share.assignment.interval.ms",
-    "share.delivery.count.limit",
-    "share.heartbeat.interval.ms",
-    "share.partition.max.record.locks",
-    "share.record.lock.duration.ms",
-    "share.session.timeout.ms",
-];
-
 /// `group.share.*` and `share.coordinator.*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroupConfig {
@@ -307,19 +288,14 @@ pub struct ShareGroupConfig {
     pub topic_min_isr: i32,
     /// `share.coordinator.state.topic.segment.bytes`.
     pub topic_segment_bytes: u32,
-    /// Default, minimum and maximum for each of [`BOUNDED`].
-    bounds: [[i64; 3]; 6],
+    bounded: BoundedSettings,
 }
 
 /// The settings in force for one share group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareSettings {
-    /// `share.assignment.interval.ms`.
-    pub assignment_interval: Duration,
-    /// `share.heartbeat.interval.ms`.
-    pub heartbeat_interval: Duration,
-    /// `share.session.timeout.ms`.
-    pub session_timeout: Duration,
+    /// The settings that every kind of group has.
+    pub timing: GroupTimingSettings,
     /// `share.delivery.count.limit`.
     pub delivery_limit: i16,
     /// `share.partition.max.record.locks`.
@@ -336,43 +312,35 @@ pub struct ShareSettings {
 
 impl ShareGroupConfig {
     /// The settings in force for a group that has set `own`.
-    pub fn settings_of(&self, own: &BTreeMap<String, String>) -> ShareSettings {
-        let text = |name: &str| own.get(name).map_or("", |raw| raw.trim());
-        let [assignment, deliveries, heartbeat, max_locks, lock, session] =
-            std::array::from_fn(|index| {
-                let [default, min, max] = self.bounds[index];
-                text(BOUNDED[index]).parse().unwrap_or(default).max(min).min(max)
-            });
-        let millis = |value: i64| Duration::from_millis(value.unsigned_abs());
+    pub fn settings_of(&self, own: &Properties) -> ShareSettings {
+        let text = |key: &Key| own.get(key.name).map_or("", |raw| raw.trim());
+        let delivery_limit = self.bounded.number(&DELIVERY_LIMIT, own);
         ShareSettings {
-            assignment_interval: millis(assignment),
-            heartbeat_interval: millis(heartbeat),
-            session_timeout: millis(session),
-            delivery_limit: i16::try_from(deliveries).unwrap_or(i16::MAX),
-            max_locks,
-            lock_duration: millis(lock),
-            offset_reset: offset_reset(text(OFFSET_RESET)).unwrap_or(StartPosition::Latest),
-            reads_committed: text("share.isolation.level") == "read_committed",
-            allows_renewal: !text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
+            timing: GroupTimingSettings {
+                session_timeout: self.bounded.millis(&SESSION_TIMEOUT, own),
+                heartbeat_interval: self.bounded.millis(&HEARTBEAT_INTERVAL, own),
+                assignment_interval: self.bounded.millis(&ASSIGNMENT_INTERVAL, own),
+            },
+            delivery_limit: i16::try_from(delivery_limit).unwrap_or(i16::MAX),
+            max_locks: self.bounded.number(&MAX_LOCKS, own),
+            lock_duration: self.bounded.millis(&LOCK_DURATION, own),
+            offset_reset: parse_offset_reset(text(&OFFSET_RESET)).unwrap_or(StartPosition::Latest),
+            reads_committed: text(&ISOLATION_LEVEL) == "read_committed",
+            allows_renewal: !text(&RENEWAL).eq_ignore_ascii_case("false"),
         }
     }
 
     /// Checks a group's settings against this broker's bounds, and against each other.
-    pub fn check_group(&self, own: &BTreeMap<String, String>) -> Result<(), Fault> {
-        for (name, [default, min, max]) in BOUNDED.into_iter().zip(self.bounds) {
-            let value = own.get(name).and_then(|raw| raw.trim().parse().ok());
-            if !(min..=max).contains(&value.unwrap_or(default)) {
-                let prefix = if value.is_some() { "" } else { "group." };
-                let text = format!("{prefix}{name} must be in the range {min} to {max} inclusive");
-                return Err(Fault::conflict(text));
-            }
-        }
-        if let Some(raw) = own.get(OFFSET_RESET).filter(|raw| offset_reset(raw.trim()).is_none()) {
+    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+        self.bounded.check(own)?;
+        if let Some(raw) = own.get(OFFSET_RESET.name)
+            && parse_offset_reset(raw.trim()).is_none()
+        {
             let reason = "write earliest, latest, or an age such as by_duration:PT1H";
-            return Err(Fault::invalid(OFFSET_RESET, raw, reason));
+            return Err(Fault::invalid(OFFSET_RESET.name, raw, reason));
         }
-        let settings = self.settings_of(own);
-        if settings.heartbeat_interval >= settings.session_timeout {
+        let timing = self.settings_of(own).timing;
+        if timing.heartbeat_interval >= timing.session_timeout {
             let text = "'share.heartbeat.interval.ms' must be below 'share.session.timeout.ms'";
             return Err(Fault::conflict(text));
         }
@@ -380,11 +348,11 @@ impl ShareGroupConfig {
     }
 }
 
-fn offset_reset(text: &str) -> Option<StartPosition> {
+fn parse_offset_reset(text: &str) -> Option<StartPosition> {
     if matches!(text, "earliest" | "latest") {
         return text.parse().ok();
     }
-    // ISO 8601, without years and months.
+    // The age is an ISO 8601 duration without years and months, such as P1DT12H.
     let age = text.strip_prefix("by_duration:")?.to_ascii_lowercase();
     let age = age.strip_prefix('p')?;
     let (days, time) = age.split_once('t').unwrap_or((age, ""));
@@ -407,11 +375,8 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ShareGroupConf
         topic_replication_factor: values.int("share.coordinator.state.topic.replication.factor"),
         topic_min_isr: values.int("share.coordinator.state.topic.min.isr"),
         topic_segment_bytes: values.size32("share.coordinator.state.topic.segment.bytes"),
-        bounds: BOUNDED.map(|name| {
-            ["group.share", "group.share.min", "group.share.max"]
-                .map(|prefix| values.number(&name.replace("share", prefix)))
-        }),
+        bounded: BoundedSettings::read(values, BOUNDED_KEYS, KEYS),
     };
-    faults.extend(config.check_group(&BTreeMap::new()).err());
+    faults.extend(config.check_group(&Properties::new()).err());
     config
 }

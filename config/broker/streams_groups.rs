@@ -1,123 +1,149 @@
 //! Settings of streams groups (KIP-1071).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::bounded::{BoundedSettings, GroupTimingSettings, broker_default};
 use super::consumer_groups::PROTOCOLS;
 use crate::error::Fault;
 use crate::resolved::Resolved;
 use crate::schema::Kind::{Int, List, Long, String as Text};
 use crate::schema::{Key, split_list};
+use crate::syntax::properties::Properties;
 
-const TAGS: &str = "streams.rack.aware.assignment.tags";
-const ASSIGNOR: &str = "streams.assignor.name";
+const RECOVERY_LAG: Key = Key::new(
+    "streams.acceptable.recovery.lag",
+    Long,
+    Some("10000"),
+    "Sent to members: the lag up to which the state of a task counts as caught up.",
+)
+.at_least(0)
+.from_broker(&["group.streams.acceptable.recovery.lag"]);
+
+const ASSIGNMENT_INTERVAL: Key = Key::new(
+    "streams.assignment.interval.ms",
+    Int,
+    Some("1000"),
+    "Minimum time between two assignments of a streams group.",
+)
+.at_least(0)
+.from_broker(&["group.streams.assignment.interval.ms"]);
+
+const HEARTBEAT_INTERVAL: Key = Key::new(
+    "streams.heartbeat.interval.ms",
+    Int,
+    Some("5000"),
+    "Time between two heartbeats of a member of a streams group.",
+)
+.at_least(1)
+.from_broker(&["group.streams.heartbeat.interval.ms"]);
+
+const INITIAL_DELAY: Key = Key::new(
+    "streams.initial.rebalance.delay.ms",
+    Int,
+    Some("3000"),
+    "How long an empty streams group waits for more members before it assigns tasks.",
+)
+.at_least(0)
+.from_broker(&["group.streams.initial.rebalance.delay.ms"]);
+
+const STANDBY_REPLICAS: Key = Key::new(
+    "streams.num.standby.replicas",
+    Int,
+    Some("0"),
+    "How many other processes keep a copy of the state of each task.",
+)
+.at_least(0)
+.from_broker(&["group.streams.num.standby.replicas"]);
+
+const WARMUP_REPLICAS: Key = Key::new(
+    "streams.num.warmup.replicas",
+    Int,
+    Some("2"),
+    "Maximum number of warm-up tasks. None are assigned yet.",
+)
+.at_least(0)
+.from_broker(&["group.streams.num.warmup.replicas"]);
+
+const SESSION_TIMEOUT: Key = Key::new(
+    "streams.session.timeout.ms",
+    Int,
+    Some("45000"),
+    "A member of a streams group that sends no heartbeat for this long is removed.",
+)
+.at_least(1)
+.from_broker(&["group.streams.session.timeout.ms"]);
+
+const TASK_OFFSET_INTERVAL: Key = Key::new(
+    "streams.task.offset.interval.ms",
+    Int,
+    Some("60000"),
+    "How often members report the offsets of their state.",
+)
+.at_least(1)
+.from_broker(&["group.streams.task.offset.interval.ms"]);
+
+const TAGS: Key = Key::new(
+    "streams.rack.aware.assignment.tags",
+    List,
+    Some(""),
+    "Members are warned if they lack one of these client tags. The assignor ignores tags.",
+)
+.from_broker(&["group.streams.rack.aware.assignment.tags"]);
+
+const ASSIGNOR: Key = Key::new(
+    "streams.assignor.name",
+    Text,
+    None,
+    "The assignor of a streams group. Only sticky exists.",
+)
+.from_broker(&["group.streams.assignors"]);
+
+/// The settings of a single group.
+pub(crate) const GROUP_KEYS: &[Key] = &[
+    RECOVERY_LAG,
+    ASSIGNMENT_INTERVAL,
+    HEARTBEAT_INTERVAL,
+    INITIAL_DELAY,
+    STANDBY_REPLICAS,
+    WARMUP_REPLICAS,
+    SESSION_TIMEOUT,
+    TASK_OFFSET_INTERVAL,
+    TAGS,
+    ASSIGNOR,
+];
+
+const BOUNDED_KEYS: &[Key] = &[
+    RECOVERY_LAG,
+    ASSIGNMENT_INTERVAL,
+    HEARTBEAT_INTERVAL,
+    INITIAL_DELAY,
+    STANDBY_REPLICAS,
+    WARMUP_REPLICAS,
+    SESSION_TIMEOUT,
+    TASK_OFFSET_INTERVAL,
+];
 
 /// The settings of warm-up tasks. As in Kafka, they are described only if a group has set them.
-pub(crate) const INTERNAL: [&str; 3] = [
-    "streams.acceptable.recovery.lag",
-    "streams.num.warmup.replicas",
-    "streams.task.offset.interval.ms",
-];
-
-/// How many of [`GROUP_KEYS`] are numbers. They come first.
-const NUMBERS: usize = 8;
-
-pub(crate) const GROUP_KEYS: &[Key] = &[
-    Key::new(
-        "streams.acceptable.recovery.lag",
-        Long,
-        Some("10000"),
-        "Sent to members: the lag up to which the state of a task counts as caught up.",
-    )
-    .at_least(0)
-    .from_broker(&["group.streams.acceptable.recovery.lag"]),
-    Key::new(
-        "streams.assignment.interval.ms",
-        Int,
-        Some("1000"),
-        "Minimum time between two assignments of a streams group.",
-    )
-    .at_least(0)
-    .from_broker(&["group.streams.assignment.interval.ms"]),
-    Key::new(
-        "streams.heartbeat.interval.ms",
-        Int,
-        Some("5000"),
-        "Time between two heartbeats of a member of a streams group.",
-    )
-    .at_least(1)
-    .from_broker(&["group.streams.heartbeat.interval.ms"]),
-    Key::new(
-        "streams.initial.rebalance.delay.ms",
-        Int,
-        Some("3000"),
-        "How long an empty streams group waits for more members before it assigns tasks.",
-    )
-    .at_least(0)
-    .from_broker(&["group.streams.initial.rebalance.delay.ms"]),
-    Key::new(
-        "streams.num.standby.replicas",
-        Int,
-        Some("0"),
-        "How many other processes keep a copy of the state of each task.",
-    )
-    .at_least(0)
-    .from_broker(&["group.streams.num.standby.replicas"]),
-    Key::new(
-        "streams.num.warmup.replicas",
-        Int,
-        Some("2"),
-        "Maximum number of warm-up tasks. None are assigned yet.",
-    )
-    .at_least(0)
-    .from_broker(&["group.streams.num.warmup.replicas"]),
-    Key::new(
-        "streams.session.timeout.ms",
-        Int,
-        Some("45000"),
-        "A member of a streams group that sends no heartbeat for this long is removed.",
-    )
-    .at_least(1)
-    .from_broker(&["group.streams.session.timeout.ms"]),
-    Key::new(
-        "streams.task.offset.interval.ms",
-        Int,
-        Some("60000"),
-        "How often members report the offsets of their state.",
-    )
-    .at_least(1)
-    .from_broker(&["group.streams.task.offset.interval.ms"]),
-    Key::new(
-        TAGS,
-        List,
-        Some(""),
-        "Members are warned if they lack one of these client tags. The assignor ignores tags.",
-    )
-    .from_broker(&["group.streams.rack.aware.assignment.tags"]),
-    Key::new(ASSIGNOR, Text, None, "The assignor of a streams group. Only sticky exists.")
-        .from_broker(&["group.streams.assignors"]),
-];
-
-/// The broker's default for one of [`GROUP_KEYS`].
-const fn default_for(index: usize) -> Key {
-    Key { name: GROUP_KEYS[index].synonyms[0], synonyms: &[], ..GROUP_KEYS[index] }
-}
+pub(crate) const INTERNAL: [&str; 3] =
+    [RECOVERY_LAG.name, WARMUP_REPLICAS.name, TASK_OFFSET_INTERVAL.name];
 
 const fn bound(name: &'static str, default: &'static str, lowest: i64) -> Key {
     Key::new(name, Int, Some(default), "A bound for the setting of a single streams group.")
         .at_least(lowest)
 }
 
+/// The settings of a broker.
 pub(super) const KEYS: &[Key] = &[
-    default_for(0),
-    default_for(1),
-    default_for(2),
-    default_for(3),
-    default_for(4),
-    default_for(5),
-    default_for(6),
-    default_for(7),
-    default_for(8),
+    broker_default(&RECOVERY_LAG),
+    broker_default(&ASSIGNMENT_INTERVAL),
+    broker_default(&HEARTBEAT_INTERVAL),
+    broker_default(&INITIAL_DELAY),
+    broker_default(&STANDBY_REPLICAS),
+    broker_default(&WARMUP_REPLICAS),
+    broker_default(&SESSION_TIMEOUT),
+    broker_default(&TASK_OFFSET_INTERVAL),
+    broker_default(&TAGS),
     bound("group.streams.max.assignment.interval.ms", "15000", 0),
     bound("group.streams.max.heartbeat.interval.ms", "15000", 1),
     bound("group.streams.max.session.timeout.ms", "60000", 1),
@@ -143,26 +169,21 @@ pub struct StreamsGroupConfig {
     pub is_enabled: bool,
     /// `group.streams.max.size`.
     pub max_size: usize,
-    /// Default, minimum and maximum for each number in [`GROUP_KEYS`].
-    bounds: [[i64; 3]; NUMBERS],
-    tags: Vec<String>,
+    bounded: BoundedSettings,
+    default_tags: Vec<String>,
 }
 
 /// The settings in force for one streams group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamsGroupSettings {
+    /// The settings that every kind of group has.
+    pub timing: GroupTimingSettings,
     /// `streams.acceptable.recovery.lag`.
     pub acceptable_recovery_lag: i64,
-    /// `streams.assignment.interval.ms`.
-    pub assignment_interval: Duration,
-    /// `streams.heartbeat.interval.ms`.
-    pub heartbeat_interval: Duration,
     /// `streams.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay: Duration,
     /// `streams.num.standby.replicas`.
     pub num_standby_replicas: usize,
-    /// `streams.session.timeout.ms`.
-    pub session_timeout: Duration,
     /// `streams.task.offset.interval.ms`.
     pub task_offset_interval: Duration,
     /// `streams.rack.aware.assignment.tags`.
@@ -171,52 +192,39 @@ pub struct StreamsGroupSettings {
 
 impl StreamsGroupConfig {
     /// The settings in force for a group that has set `own`.
-    pub fn settings_of(&self, own: &BTreeMap<String, String>) -> StreamsGroupSettings {
-        let [lag, assignment, heartbeat, delay, standbys, _warmups, session, offsets] =
-            std::array::from_fn(|index| {
-                let [default, min, max] = self.bounds[index];
-                number(own, &GROUP_KEYS[index]).unwrap_or(default).max(min).min(max)
-            });
-        let millis = |value: i64| Duration::from_millis(value.unsigned_abs());
+    pub fn settings_of(&self, own: &Properties) -> StreamsGroupSettings {
+        let standby_replicas = self.bounded.number(&STANDBY_REPLICAS, own);
         StreamsGroupSettings {
-            acceptable_recovery_lag: lag,
-            assignment_interval: millis(assignment),
-            heartbeat_interval: millis(heartbeat),
-            initial_rebalance_delay: millis(delay),
-            num_standby_replicas: usize::try_from(standbys).unwrap_or(0),
-            session_timeout: millis(session),
-            task_offset_interval: millis(offsets),
-            rack_aware_assignment_tags: own
-                .get(TAGS)
-                .map_or_else(|| self.tags.clone(), |raw| split_list(raw)),
+            timing: GroupTimingSettings {
+                session_timeout: self.bounded.millis(&SESSION_TIMEOUT, own),
+                heartbeat_interval: self.bounded.millis(&HEARTBEAT_INTERVAL, own),
+                assignment_interval: self.bounded.millis(&ASSIGNMENT_INTERVAL, own),
+            },
+            acceptable_recovery_lag: self.bounded.number(&RECOVERY_LAG, own),
+            initial_rebalance_delay: self.bounded.millis(&INITIAL_DELAY, own),
+            num_standby_replicas: usize::try_from(standby_replicas).unwrap_or(0),
+            task_offset_interval: self.bounded.millis(&TASK_OFFSET_INTERVAL, own),
+            rack_aware_assignment_tags: match own.get(TAGS.name) {
+                Some(raw) => split_list(raw),
+                None => self.default_tags.clone(),
+            },
         }
     }
 
     /// Checks a group's settings against this broker's bounds, and against each other.
-    pub fn check_group(&self, own: &BTreeMap<String, String>) -> Result<(), Fault> {
-        for (key, [default, min, max]) in GROUP_KEYS.iter().zip(self.bounds) {
-            let (name, value) =
-                number(own, key).map_or((key.synonyms[0], default), |it| (key.name, it));
-            if !(min..=max).contains(&value) {
-                let range = match max {
-                    i64::MAX => format!("greater than or equal to {min}"),
-                    _ if name.ends_with(".replicas") => format!("less than or equal to {max}"),
-                    _ => format!("in the range {min} to {max} inclusive"),
-                };
-                return Err(Fault::conflict(format!("{name} must be {range}")));
-            }
-        }
-        if let Some(name) = own.get(ASSIGNOR).filter(|name| name.trim() != "sticky") {
+    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+        self.bounded.check(own)?;
+        if let Some(name) = own.get(ASSIGNOR.name).filter(|name| name.trim() != "sticky") {
             let text = format!("'{name}' is not a registered task assignor: only sticky exists");
             return Err(Fault::conflict(text));
         }
-        if let Some(raw) = own.get(TAGS).filter(|raw| !raw.trim().is_empty())
+        if let Some(raw) = own.get(TAGS.name).filter(|raw| !raw.trim().is_empty())
             && BTreeSet::from_iter(split_list(raw)).len() != raw.split(',').count()
         {
-            return Err(Fault::invalid(TAGS, raw, "a tag is empty or listed twice"));
+            return Err(Fault::invalid(TAGS.name, raw, "a tag is empty or listed twice"));
         }
-        let settings = self.settings_of(own);
-        if settings.heartbeat_interval >= settings.session_timeout {
+        let timing = self.settings_of(own).timing;
+        if timing.heartbeat_interval >= timing.session_timeout {
             let text =
                 "streams.session.timeout.ms must be greater than streams.heartbeat.interval.ms";
             return Err(Fault::conflict(text));
@@ -225,26 +233,13 @@ impl StreamsGroupConfig {
     }
 }
 
-fn number(own: &BTreeMap<String, String>, key: &Key) -> Option<i64> {
-    own.get(key.name)?.trim().parse().ok()
-}
-
 pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> StreamsGroupConfig {
-    let bounds = std::array::from_fn(|index| {
-        let key = &GROUP_KEYS[index];
-        let stem = key.name.trim_start_matches("streams.").trim_start_matches("num.");
-        let limit = |end, otherwise| {
-            let name = format!("group.streams.{end}.{stem}");
-            if KEYS.iter().any(|it| it.name == name) { values.number(&name) } else { otherwise }
-        };
-        [values.number(key.synonyms[0]), limit("min", 0), limit("max", i64::MAX)]
-    });
     let config = StreamsGroupConfig {
         is_enabled: values.entries(PROTOCOLS).iter().any(|name| name == "streams"),
         max_size: values.size("group.streams.max.size"),
-        bounds,
-        tags: values.entries("group.streams.rack.aware.assignment.tags").to_vec(),
+        bounded: BoundedSettings::read(values, BOUNDED_KEYS, KEYS),
+        default_tags: values.entries(broker_default(&TAGS).name).to_vec(),
     };
-    faults.extend(config.check_group(&BTreeMap::new()).err());
+    faults.extend(config.check_group(&Properties::new()).err());
     config
 }

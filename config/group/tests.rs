@@ -54,17 +54,32 @@ fn contradictory_broker_settings_are_refused() {
 #[test]
 fn group_value_outside_the_bounds_is_refused_and_capped() {
     let config = consumer("");
-    let group = |text| GroupSettings::of(&settings(text));
-    let valid = group("consumer.session.timeout.ms=50000");
+    let valid = settings("consumer.session.timeout.ms=50000");
     assert_eq!(config.check_group(&valid), Ok(()));
-    assert_eq!(config.session_timeout_of(&valid), Duration::from_secs(50));
-    assert_eq!(config.heartbeat_interval_of(&valid), Duration::from_secs(5));
-    let long = group("consumer.session.timeout.ms=70000");
+    assert_eq!(config.timing_of(&valid).session_timeout, Duration::from_secs(50));
+    assert_eq!(config.timing_of(&valid).heartbeat_interval, Duration::from_secs(5));
+    let long = settings("consumer.session.timeout.ms=70000");
     assert!(config.check_group(&long).unwrap_err().to_string().contains("45000 to 60000"));
-    assert_eq!(config.session_timeout_of(&long), Duration::from_secs(60));
-    let short = group("consumer.session.timeout.ms=5000");
+    assert_eq!(config.timing_of(&long).session_timeout, Duration::from_secs(60));
+    let short = settings("consumer.session.timeout.ms=5000");
     let error = consumer("group.consumer.min.session.timeout.ms=1").check_group(&short);
     assert!(error.unwrap_err().to_string().contains("must be below"));
+}
+
+#[test]
+fn share_and_streams_settings_are_checked_against_their_own_bounds() {
+    let groups = broker("").unwrap().groups;
+    for (name, value, range) in [
+        ("share.partition.max.record.locks", 5_000, "in the range 100 to 4000 inclusive"),
+        ("streams.num.standby.replicas", 3, "less than or equal to 2"),
+        ("streams.task.offset.interval.ms", 1, "greater than or equal to 15000"),
+    ] {
+        let own = settings(&format!("{name}={value}"));
+        let fault = groups.share.check_group(&own).and(groups.streams.check_group(&own));
+        assert_eq!(fault.unwrap_err().to_string(), format!("{name} must be {range}."));
+        let error = broker(&format!("group.{name}={value}")).unwrap_err();
+        assert_eq!(error.to_string(), format!("group.{name} must be {range}."));
+    }
 }
 
 #[test]

@@ -20,8 +20,22 @@ pub enum StartPosition {
     Time(DateTime<Utc>),
 }
 
+/// Why a text is not a [`StartPosition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StartPositionError {
+    /// The text is probably meant as an offset.
+    #[error("offsets are not supported: write earliest to copy everything")]
+    Offset,
+    /// The text has none of the supported forms.
+    #[error(
+        "write earliest, latest, a duration such as 1h, or a time such as 2026-12-23T21:00:00Z"
+    )]
+    Malformed,
+}
+
 impl StartPosition {
-    /// The timestamp to look up, if it is a time. Never negative: those have other meanings.
+    /// The timestamp to look up for an age or a time. It is never negative, because negative
+    /// timestamps have special meanings in ListOffsets.
     pub fn timestamp_ms(self, now_ms: i64) -> Option<i64> {
         match self {
             Self::Earliest | Self::Latest => None,
@@ -34,32 +48,37 @@ impl StartPosition {
 }
 
 impl FromStr for StartPosition {
-    type Err = &'static str;
+    type Err = StartPositionError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let time = |text: &str| DateTime::parse_from_rfc3339(text).map(|it| Self::Time(it.into()));
         match text.trim() {
             "earliest" => Ok(Self::Earliest),
             "latest" => Ok(Self::Latest),
-            // As a duration it would skip everything.
-            "0" => Err("offsets are not supported: write earliest to copy everything"),
-            text => time(text)
-                .or_else(|_| time(&format!("{text}Z")))
-                .or_else(|_| time(&format!("{text}T00:00:00Z")))
-                .or_else(|_| humantime::parse_duration(text).map(Self::Age))
-                .or(Err("write earliest, latest, a duration such as 1h, or a time such as \
-                         2026-12-23T21:00:00Z")),
+            // This would parse as the age 0, which skips all records.
+            "0" => Err(StartPositionError::Offset),
+            text => parse_time(text)
+                .map(Self::Time)
+                .or_else(|| humantime::parse_duration(text).ok().map(Self::Age))
+                .ok_or(StartPositionError::Malformed),
         }
     }
 }
 
+/// Parses an RFC 3339 time. The time zone defaults to UTC, and the time of day to midnight.
+fn parse_time(text: &str) -> Option<DateTime<Utc>> {
+    ["", "Z", "T00:00:00Z"]
+        .iter()
+        .find_map(|omitted| DateTime::parse_from_rfc3339(&format!("{text}{omitted}")).ok())
+        .map(DateTime::from)
+}
+
 impl fmt::Display for StartPosition {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Earliest => to.write_str("earliest"),
-            Self::Latest => to.write_str("latest"),
-            Self::Age(age) => humantime::format_duration(*age).fmt(to),
-            Self::Time(time) => to.write_str(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true)),
+            Self::Earliest => f.write_str("earliest"),
+            Self::Latest => f.write_str("latest"),
+            Self::Age(age) => humantime::format_duration(*age).fmt(f),
+            Self::Time(time) => f.write_str(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true)),
         }
     }
 }

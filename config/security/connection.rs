@@ -362,7 +362,9 @@ impl Given<'_> {
                     if self.text("sasl.oauthbearer.token.endpoint.url").is_none()
                         && module.options.keys().any(|it| it.starts_with("unsecuredLogin")) =>
                 {
-                    UnsignedToken::read(&module).map(SaslConfig::UnsignedToken).map_err(jaas_fault)
+                    UnsignedToken::read(&module)
+                        .map(SaslConfig::UnsignedToken)
+                        .map_err(|error| jaas_fault(error.to_string()))
                 }
                 _ => self.oauth().map(SaslConfig::OAuthBearer),
             },

@@ -4,20 +4,36 @@ use std::collections::BTreeMap;
 
 use crate::security::jaas::LoginModule;
 
-/// What a client claims about itself. Only clusters for development believe it.
+const DEFAULT_USER_CLAIM: &str = "sub";
+const DEFAULT_LIFETIME_SECONDS: u32 = 3_600;
+
+/// The claims of a token without a signature. Only development clusters accept such a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsignedToken {
     /// The value of the claim that names the user.
     pub user: String,
-    /// All claims besides the times.
+    /// All claims except the times of issue and expiry.
     pub claims: BTreeMap<String, String>,
     /// How long each token is valid.
     pub lifetime_seconds: u32,
 }
 
+/// What is wrong with the options of the login module.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("unsecuredLoginLifetimeSeconds must be a number")]
+    InvalidLifetime,
+    #[error("{name} is not supported: use unsecuredLoginStringClaim_NAME")]
+    UnsupportedOption { name: String },
+    #[error("name the user in unsecuredLoginStringClaim_{claim}")]
+    MissingUser { claim: String },
+}
+
 impl UnsignedToken {
-    pub(crate) fn read(module: &LoginModule) -> Result<UnsignedToken, String> {
-        let (mut claims, mut user_claim, mut lifetime_seconds) = (BTreeMap::new(), "sub", 3600);
+    pub(crate) fn read(module: &LoginModule) -> Result<UnsignedToken, Error> {
+        let mut claims = BTreeMap::new();
+        let mut user_claim = DEFAULT_USER_CLAIM;
+        let mut lifetime_seconds = DEFAULT_LIFETIME_SECONDS;
         for (name, value) in &module.options {
             let value = value.reveal();
             if let Some(claim) = name.strip_prefix("unsecuredLoginStringClaim_") {
@@ -25,16 +41,14 @@ impl UnsignedToken {
             } else if name == "unsecuredLoginPrincipalClaimName" {
                 user_claim = value;
             } else if name == "unsecuredLoginLifetimeSeconds" {
-                lifetime_seconds =
-                    value.parse().map_err(|_| format!("{name} must be a number"))?;
+                lifetime_seconds = value.parse().map_err(|_| Error::InvalidLifetime)?;
             } else if name.starts_with("unsecuredLogin") {
-                return Err(format!(
-                    "{name} is not supported: use unsecuredLoginStringClaim_NAME"
-                ));
+                return Err(Error::UnsupportedOption { name: name.clone() });
             }
         }
-        let missing = || format!("name the user in unsecuredLoginStringClaim_{user_claim}");
-        let user = claims.get(user_claim).cloned().ok_or_else(missing)?;
+        let Some(user) = claims.get(user_claim).cloned() else {
+            return Err(Error::MissingUser { claim: user_claim.to_owned() });
+        };
         Ok(UnsignedToken { user, claims, lifetime_seconds })
     }
 }

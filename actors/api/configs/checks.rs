@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{GroupSettings, listener_of_store_key};
+use config::listener_of_store_key;
 use protocol::error_code::ErrorCode;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use raft::{ExplicitSettings, ResourceKind};
@@ -50,7 +50,7 @@ fn group_fault(
         false => host.image().settings_after(change).unwrap_or_default(),
     };
     let groups = &host.config.groups;
-    let checked = groups.consumer.check_group(&GroupSettings::of(&after));
+    let checked = groups.consumer.check_group(&after);
     let checked = checked.and(groups.streams.check_group(&after));
     checked.and(groups.share.check_group(&after)).err().map(|fault| fault.to_string())
 }

@@ -15,19 +15,22 @@ pub(crate) const OAUTH_MODULE: &str =
 /// A mechanism whose login module is not in the settings.
 #[derive(Debug)]
 pub struct MissingLogin {
-    /// In lower case; `None` for a client.
+    /// The listener's name in lower case; `None` for a client.
     listener: Option<String>,
     mechanism: String,
 }
 
 impl MissingLogin {
-    /// That of a client with these settings, if it uses SASL.
+    /// The login that a client's settings lack, if the client uses SASL.
     pub fn of_client(settings: &Properties) -> Option<MissingLogin> {
-        settings.get("security.protocol").filter(|it| it.to_uppercase().contains("SASL"))?;
-        let mechanism = settings.get("sasl.mechanism").map_or("PLAIN", |it| it.trim());
+        if !settings.get("security.protocol")?.to_uppercase().contains("SASL") {
+            return None;
+        }
+        let mechanism = settings.get("sasl.mechanism").map_or("PLAIN", |raw| raw.trim());
         MissingLogin::find(settings, None, mechanism)
     }
 
+    /// Returns `None` if the settings already have a login module for this mechanism.
     pub(crate) fn find(
         settings: &Properties,
         listener: Option<&str>,
@@ -44,32 +47,59 @@ impl MissingLogin {
         (!is_set).then_some(login)
     }
 
+    /// The name of the setting that would hold the login module.
     fn key(&self) -> String {
-        let prefix =
-            self.listener.as_ref().map(|it| format!("listener.name.{it}.{}.", self.mechanism));
-        prefix.unwrap_or_default() + "sasl.jaas.config"
+        match &self.listener {
+            Some(name) => format!("listener.name.{name}.{}.sasl.jaas.config", self.mechanism),
+            None => "sasl.jaas.config".to_owned(),
+        }
+    }
+
+    fn module_class(&self) -> &'static str {
+        match self.mechanism.as_str() {
+            "plain" => PLAIN_MODULE,
+            "oauthbearer" => OAUTH_MODULE,
+            _ => SCRAM_MODULE,
+        }
+    }
+
+    /// Whether an option of a module in the file applies to this login.
+    fn uses_option(&self, module: &LoginModule, option: &str) -> bool {
+        let class = self.module_class();
+        match option {
+            // PLAIN and SCRAM share one user name and password.
+            "username" | "password" => {
+                class != OAUTH_MODULE
+                    && [PLAIN_MODULE, SCRAM_MODULE].contains(&module.class.as_str())
+            }
+            _ if module.class != class => false,
+            "tokenauth" => true,
+            _ if option.starts_with("user_") => self.listener.is_some(),
+            _ => class == OAUTH_MODULE,
+        }
     }
 }
 
 /// The login modules of a JAAS file, by section.
 #[derive(Debug)]
-pub struct JaasFile(BTreeMap<String, Vec<LoginModule>>);
+pub struct JaasFile {
+    sections: BTreeMap<String, Vec<LoginModule>>,
+}
 
 impl JaasFile {
     /// Parses sections of the form `Name { module; … };`.
     ///
     /// # Errors
-    /// What to correct.
+    /// The text is malformed, or has two sections with the same name.
     pub fn parse(text: &str) -> Result<JaasFile, Fault> {
         let malformed = || Fault::conflict("Each section needs the form Name { login modules };");
         let mut tokens = tokens(text, true).map_err(Fault::conflict)?.into_iter().peekable();
         let mut sections = BTreeMap::new();
         while let Some(first) = tokens.next() {
-            let (Token::Word(name) | Token::Quoted(name), Some(Token::Open)) =
-                (first, tokens.next())
-            else {
+            let (Token::Word(name) | Token::Quoted(name)) = first else {
                 return Err(malformed());
             };
+            tokens.next_if_eq(&Token::Open).ok_or_else(malformed)?;
             let invalid = |why| Fault::conflict(format!("A module of {name} is not valid: {why}"));
             let mut modules = Vec::new();
             while tokens.next_if_eq(&Token::Close).is_none() {
@@ -80,43 +110,34 @@ impl JaasFile {
                 return Err(Fault::conflict(format!("The section {name} is given twice")));
             }
         }
-        Ok(JaasFile(sections))
+        Ok(JaasFile { sections })
     }
 
     /// The name and value of the missing setting, if the file has a section for it. `system` has
     /// Java's system properties, to which values may refer as `${name}`.
     ///
     /// # Errors
-    /// Such a property is not set.
+    /// A value refers to a system property that is not set.
     pub fn setting(
         &self,
         login: &MissingLogin,
         system: &Properties,
     ) -> Result<Option<(String, String)>, Fault> {
         let section = match &login.listener {
-            Some(name) => self.0.get(&format!("{name}.KafkaServer")).or(self.0.get("KafkaServer")),
-            None => self.0.get("KafkaClient"),
+            Some(name) => self
+                .sections
+                .get(&format!("{name}.KafkaServer"))
+                .or(self.sections.get("KafkaServer")),
+            None => self.sections.get("KafkaClient"),
         };
         let Some(modules) = section else { return Ok(None) };
-        let class = match login.mechanism.as_str() {
-            "plain" => PLAIN_MODULE,
-            "oauthbearer" => OAUTH_MODULE,
-            _ => SCRAM_MODULE,
-        };
         let mut options = BTreeMap::new();
-        // The first module with an option wins. PLAIN and SCRAM share the first user and password.
+        // If several modules have an option, the first one wins.
         for module in modules.iter().rev() {
-            let has_login = [PLAIN_MODULE, SCRAM_MODULE].contains(&module.class.as_str());
-            options.extend(module.options.iter().filter(|(name, _)| match name.as_str() {
-                "username" | "password" => has_login && class != OAUTH_MODULE,
-                "tokenauth" => module.class == class,
-                user if user.starts_with("user_") => {
-                    module.class == class && login.listener.is_some()
-                }
-                _ => module.class == class && class == OAUTH_MODULE,
-            }));
+            options
+                .extend(module.options.iter().filter(|(name, _)| login.uses_option(module, name)));
         }
-        let mut text = format!("{class} required");
+        let mut text = format!("{} required", login.module_class());
         for (name, value) in options {
             let value = expand(value.reveal(), system).ok_or_else(|| {
                 Fault::conflict(format!("'{name}' refers to a property that no -D option sets"))
@@ -127,6 +148,7 @@ impl JaasFile {
     }
 }
 
+/// Replaces each `${name}` with that system property. Returns `None` if one is not set.
 fn expand(mut rest: &str, system: &Properties) -> Option<String> {
     let mut expanded = String::new();
     while let Some((before, after)) = rest.split_once("${")

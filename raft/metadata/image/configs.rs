@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use config::{BOOTSTRAP_PORT, GroupSettings};
+use config::BOOTSTRAP_PORT;
 use imbl::OrdMap;
 
 use super::MetadataImage;
@@ -105,11 +105,6 @@ impl ConfigsImage {
 }
 
 impl MetadataImage {
-    /// What a group has set for itself.
-    pub fn group_settings(&self, group_id: &str) -> GroupSettings {
-        GroupSettings::of(self.configs.settings(ResourceKind::Group, group_id))
-    }
-
     pub(super) fn replay_config(&mut self, record: &ConfigRecord) {
         let resource = ConfigResource::new(record.resource, &record.name);
         match &record.value {
