@@ -1,8 +1,9 @@
 //! The share coordinator of one partition of `__share_group_state` (KIP-932): it stores which
 //! records each share group has finished. [`SharePartition`] is the leader's side.
 //!
-//! Writes only ever move a record forward, so one that is repeated or late does no harm. Every
-//! operation of a leader appends a record: a deposed coordinator can then confirm nothing.
+//! A write only ever advances the delivery state of a record, so a repeated or late write does no
+//! harm. Every operation of a leader appends to the log, even a read. A deposed coordinator cannot
+//! append, and therefore cannot confirm anything.
 
 mod deliveries;
 mod partition;
@@ -21,26 +22,27 @@ use uuid::Uuid;
 use crate::groups::MirroredPartitions;
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::{CoordinatorRecord, partition_for};
-pub use partition::{Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareTotals};
+pub use partition::{Change, Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareTotals};
+pub use protocol::messages::read_share_group_state_request::EpochStart;
 pub use protocol::messages::share_snapshot_value::StateBatch;
 use stored::Stored;
 
 /// A start offset that `share.auto.offset.reset` decides, at the first fetch.
 pub const START_BY_SETTING: i64 = -1;
 
-/// The start offset 0, unless there is state. A plain 0 would rewind a group if an earlier call
-/// has set its offset, but was never confirmed.
+/// Requests the start offset 0, but only if there is no state yet. A plain 0 would rewind the
+/// group if an earlier call had set its offset without being confirmed.
 pub const START_AT_BEGINNING: i64 = -2;
 
 /// Copies state batches into another message's type for them.
 #[macro_export]
 macro_rules! state_batches {
     ($batches:expr => $message:ident) => {
-        Vec::from_iter($batches.iter().map(|it| protocol::messages::$message::StateBatch {
-            first_offset: it.first_offset,
-            last_offset: it.last_offset,
-            delivery_state: it.delivery_state,
-            delivery_count: it.delivery_count,
+        Vec::from_iter($batches.iter().map(|batch| protocol::messages::$message::StateBatch {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            delivery_state: batch.delivery_state,
+            delivery_count: batch.delivery_count,
         }))
     };
 }
@@ -75,13 +77,13 @@ impl ShareKey {
 pub struct ShareState {
     /// Rises when the state is reset.
     pub state_epoch: i32,
-    /// The partition's when the state was last loaded or reset; −1 before that.
+    /// The partition's leader epoch when the state was last loaded or reset; −1 before that.
     pub leader_epoch: i32,
     /// All records below it are finished; −1 until a leader has chosen it.
     pub start_offset: i64,
-    /// How many offsets from there on are finished.
+    /// How many offsets above the start offset are finished.
     pub complete_count: i32,
-    /// The offsets from there on that are finished or were delivered, in order.
+    /// The ranges from the start offset on that are finished or were delivered, in order.
     pub batches: Vec<StateBatch>,
     /// Who has set the start offset. Only the coordinator knows that.
     pub origin: OffsetOrigin,
@@ -100,9 +102,9 @@ pub const NO_STATE: ErrorCode = ErrorCode::InvalidRequest;
 /// What to do with the state of one share partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operation {
-    /// Creates or resets it.
+    /// Creates or resets the state.
     Initialize {
-        /// −1 for the next one.
+        /// The new state epoch, or −1 to raise the current one.
         state_epoch: i32,
         /// An offset, [`START_BY_SETTING`] or [`START_AT_BEGINNING`]. Only an offset replaces
         /// existing state.
@@ -110,24 +112,24 @@ pub enum Operation {
     },
     /// Like `Initialize`, with a start offset that a mirror has copied from its source.
     Copy {
-        /// −1 for the next one.
+        /// The new state epoch, or −1 to raise the current one.
         state_epoch: i32,
         /// The source's start offset.
         start_offset: i64,
     },
-    /// Loads it for a leader, and fences earlier ones.
+    /// Loads the state for a leader, and fences earlier leaders.
     Read {
-        /// −1 fences nobody.
+        /// The leader's epoch. With −1, no leader is fenced.
         leader_epoch: i32,
         /// The latest epochs of the leader's log, with their first offsets. The previous leader
         /// never saw the records of later epochs, so its state for those offsets is dropped.
-        epoch_starts: Vec<(i32, i64)>,
+        epoch_starts: Vec<EpochStart>,
     },
-    /// Merges a leader's changes into it.
+    /// Merges a leader's changes into the state.
     Write(ShareState),
-    /// Returns it; with start offset −1 if there is none.
+    /// Returns the state, or [`ShareState::none`] if there is none.
     Summarize,
-    /// Removes it, if there is any.
+    /// Removes the state, if there is any.
     Delete,
 }
 
@@ -150,9 +152,12 @@ pub enum ShareStateCommand {
     One(ShareKey, Operation),
     /// Removes the state of deleted topics.
     Forget(BTreeSet<Uuid>),
-    /// Writes all state again, so that the given number of records before it can be deleted. Fails
-    /// with OFFSET_NOT_AVAILABLE if that would gain nothing.
-    Snapshot(usize),
+    /// Writes a snapshot of every state, so that the earlier records can be deleted. Fails with
+    /// OFFSET_NOT_AVAILABLE if that would not shorten the log.
+    Snapshot {
+        /// The number of records in the log.
+        log_records: usize,
+    },
 }
 
 /// The state after an operation.
@@ -178,7 +183,7 @@ impl ShareMachine {
         ShareMachine { updates_per_snapshot, ..ShareMachine::default() }
     }
 
-    /// Lets the truncations of mirror partitions lower the state.
+    /// Makes the states follow the truncations of mirror partitions.
     #[must_use]
     pub fn with_mirrors(self, mirrored: Box<dyn MirroredPartitions>) -> ShareMachine {
         ShareMachine { mirrored: Some(mirrored), ..self }
@@ -189,12 +194,16 @@ impl ShareMachine {
         self.states.keys().chain(self.queues.keys().filter(|key| !self.states.contains_key(key)))
     }
 
+    fn snapshots_would_shorten(&self, log_records: usize) -> bool {
+        !self.states.is_empty() && self.states.len() < log_records
+    }
+
     /// Runs a key's operations until one has to wait for its record.
     fn advance(&mut self, now: TimestampMs, key: ShareKey, effects: &mut Effects<Self>) {
         while let Some((_, operation)) = self.queues.get(&key).and_then(VecDeque::front) {
             let mirrored = self.mirrored.as_deref();
             if let Some((stored, mirrored)) = self.states.get_mut(&key).zip(mirrored) {
-                stored.lower(&key, mirrored);
+                stored.follow_truncations(&key, mirrored);
             }
             let stored = self.states.get(&key);
             match stored::decide(&key, stored, operation, self.updates_per_snapshot, mirrored, now)
@@ -206,7 +215,8 @@ impl ShareMachine {
                     self.appends.insert(token, (key, record));
                     return;
                 }
-                decided => effects.extend(self.finish(&key, decided.map(drop))),
+                Ok(None) => effects.extend(self.finish(&key, Ok(()))),
+                Err(code) => effects.extend(self.finish(&key, Err(code))),
             }
         }
         self.queues.remove(&key);
@@ -255,11 +265,14 @@ impl Machine for ShareMachine {
                 let keys = self.keys().filter(|key| topics.contains(&key.topic_id));
                 (keys.cloned().collect(), Operation::Delete)
             }
-            ShareStateCommand::Snapshot(records) if (1..records).contains(&self.states.len()) => {
+            ShareStateCommand::Snapshot { log_records }
+                if self.snapshots_would_shorten(log_records) =>
+            {
+                // A read without a leader epoch changes nothing, but writes a snapshot.
                 let read = Operation::Read { leader_epoch: -1, epoch_starts: Vec::new() };
                 (self.keys().cloned().collect(), read)
             }
-            ShareStateCommand::Snapshot(_) => {
+            ShareStateCommand::Snapshot { .. } => {
                 return vec![Effect::Reply { to, response: Err(ErrorCode::OffsetNotAvailable) }];
             }
         };

@@ -263,7 +263,8 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Notes that the members' targets are those of the current epoch.
     pub(super) fn on_assigned(&mut self, at: TimestampMs) {
-        (self.assignment_epoch, self.assigned_at) = (self.epoch, at);
+        self.assignment_epoch = self.epoch;
+        self.assigned_at = at;
         self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
     }
 }

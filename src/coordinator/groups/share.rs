@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::modern::member::{JOIN_EPOCH, Partition, Partitions, by_topic, sorted};
 use super::modern::records::{Key, Stored, check_size};
-use super::modern::sessions::Sender;
+use super::modern::sessions::{Sender, invalid_if};
 use super::modern::topics::{Topics, existing, follows_a_mirror, hash};
 use super::modern::{GroupKind, MemberOf, ModernGroup, Protocol, Refusal};
 use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
@@ -118,7 +118,8 @@ impl GroupMachine {
 }
 
 impl Groups {
-    /// Creates a share group, unless any group has the id: no other type converts to it.
+    /// Creates a share group, unless the id is in use. No other kind of group can be converted
+    /// into a share group.
     fn create_share_group(&mut self, cx: &Context<'_>, id: &str) {
         if !self.contains(id) && !cx.offsets.has_group(id) {
             self.insert(ShareGroup::new(id));
@@ -131,24 +132,17 @@ impl Groups {
         request: &ShareGroupHeartbeatRequest,
         client: ClientIdentity,
     ) -> Result<GroupResponse, Refusal> {
-        let (group_id, id, epoch) = (&request.group_id, &request.member_id, request.member_epoch);
+        let group_id = &request.group_id;
+        let id = &request.member_id;
+        let epoch = request.member_epoch;
         let sender =
             Sender { group_id, id, instance_id: None, rack_id: request.rack_id.as_deref(), epoch };
         let names = request.subscribed_topic_names.as_deref();
         let lacks_topics = epoch == JOIN_EPOCH && names.is_none_or(<[String]>::is_empty);
-        sender
-            .validate(&[(lacks_topics, "A member that joins must give SubscribedTopicNames.")])?;
-        let known = self.share.get(group_id).and_then(|it| Some(&it.members().get(id)?.profile));
-        let topics = names.or(known.map(|it| &it.subscribed_topic_names[..])).unwrap_or_default();
-        let profile = Profile {
-            rack_id: request.rack_id.clone().or_else(|| known?.rack_id.clone()),
-            client_id: client.id,
-            client_host: client.host,
-            subscribed_topic_names: sorted(topics.to_vec()),
-        };
-        if known != Some(&profile) {
-            check_size(&profile)?;
-        }
+        sender.validate()?;
+        invalid_if(lacks_topics, "A member that joins must give SubscribedTopicNames.")?;
+        let member = self.share.get(group_id).and_then(|group| group.members().get(id));
+        let profile = updated_profile(member.map(|member| &member.profile), request, client)?;
         if epoch == JOIN_EPOCH {
             self.create_share_group(cx, group_id);
         }
@@ -166,12 +160,12 @@ impl Groups {
             group.leave(cx, sender)?;
             return Ok(GroupResponse::ShareHeartbeat(response, None));
         }
-        let is_news = group.on_heartbeat(cx, sender, profile)?;
+        let needs_assignment = group.on_heartbeat(cx, sender, profile)?;
         let progress = &group.members()[id].progress;
         response.member_epoch = progress.epoch;
         response.heartbeat_interval_ms = group.timing(cx).heartbeat_interval_ms;
         // A client repeats its subscription after any error.
-        response.assignment = (is_news || names.is_some()).then(|| {
+        response.assignment = (needs_assignment || names.is_some()).then(|| {
             let topics = by_topic(progress.assigned.keys());
             let topics =
                 topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
@@ -179,6 +173,26 @@ impl Groups {
         });
         Ok(GroupResponse::ShareHeartbeat(response, group.initialize_missing(cx)))
     }
+}
+
+/// The sender's profile: fields that the request leaves out stay as they were.
+fn updated_profile(
+    known: Option<&Profile>,
+    request: &ShareGroupHeartbeatRequest,
+    client: ClientIdentity,
+) -> Result<Profile, Refusal> {
+    let known_topics = known.map(|profile| &profile.subscribed_topic_names);
+    let topics = request.subscribed_topic_names.as_ref().or(known_topics);
+    let profile = Profile {
+        rack_id: request.rack_id.clone().or_else(|| known?.rack_id.clone()),
+        client_id: client.id,
+        client_host: client.host,
+        subscribed_topic_names: sorted(topics.cloned().unwrap_or_default()),
+    };
+    if known != Some(&profile) {
+        check_size(&profile)?;
+    }
+    Ok(profile)
 }
 
 impl ShareGroup {
@@ -189,31 +203,39 @@ impl ShareGroup {
         sender: Sender<'_>,
         profile: Profile,
     ) -> Result<bool, Refusal> {
-        let (id, nothing) = (sender.id, Partitions::new());
-        self.identify(cx, sender, Some(&nothing))?;
-        let known = self.members().get(id).map(|it| &it.profile.subscribed_topic_names);
+        let id = sender.id;
+        // No member owns a partition exclusively, so none revokes one or waits for one.
+        let owned = Partitions::new();
+        let is_held = |_: &Partition| false;
+        self.identify(cx, sender, Some(&owned))?;
+        let known = self.members().get(id).map(|member| &member.profile.subscribed_topic_names);
         self.check_room(cx, known.is_none())?;
         let has_other_topics = known != Some(&profile.subscribed_topic_names);
         self.set_profile(id, profile);
         self.refresh(cx, has_other_topics);
 
         let member = &self.members()[id];
-        let (before, mut target) = (member.progress.clone(), member.target.clone());
+        let before = member.progress.clone();
+        let mut target = member.target.clone();
         if self.epoch != self.assignment_epoch {
-            let topics = &self.protocol.topics;
-            target.retain(|it| topics.get(&it.0).is_some_and(|it| subscribes(member, &it.name)));
+            // The target is outdated, and may have topics that the member no longer subscribes to.
+            target.retain(|(topic_id, _)| {
+                let topic = self.protocol.topics.get(topic_id);
+                topic.is_some_and(|topic| subscribes(member, &topic.name))
+            });
         }
-        if let Some(next) =
-            before.advance((self.assignment_epoch, &target), Some(&nothing), |_| false)
-        {
+        if let Some(next) = before.advance(self.assignment_epoch, &target, Some(&owned), is_held) {
             self.step(cx, id, next);
         }
         Ok(self.end_heartbeat(cx, id, sender.epoch, &before))
     }
 
+    /// The existing topics that any member subscribes to.
     fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
         let mut names = BTreeSet::new();
-        names.extend(self.members().values().flat_map(|it| &it.profile.subscribed_topic_names));
+        names.extend(
+            self.members().values().flat_map(|member| &member.profile.subscribed_topic_names),
+        );
         existing(cx, names)
     }
 
@@ -222,9 +244,10 @@ impl ShareGroup {
     fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
         if self.must_check_topics(cx) || is_outdated {
             let topics = self.topics(cx);
-            let (mut ready, mut assigned) = (Partitions::new(), Partitions::new());
+            let mut ready = Partitions::new();
             ready.extend(topics.values().flat_map(|(id, _)| self.initialized(*id)));
-            assigned.extend(self.members().values().flat_map(|it| &it.target));
+            let mut assigned = Partitions::new();
+            assigned.extend(self.members().values().flat_map(|member| &member.target));
             is_outdated |= self.epoch == self.assignment_epoch && ready != assigned;
             is_outdated |= self.set_hash(hash(&topics));
             self.protocol.is_initialized = false;
@@ -237,20 +260,24 @@ impl ShareGroup {
         }
     }
 
-    /// Topics with the same subscribers are spread over them together.
+    /// Computes the target assignment. Topics with the same subscribers form a pool, whose
+    /// partitions are balanced together.
     fn assign(&mut self, cx: &Context<'_>) {
-        let (ids, members): (Vec<_>, Vec<_>) =
-            self.members().iter().map(|(id, it)| (id.clone(), it)).unzip();
+        let ids: Vec<_> = self.members().keys().cloned().collect();
+        let members: Vec<_> = self.members().values().collect();
+        // The key of a pool is the indexes of its subscribers in `members`.
         let mut pools: BTreeMap<Vec<usize>, Vec<Partition>> = BTreeMap::new();
         for (name, (id, _)) in self.topics(cx) {
-            let subscribers = (0..members.len()).filter(|at| subscribes(members[*at], name));
+            let subscribers = (0..members.len()).filter(|index| subscribes(members[*index], name));
             pools.entry(subscribers.collect()).or_default().extend(self.initialized(id));
         }
         let mut targets = vec![Partitions::new(); members.len()];
         for (subscribers, partitions) in pools {
-            let previous = Vec::from_iter(subscribers.iter().map(|at| &members[*at].target));
-            for (at, share) in subscribers.iter().zip(assignor::assign(&partitions, &previous)) {
-                targets[*at].extend(share);
+            let previous = Vec::from_iter(subscribers.iter().map(|index| &members[*index].target));
+            for (index, assigned) in
+                subscribers.iter().zip(assignor::assign(&partitions, &previous))
+            {
+                targets[*index].extend(assigned);
             }
         }
         for (id, target) in ids.iter().zip(targets) {

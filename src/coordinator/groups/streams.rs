@@ -43,10 +43,28 @@ pub(super) struct Streams {
     started_at: Option<TimestampMs>,
     /// The member that has requested that all members shut down.
     shutdown_by: Option<String>,
-    /// By member: the changelog offsets of its local state, and the ends of those changelogs.
-    task_offsets: BTreeMap<String, [Vec<TaskOffset>; 2]>,
-    /// A cache of what each endpoint serves, with its epoch.
-    endpoints: Option<(i32, Vec<EndpointToPartitions>)>,
+    /// The latest offsets that each member has reported, by member id.
+    task_offsets: BTreeMap<String, ReportedOffsets>,
+    /// A cache, which is rebuilt after the group has changed.
+    endpoints: Option<Endpoints>,
+}
+
+/// How far a member's local state has caught up with the changelogs.
+#[derive(Clone, Debug, Default)]
+struct ReportedOffsets {
+    /// The changelog offsets that the local state has reached.
+    offsets: Vec<TaskOffset>,
+    /// The ends of those changelogs.
+    end_offsets: Vec<TaskOffset>,
+}
+
+/// The partitions that each member's endpoint serves to interactive queries.
+#[derive(Debug)]
+struct Endpoints {
+    /// Members only echo this number. It is a hash of the list, so that it means the same to the
+    /// next coordinator.
+    epoch: i32,
+    list: Vec<EndpointToPartitions>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +82,20 @@ pub(super) struct Task {
 }
 
 type Tasks = BTreeSet<Task>;
+
+/// A task of the topology, which is yet to be assigned.
+struct TaskSpec {
+    /// The task in its active role.
+    task: Task,
+    /// Only a stateful task gets standbys.
+    is_stateful: bool,
+}
+
+impl Task {
+    fn to_active(&self) -> Task {
+        Role::Active.task(&self.subtopology, self.partition)
+    }
+}
 
 impl Role {
     fn task(self, subtopology: &str, partition: i32) -> Task {
@@ -153,18 +185,14 @@ impl StreamsGroup {
     /// The topics that its members read; none if it has no members.
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&String> {
         let mut topics = BTreeSet::new();
-        topics.extend(
-            self.protocol
-                .topology
-                .subtopologies
-                .iter()
-                .filter(|_| !self.is_empty())
-                .flat_map(inputs),
-        );
+        if !self.is_empty() {
+            topics.extend(self.protocol.topology.subtopologies.iter().flat_map(inputs));
+        }
         topics
     }
 
-    /// The active task that reads each partition; if there is none, one that nobody has.
+    /// The active task that reads each partition. A partition outside the topology yields a
+    /// placeholder that no member holds.
     pub(super) fn tasks_of(
         &self,
         cx: &Context<'_>,
@@ -182,6 +210,7 @@ impl StreamsGroup {
         })
     }
 
+    /// Forgets the task offsets of members that have left.
     fn drop_stale_reports(&mut self) {
         let mut offsets = std::mem::take(&mut self.protocol.task_offsets);
         offsets.retain(|id, _| self.members().contains_key(id));
@@ -200,14 +229,7 @@ impl StreamsGroup {
             }
             is_outdated |= self.set_hash(hash);
         }
-        let configs = [
-            ("num.standby.replicas", settings.standby_replicas.to_string()),
-            ("rack.aware.assignment.tags", settings.rack_aware_tags.join(",")),
-        ];
-        let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
-        let configs = Vec::from_iter(
-            configs.map(|(key, value)| LastAssignmentConfig { key: key.to_owned(), value }),
-        );
+        let configs = assignment_configs(settings);
         if is_outdated || configs != self.protocol.assignment_configs {
             self.protocol.assignment_configs = configs;
             self.raise_epoch();
@@ -233,7 +255,7 @@ impl StreamsGroup {
         let candidates = self.members().iter().map(|(id, member)| Candidate {
             process: &member.profile.process_id,
             previous: &member.target,
-            local_state: task_offsets.get(id).map_or(&[], |[offsets, _]| offsets),
+            local_state: task_offsets.get(id).map_or(&[], |reported| &reported.offsets),
         });
         let targets = assignor::assign(
             &layout.tasks(topology),
@@ -253,24 +275,32 @@ impl StreamsGroup {
         if member.progress.has_reached(self.assignment_epoch) {
             return;
         }
+        // The tasks that other members of the same process run, in either role.
         let mut in_process = Tasks::new();
         for (other_id, other) in self.members() {
             if other_id != id && other.profile.process_id == member.profile.process_id {
-                in_process.extend(
-                    other
-                        .progress
-                        .held()
-                        .map(|it| Role::Active.task(&it.subtopology, it.partition)),
-                );
+                in_process.extend(other.progress.held().map(Task::to_active));
             }
         }
         let is_taken = |task: &Task| {
             (task.role == Role::Active && self.is_held(task))
-                || in_process.contains(&Role::Active.task(&task.subtopology, task.partition))
+                || in_process.contains(&task.to_active())
         };
-        let target = (self.assignment_epoch, &member.target);
-        if let Some(next) = member.progress.advance(target, owned, is_taken) {
+        if let Some(next) =
+            member.progress.advance(self.assignment_epoch, &member.target, owned, is_taken)
+        {
             self.step(cx, id, next);
         }
     }
+}
+
+/// The settings that an assignment depends on, in the form in which they are stored.
+fn assignment_configs(settings: &StreamsSettings) -> Vec<LastAssignmentConfig> {
+    let config = |key: &str, value| LastAssignmentConfig { key: key.to_owned(), value };
+    let mut configs = vec![
+        config("num.standby.replicas", settings.standby_replicas.to_string()),
+        config("rack.aware.assignment.tags", settings.rack_aware_tags.join(",")),
+    ];
+    configs.retain(|config| !config.value.is_empty());
+    configs
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use protocol::ids::TimestampMs;
 
-use super::{ShareState, StateBatch};
+use super::{START_BY_SETTING, ShareState, StateBatch};
 
-/// The states in records and requests.
-const AVAILABLE: i8 = 0;
-const ACKNOWLEDGED: i8 = 2;
+// Kafka's numbers for the delivery states in records and requests.
+pub(super) const AVAILABLE: i8 = 0;
+pub(super) const ACKNOWLEDGED: i8 = 2;
 const ARCHIVED: i8 = 4;
 
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
@@ -19,8 +19,11 @@ pub(super) const ALL: Range<i64> = 0..i64::MAX;
 pub(super) enum State {
     #[default]
     Available,
-    /// Locked for a member until that time. Never stored.
-    Acquired(Arc<str>, TimestampMs),
+    /// Locked for a member. Locks are never stored.
+    Acquired {
+        holder: Arc<str>,
+        until: TimestampMs,
+    },
     Acknowledged,
     /// Rejected, delivered too often, or not a record for consumers.
     Archived,
@@ -29,6 +32,7 @@ pub(super) enum State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Delivery {
     pub(super) state: State,
+    /// How often the record has been delivered, including a delivery in progress.
     pub(super) count: i16,
 }
 
@@ -38,23 +42,36 @@ impl Delivery {
     }
 
     pub(super) fn is_held_by(&self, member: &str) -> bool {
-        matches!(&self.state, State::Acquired(holder, _) if **holder == *member)
+        matches!(&self.state, State::Acquired { holder, .. } if **holder == *member)
     }
 }
 
-/// Each run lasts until the next one begins, and the last one has no end. Never empty.
+/// The deliveries of one share partition. A run is a range of offsets with equal deliveries.
 #[derive(Clone, Debug)]
-pub(super) struct Deliveries(BTreeMap<i64, Delivery>);
+pub(super) struct Deliveries {
+    /// The runs by their first offset. Each lasts until the next one begins. The last run has no
+    /// end, so this is never empty.
+    runs: BTreeMap<i64, Delivery>,
+}
+
+/// A run that [`Deliveries::update`] is about to change.
+struct ChangedRun {
+    offsets: Range<i64>,
+    before: Delivery,
+    after: Delivery,
+}
 
 impl Deliveries {
     pub(super) fn new(start: i64, batches: &[StateBatch]) -> Deliveries {
-        let mut deliveries = Deliveries([(-1, Delivery::default())].into());
+        let runs = BTreeMap::from([(START_BY_SETTING, Delivery::default())]);
+        let mut deliveries = Deliveries { runs };
         deliveries.merge(start, batches);
         deliveries
     }
 
+    /// The first offset that is not finished.
     pub(super) fn start(&self) -> i64 {
-        *self.0.keys().next().expect("there is always a last run")
+        *self.runs.keys().next().expect("there is always a last run")
     }
 
     /// The runs, as far as they lie within `offsets`.
@@ -63,76 +80,89 @@ impl Deliveries {
         offsets: Range<i64>,
     ) -> impl Iterator<Item = (Range<i64>, &Delivery)> {
         let Range { start, end } = offsets;
-        let from = self.0.range(..=start).next_back().map_or(start, |(first, _)| *first);
-        let ends = self.0.range(from..).skip(1).map(|(first, _)| *first).chain([i64::MAX]);
-        let runs = self.0.range(from..).zip(ends);
-        runs.map(move |((first, it), next)| (start.max(*first)..end.min(next), it))
+        let from = self.runs.range(..=start).next_back().map_or(start, |(first, _)| *first);
+        let ends = self.runs.range(from..).skip(1).map(|(first, _)| *first).chain([i64::MAX]);
+        let runs = self.runs.range(from..).zip(ends);
+        runs.map(move |((first, delivery), next)| (start.max(*first)..end.min(next), delivery))
             .take_while(|(run, _)| !run.is_empty())
     }
 
-    /// Changes the runs within `offsets`, each given with its length. Then the start moves past
-    /// what is finished.
+    /// Calls `change` for each run within `offsets`, with the run's number of records. Then moves
+    /// the start offset past the finished records.
     pub(super) fn update(
         &mut self,
         offsets: Range<i64>,
         change: &mut dyn FnMut(&mut Delivery, u64),
     ) {
-        let changed = Vec::from_iter(self.runs(offsets).filter_map(|(run, before)| {
+        let mut changed = Vec::new();
+        for (run, before) in self.runs(offsets) {
             let mut after = before.clone();
             change(&mut after, run.end.abs_diff(run.start));
-            (after != *before).then(|| (run, before.clone(), after))
-        }));
-        for (run, before, after) in &changed {
-            self.0.entry(run.end).or_insert_with(|| before.clone());
-            self.0.insert(run.start, after.clone());
-        }
-        for edge in changed.iter().flat_map(|(run, ..)| [run.start, run.end]) {
-            if self.0.range(..edge).next_back().map(|(_, it)| it) == self.0.get(&edge) {
-                self.0.remove(&edge);
+            if after != *before {
+                changed.push(ChangedRun { offsets: run, before: before.clone(), after });
             }
         }
-        while self.0.values().next().is_some_and(Delivery::is_finished) {
-            self.0.pop_first();
+        for run in &changed {
+            // If only a part of a run has changed, the rest becomes a run of its own.
+            self.runs.entry(run.offsets.end).or_insert_with(|| run.before.clone());
+            self.runs.insert(run.offsets.start, run.after.clone());
+        }
+        for run in &changed {
+            self.join_equal_runs_at(run.offsets.start);
+            self.join_equal_runs_at(run.offsets.end);
+        }
+        while self.runs.values().next().is_some_and(Delivery::is_finished) {
+            self.runs.pop_first();
         }
     }
 
-    /// Adds stored state. A finished record stays finished, and no count falls.
+    fn join_equal_runs_at(&mut self, offset: i64) {
+        let previous = self.runs.range(..offset).next_back().map(|(_, delivery)| delivery);
+        if previous == self.runs.get(&offset) {
+            self.runs.remove(&offset);
+        }
+    }
+
+    /// Adds stored state. A finished record stays finished, and no delivery count decreases.
     pub(super) fn merge(&mut self, start: i64, batches: &[StateBatch]) {
-        self.update(-1..start, &mut |it, _| it.state = State::Archived);
+        self.update(START_BY_SETTING..start, &mut |delivery, _| delivery.state = State::Archived);
         for batch in batches {
-            self.update(batch.first_offset..batch.last_offset.saturating_add(1), &mut |it, _| {
-                it.count = it.count.max(batch.delivery_count);
+            let offsets = batch.first_offset..batch.last_offset.saturating_add(1);
+            self.update(offsets, &mut |delivery, _| {
+                delivery.count = delivery.count.max(batch.delivery_count);
                 match batch.delivery_state {
-                    ACKNOWLEDGED => it.state = State::Acknowledged,
-                    ARCHIVED => it.state = State::Archived,
+                    ACKNOWLEDGED => delivery.state = State::Acknowledged,
+                    ARCHIVED => delivery.state = State::Archived,
                     _ => {}
                 }
             });
         }
     }
 
-    /// Makes the offsets from `end` on new again.
+    /// Forgets all deliveries from the offset `end` on.
     pub(super) fn truncate(&mut self, end: i64) {
-        self.0.retain(|first, _| *first < end);
-        self.0.insert(end, Delivery::default());
+        self.runs.retain(|first, _| *first < end);
+        self.runs.insert(end, Delivery::default());
     }
 
-    /// What is stored of it. A delivery in progress does not count yet.
+    /// The state to store. A delivery in progress does not count yet.
     pub(super) fn state(&self, state_epoch: i32, leader_epoch: i32) -> ShareState {
-        let (mut batches, mut complete) = (Vec::new(), 0);
-        for (run, it) in self.runs(ALL) {
-            let (delivery_state, delivery_count) = match it.state {
-                State::Available => (AVAILABLE, it.count),
-                State::Acquired(..) => (AVAILABLE, it.count - 1),
-                State::Acknowledged => (ACKNOWLEDGED, it.count),
-                State::Archived => (ARCHIVED, it.count),
+        let mut batches = Vec::new();
+        let mut complete = 0;
+        for (run, delivery) in self.runs(ALL) {
+            let (delivery_state, delivery_count) = match delivery.state {
+                State::Available => (AVAILABLE, delivery.count),
+                State::Acquired { .. } => (AVAILABLE, delivery.count - 1),
+                State::Acknowledged => (ACKNOWLEDGED, delivery.count),
+                State::Archived => (ARCHIVED, delivery.count),
             };
-            complete += if it.is_finished() { run.end - run.start } else { 0 };
-            if it.is_finished() || delivery_count > 0 {
-                let (first_offset, last_offset) = (run.start, run.end - 1);
+            if delivery.is_finished() {
+                complete += run.end - run.start;
+            }
+            if delivery.is_finished() || delivery_count > 0 {
                 batches.push(StateBatch {
-                    first_offset,
-                    last_offset,
+                    first_offset: run.start,
+                    last_offset: run.end - 1,
                     delivery_state,
                     delivery_count,
                 });

@@ -12,21 +12,22 @@ use protocol::messages::share_fetch_response::AcquiredRecords;
 use super::ShareState;
 use super::deliveries::{ALL, Deliveries, Delivery, State};
 
-/// The types of acknowledgements.
+// Kafka's numbers for the types of acknowledgement.
 const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
 /// The type that extends a lock (KIP-1222).
 pub const RENEW: i8 = 4;
 
-/// The most offsets that one fetch gets of a batch. It bounds the state, which must fit a record.
+/// The most offsets that one fetch acquires from a batch. This bounds the size of the state, which
+/// must fit into one record.
 const BATCH_OFFSETS_MAX: i64 = 20_000;
 
 /// The group's settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareLimits {
-    /// How often a record is delivered.
+    /// The maximum number of deliveries of a record.
     pub deliveries: i16,
     /// How far past the start offset a fetch may begin.
     pub window: i64,
@@ -48,7 +49,7 @@ pub struct Demand {
 /// A batch of the log.
 #[derive(Clone, Debug)]
 pub struct LogBatch {
-    /// Compaction may have removed some of them.
+    /// The batch's range of offsets. Compaction may have removed some of its records.
     pub offsets: Range<i64>,
     /// False for markers, and for aborted records that the group does not read.
     pub is_deliverable: bool,
@@ -57,25 +58,42 @@ pub struct LogBatch {
 /// What has become of deliveries since the partition was loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareTotals {
-    /// Processed.
+    /// Records that a member has processed.
     pub accepted: u64,
-    /// Refused for good by a member.
+    /// Records that a member has rejected, and that are not delivered again.
     pub rejected: u64,
-    /// Available again: released, timed out, or left behind by a member.
+    /// Records that became available again: released, timed out, or left behind by a member.
     pub released: u64,
-    /// Given up after the last delivery.
+    /// Records that were archived because they reached the delivery limit.
     pub exhausted: u64,
 }
 
 impl ShareTotals {
-    fn release(&mut self, it: &mut Delivery, records: u64, limits: ShareLimits) {
-        let (state, total) = match it.count < limits.deliveries {
-            true => (State::Available, &mut self.released),
-            false => (State::Archived, &mut self.exhausted),
-        };
-        it.state = state;
-        *total += records;
+    /// Ends the lock on a run of records, and counts the outcome.
+    fn release(&mut self, delivery: &mut Delivery, records: u64, limits: ShareLimits) {
+        if delivery.count < limits.deliveries {
+            delivery.state = State::Available;
+            self.released += records;
+        } else {
+            delivery.state = State::Archived;
+            self.exhausted += records;
+        }
     }
+}
+
+/// The difference between a share partition and what its coordinator is known to have.
+#[derive(Debug)]
+pub struct Change {
+    /// The current state, without the batches that the coordinator already has.
+    pub state: ShareState,
+    /// Whether the start offset or any batch has changed.
+    pub needs_write: bool,
+}
+
+/// Consecutive offsets that may be acquired, and have been delivered equally often.
+struct AvailableRun {
+    offsets: Range<i64>,
+    delivery_count: i16,
 }
 
 /// The state machine. `now` is always monotonic time.
@@ -103,31 +121,34 @@ impl SharePartition {
         }
     }
 
-    /// Precedes every other event: ends the locks that are due, and skips deleted records.
+    /// Ends expired locks and skips deleted records. Must be called before every other event.
     pub fn advance(&mut self, now: TimestampMs, log_start: i64, limits: ShareLimits) {
-        (self.limits, self.lock_end) = (limits, TimestampMs(now.0 + limits.lock_ms));
-        self.release_if(&|it| matches!(it.state, State::Acquired(_, until) if until <= now));
+        self.limits = limits;
+        self.lock_end = TimestampMs(now.0 + limits.lock_ms);
+        self.release_if(
+            &|delivery| matches!(delivery.state, State::Acquired { until, .. } if until <= now),
+        );
         self.skip(0..log_start);
     }
 
     /// Archives offsets that have nothing to deliver. Locked ones can still be acknowledged.
     fn skip(&mut self, offsets: Range<i64>) {
-        self.deliveries.update(offsets, &mut |it, _| {
-            if it.state == State::Available {
-                it.state = State::Archived;
+        self.deliveries.update(offsets, &mut |delivery, _| {
+            if delivery.state == State::Available {
+                delivery.state = State::Archived;
             }
         });
     }
 
     /// Ends the locks of a member whose session has ended.
     pub fn release(&mut self, member: &str) {
-        self.release_if(&|it| it.is_held_by(member));
+        self.release_if(&|delivery| delivery.is_held_by(member));
     }
 
     fn release_if(&mut self, is_due: &dyn Fn(&Delivery) -> bool) {
-        self.deliveries.update(ALL, &mut |it, records| {
-            if is_due(it) {
-                self.totals.release(it, records, self.limits);
+        self.deliveries.update(ALL, &mut |delivery, records| {
+            if is_due(delivery) {
+                self.totals.release(delivery, records, self.limits);
             }
         });
     }
@@ -135,9 +156,10 @@ impl SharePartition {
     /// Takes back records that never reached the member, without counting a delivery.
     pub fn revoke(&mut self, member: &str, acquired: &[AcquiredRecords]) {
         for range in acquired {
-            self.deliveries.update(range.first_offset..range.last_offset + 1, &mut |it, _| {
-                if it.is_held_by(member) && it.count == range.delivery_count {
-                    *it = Delivery { state: State::Available, count: it.count - 1 };
+            let offsets = range.first_offset..range.last_offset + 1;
+            self.deliveries.update(offsets, &mut |delivery, _| {
+                if delivery.is_held_by(member) && delivery.count == range.delivery_count {
+                    *delivery = Delivery { state: State::Available, count: delivery.count - 1 };
                 }
             });
         }
@@ -145,19 +167,25 @@ impl SharePartition {
 
     /// Whether any member holds a record.
     pub fn has_locks(&self) -> bool {
-        self.deliveries.runs(ALL).any(|(_, it)| matches!(it.state, State::Acquired(..)))
+        self.deliveries
+            .runs(ALL)
+            .any(|(_, delivery)| matches!(delivery.state, State::Acquired { .. }))
     }
 
     /// Where the next fetch reads; `None` while too many records are in flight.
     pub fn next_offset(&self) -> Option<i64> {
-        self.available(ALL).map(|(run, _)| run.start)
+        self.available(ALL).map(|run| run.offsets.start)
     }
 
-    /// The first run within `offsets` that may be acquired, and its delivery count.
-    fn available(&self, offsets: Range<i64>) -> Option<(Range<i64>, i16)> {
-        let (run, it) =
-            self.deliveries.runs(offsets).find(|(_, it)| it.state == State::Available)?;
-        (it.count > 0 || run.start < self.window_end()).then_some((run, it.count))
+    /// The first run within `offsets` that may be acquired. The window limits only first
+    /// deliveries.
+    fn available(&self, offsets: Range<i64>) -> Option<AvailableRun> {
+        let (run, delivery) = self
+            .deliveries
+            .runs(offsets)
+            .find(|(_, delivery)| delivery.state == State::Available)?;
+        let is_allowed = delivery.count > 0 || run.start < self.window_end();
+        is_allowed.then_some(AvailableRun { offsets: run, delivery_count: delivery.count })
     }
 
     fn window_end(&self) -> i64 {
@@ -171,48 +199,71 @@ impl SharePartition {
         demand: Demand,
         batches: &[LogBatch],
     ) -> Vec<AcquiredRecords> {
-        let mut acquired: Vec<AcquiredRecords> = Vec::new();
-        let (mut position, mut left) = (0, demand.records);
+        let mut acquired = Vec::new();
+        let mut position = 0;
+        let mut remaining = demand;
         for LogBatch { offsets, is_deliverable } in batches {
-            self.skip(position..if *is_deliverable { offsets.start } else { offsets.end });
+            // Compaction may have left a gap before this batch.
+            let skipped_end = if *is_deliverable { offsets.start } else { offsets.end };
+            self.skip(position..skipped_end);
             position = offsets.start;
-            while let Some((run, count)) = self.available(position..offsets.end) {
-                let reduced = self.reduced_size(offsets.end - offsets.start, count);
-                if left <= 0 || reduced.is_some() && !acquired.is_empty() {
+            while let Some(run) = self.available(position..offsets.end) {
+                // Records that keep failing are delivered without any others.
+                let reduced = self.reduced_size(offsets.end - offsets.start, run.delivery_count);
+                if remaining.records <= 0 || (reduced.is_some() && !acquired.is_empty()) {
                     return acquired;
                 }
-                let size = match (demand.is_strict, count) {
-                    (true, 0) => left.min(self.window_end() - run.start),
-                    (true, _) => left,
-                    (false, _) => BATCH_OFFSETS_MAX,
-                };
-                let size = size.min(run.end - run.start).min(reduced.unwrap_or(size));
-                position = run.start + size;
-                left = if reduced.is_some() { 0 } else { left - size };
-                let state = State::Acquired(Arc::clone(member), self.lock_end);
-                let locked = Delivery { state, count: count.saturating_add(1) };
-                self.deliveries.update(run.start..position, &mut |it, _| it.clone_from(&locked));
-                let continued = acquired.pop_if(|last| {
-                    (last.last_offset + 1, last.delivery_count) == (run.start, locked.count)
-                        && (demand.is_strict || run.start - last.first_offset < demand.range_size)
-                });
-                acquired.push(AcquiredRecords {
-                    first_offset: continued.map_or(run.start, |last| last.first_offset),
-                    last_offset: position - 1,
-                    delivery_count: locked.count,
-                });
+                let size = self.allowed_size(&run, remaining).min(reduced.unwrap_or(i64::MAX));
+                remaining.records = if reduced.is_some() { 0 } else { remaining.records - size };
+                position = run.offsets.start + size;
+                let range = self.lock(member, run.offsets.start..position, run.delivery_count);
+                add_range(&mut acquired, range, demand);
             }
             position = offsets.end;
         }
         acquired
     }
 
+    /// How many records of a run may be acquired for a demand.
+    fn allowed_size(&self, run: &AvailableRun, demand: Demand) -> i64 {
+        let limit = if !demand.is_strict {
+            BATCH_OFFSETS_MAX
+        } else if run.delivery_count == 0 {
+            demand.records.min(self.window_end() - run.offsets.start)
+        } else {
+            demand.records
+        };
+        limit.min(run.offsets.end - run.offsets.start)
+    }
+
+    fn lock(
+        &mut self,
+        member: &Arc<str>,
+        offsets: Range<i64>,
+        earlier_deliveries: i16,
+    ) -> AcquiredRecords {
+        let locked = Delivery {
+            state: State::Acquired { holder: Arc::clone(member), until: self.lock_end },
+            count: earlier_deliveries.saturating_add(1),
+        };
+        self.deliveries.update(offsets.clone(), &mut |delivery, _| delivery.clone_from(&locked));
+        AcquiredRecords {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            delivery_count: locked.count,
+        }
+    }
+
     /// Records that keep failing are delivered in ever smaller parts, and alone the last time, so
-    /// that one that crashes its consumers does not take its neighbours with it.
+    /// that a record that crashes consumers does not use up the deliveries of its neighbours.
     fn reduced_size(&self, batch_size: i64, count: i16) -> Option<i64> {
-        let halvings = count - ((self.limits.deliveries + 1) / 2).max(2) + 1;
-        let is_last = count >= self.limits.deliveries - 1;
-        (halvings > 0).then(|| if is_last { 1 } else { (batch_size >> halvings).max(1) })
+        let reduced_from = ((self.limits.deliveries + 1) / 2).max(2);
+        if count < reduced_from {
+            return None;
+        }
+        let is_last_delivery = count >= self.limits.deliveries - 1;
+        let halvings = count - reduced_from + 1;
+        Some(if is_last_delivery { 1 } else { (batch_size >> halvings).max(1) })
     }
 
     /// Applies all of a member's acknowledgements, or none.
@@ -224,45 +275,59 @@ impl SharePartition {
         member: &Arc<str>,
         batches: &[AcknowledgementBatch],
     ) -> Result<(), ErrorCode> {
-        let (mut end, mut runs) = (0, Vec::new());
-        for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types } in batches
-        {
-            let (mut first, count) = (*first_offset, types.len() as u64);
-            if first < end
-                || !(first..i64::MAX).contains(last_offset)
-                || count != 1 && count != last_offset.abs_diff(first) + 1
-                || types.iter().any(|kind| !(GAP..=RENEW).contains(kind))
-            {
+        let mut previous_end = 0;
+        for batch in batches {
+            if batch.first_offset < previous_end || !is_well_formed(batch) {
                 return Err(ErrorCode::InvalidRequest);
             }
-            end = last_offset + 1;
-            if first < self.deliveries.start()
-                || self.deliveries.runs(first..end).any(|(_, it)| !it.is_held_by(member))
-            {
+            let end = batch.last_offset + 1;
+            if !self.holds_all(member, batch.first_offset..end) {
                 return Err(ErrorCode::InvalidRecordState);
             }
-            for same in types.chunk_by(i8::eq) {
-                let next = if count == 1 {
-                    end
-                } else {
-                    first.saturating_add_unsigned(same.len() as u64)
-                };
-                runs.push((std::mem::replace(&mut first, next)..next, same[0]));
-            }
+            previous_end = end;
         }
-        for (run, kind) in runs {
-            self.deliveries.update(run, &mut |it, records| {
-                self.totals.accepted += if kind == ACCEPT { records } else { 0 };
-                self.totals.rejected += if kind == REJECT { records } else { 0 };
-                match kind {
-                    ACCEPT => it.state = State::Acknowledged,
-                    RELEASE => self.totals.release(it, records, self.limits),
-                    RENEW => it.state = State::Acquired(Arc::clone(member), self.lock_end),
-                    _ => it.state = State::Archived,
-                }
-            });
+        for batch in batches {
+            self.acknowledge_batch(member, batch);
         }
         Ok(())
+    }
+
+    fn holds_all(&self, member: &str, offsets: Range<i64>) -> bool {
+        offsets.start >= self.deliveries.start()
+            && self.deliveries.runs(offsets).all(|(_, delivery)| delivery.is_held_by(member))
+    }
+
+    fn acknowledge_batch(&mut self, member: &Arc<str>, batch: &AcknowledgementBatch) {
+        let mut start = batch.first_offset;
+        if let [kind] = batch.acknowledge_types[..] {
+            self.acknowledge_range(member, start..batch.last_offset + 1, kind);
+            return;
+        }
+        for equal_types in batch.acknowledge_types.chunk_by(i8::eq) {
+            let end = start.saturating_add_unsigned(equal_types.len() as u64);
+            self.acknowledge_range(member, start..end, equal_types[0]);
+            start = end;
+        }
+    }
+
+    fn acknowledge_range(&mut self, member: &Arc<str>, offsets: Range<i64>, kind: i8) {
+        self.deliveries.update(offsets, &mut |delivery, records| match kind {
+            ACCEPT => {
+                delivery.state = State::Acknowledged;
+                self.totals.accepted += records;
+            }
+            REJECT => {
+                delivery.state = State::Archived;
+                self.totals.rejected += records;
+            }
+            RELEASE => self.totals.release(delivery, records, self.limits),
+            RENEW => {
+                delivery.state =
+                    State::Acquired { holder: Arc::clone(member), until: self.lock_end };
+            }
+            // Only GAP remains: the member has found no records at these offsets.
+            _ => delivery.state = State::Archived,
+        });
     }
 
     /// The state to store.
@@ -270,20 +335,46 @@ impl SharePartition {
         self.deliveries.state(self.stored.state_epoch, self.stored.leader_epoch)
     }
 
-    /// The part of the state that the coordinator may lack, and whether there is any.
-    pub fn change(&self) -> (ShareState, bool) {
-        let (mut change, known) = (self.state(), &self.stored.batches);
-        change.batches.retain(|batch| {
-            let found = known.binary_search_by_key(&batch.first_offset, |it| it.first_offset);
-            !found.is_ok_and(|at| known[at] == *batch)
+    /// The part of the state that the coordinator may lack.
+    pub fn change(&self) -> Change {
+        let known = &self.stored.batches;
+        let mut state = self.state();
+        state.batches.retain(|batch| {
+            let found =
+                known.binary_search_by_key(&batch.first_offset, |stored| stored.first_offset);
+            !found.is_ok_and(|index| known[index] == *batch)
         });
-        let is_news =
-            change.start_offset != self.stored.start_offset || !change.batches.is_empty();
-        (change, is_news)
+        let needs_write =
+            state.start_offset != self.stored.start_offset || !state.batches.is_empty();
+        Change { state, needs_write }
     }
 
-    /// The coordinator has an earlier [`SharePartition::state`].
+    /// Notes that the coordinator has stored an earlier result of [`SharePartition::state`].
     pub fn on_stored(&mut self, state: ShareState) {
         self.stored = state;
     }
+}
+
+/// Appends a range to the acquired ones, or extends the last of them if the demand allows that.
+fn add_range(acquired: &mut Vec<AcquiredRecords>, range: AcquiredRecords, demand: Demand) {
+    if let Some(last) = acquired.last_mut()
+        && last.last_offset + 1 == range.first_offset
+        && last.delivery_count == range.delivery_count
+        && (demand.is_strict || range.first_offset - last.first_offset < demand.range_size)
+    {
+        last.last_offset = range.last_offset;
+    } else {
+        acquired.push(range);
+    }
+}
+
+/// A batch needs a valid range, and either one type for all its offsets or one type for each.
+fn is_well_formed(batch: &AcknowledgementBatch) -> bool {
+    if batch.last_offset < batch.first_offset || batch.last_offset == i64::MAX {
+        return false;
+    }
+    let offset_count = batch.last_offset.abs_diff(batch.first_offset) + 1;
+    let types = &batch.acknowledge_types;
+    (types.len() == 1 || types.len() as u64 == offset_count)
+        && types.iter().all(|kind| (GAP..=RENEW).contains(kind))
 }

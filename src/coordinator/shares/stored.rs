@@ -10,26 +10,33 @@ use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue}
 use protocol::offset_origin::OffsetOrigin;
 
 use super::deliveries::Deliveries;
-use super::{NO_STATE, Operation, START_AT_BEGINNING, ShareKey, ShareState};
+use super::{EpochStart, NO_STATE, Operation, START_AT_BEGINNING, ShareKey, ShareState};
 use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
 
-/// The record types. Their keys have the same layout.
+// The record types. Their keys have the same layout.
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
+/// The only version of all keys and values.
+const VERSION: i16 = 0;
+
+const NO_EPOCH: i32 = -1;
+
+/// The committed state of one share partition.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     snapshot_epoch: i32,
     state_epoch: i32,
-    /// The state says nothing about the records of later epochs.
+    /// The state covers only the records up to this leader epoch.
     leader_epoch: i32,
-    /// Whether a leader has read it since it was reset or lowered, and may write. If not, its
-    /// snapshot has no count of complete deliveries.
+    /// Whether a leader has read the state since its last reset or truncation. Only then may the
+    /// leader write. A snapshot stores false as a `delivery_complete_count` of −1.
     is_loaded: bool,
-    /// Since the snapshot.
-    updates: usize,
+    updates_since_snapshot: usize,
+    /// Whether the state has changed in a way that an update record cannot express.
+    needs_snapshot: bool,
     deliveries: Deliveries,
     /// The number of the last truncation by a mirror that `deliveries` reflect.
     truncation: i32,
@@ -37,6 +44,54 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    /// The state that replaces `previous` when the start offset is set. A negative `state_epoch`
+    /// stands for the next one.
+    fn reset(
+        key: &ShareKey,
+        previous: Option<&Stored>,
+        state_epoch: i32,
+        start_offset: i64,
+        origin: OffsetOrigin,
+        mirrored: Option<&dyn MirroredPartitions>,
+    ) -> Result<Stored, ErrorCode> {
+        let current_epoch = previous.map_or(NO_EPOCH, |stored| stored.state_epoch);
+        let state_epoch =
+            if state_epoch < 0 { current_epoch.saturating_add(1) } else { state_epoch };
+        if state_epoch < current_epoch {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        let start_offset = if start_offset == START_AT_BEGINNING { 0 } else { start_offset };
+        let leader_epoch = match mirrored.and_then(|mirrored| mirrored.leader_epoch(key.id())) {
+            Some(epoch) if start_offset >= 0 => epoch.0,
+            Some(_) | None => NO_EPOCH,
+        };
+        Ok(Stored {
+            snapshot_epoch: previous.map_or(NO_EPOCH, |stored| stored.snapshot_epoch),
+            state_epoch,
+            leader_epoch,
+            is_loaded: false,
+            updates_since_snapshot: 0,
+            needs_snapshot: false,
+            deliveries: Deliveries::new(start_offset, &[]),
+            truncation: mirrored.map_or(0, |mirrored| mirrored.last_truncation(key.id())),
+            origin,
+        })
+    }
+
+    fn from_snapshot(value: &ShareSnapshotValue) -> Stored {
+        Stored {
+            snapshot_epoch: value.snapshot_epoch,
+            state_epoch: value.state_epoch,
+            leader_epoch: value.leader_epoch,
+            is_loaded: value.delivery_complete_count >= 0,
+            updates_since_snapshot: 0,
+            needs_snapshot: false,
+            deliveries: Deliveries::new(value.start_offset, &value.state_batches),
+            truncation: value.truncation,
+            origin: OffsetOrigin::decode(&value.origin),
+        }
+    }
+
     pub(super) fn state(&self) -> ShareState {
         let state = self.deliveries.state(self.state_epoch, self.leader_epoch);
         ShareState { origin: self.origin, ..state }
@@ -44,17 +99,67 @@ impl Stored {
 
     /// Forgets the records that a mirror has discarded, because others take their offsets. This
     /// needs no record: until the next snapshot, any coordinator comes to the same result.
-    pub(super) fn lower(&mut self, key: &ShareKey, mirrored: &dyn MirroredPartitions) {
+    pub(super) fn follow_truncations(
+        &mut self,
+        key: &ShareKey,
+        mirrored: &dyn MirroredPartitions,
+    ) {
         let last = mirrored.last_truncation(key.id());
         if let Some((offset, _)) = mirrored.truncation_after(key.id(), self.truncation) {
             let before = self.state();
             self.deliveries.truncate(offset.0);
-            self.is_loaded &= self.state() == before;
-            (self.truncation, self.updates) = (last, usize::MAX);
+            if self.state() != before {
+                self.is_loaded = false;
+            }
+            self.truncation = last;
+            self.request_snapshot();
         }
     }
 
-    fn snapshot(&self, now: TimestampMs) -> Bytes {
+    /// Makes the next write a snapshot instead of an update.
+    fn request_snapshot(&mut self) {
+        self.needs_snapshot = true;
+    }
+
+    fn is_snapshot_due(&self, updates_per_snapshot: usize) -> bool {
+        self.needs_snapshot || self.updates_since_snapshot >= updates_per_snapshot
+    }
+
+    /// The state after a leader has loaded it. The previous leader never saw the records of later
+    /// epochs, so whatever it stored for their offsets is dropped.
+    fn after_read(
+        &self,
+        leader_epoch: i32,
+        epoch_starts: &[EpochStart],
+    ) -> Result<Stored, ErrorCode> {
+        if leader_epoch < self.leader_epoch {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        let mut loaded = Stored { leader_epoch, is_loaded: true, ..self.clone() };
+        if self.leader_epoch > NO_EPOCH
+            && let Some(unseen) = epoch_starts.iter().find(|start| start.epoch > self.leader_epoch)
+        {
+            loaded.deliveries.truncate(unseen.start_offset);
+        }
+        Ok(loaded)
+    }
+
+    /// Only the leader that has loaded the current state may write.
+    fn check_write(&self, change: &ShareState) -> Result<(), ErrorCode> {
+        if change.leader_epoch < self.leader_epoch {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        // After a reset, even to the same state epoch, a leader has to read first.
+        if !self.is_loaded
+            || change.state_epoch != self.state_epoch
+            || change.leader_epoch != self.leader_epoch
+        {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        Ok(())
+    }
+
+    fn encode_snapshot(&self, now: TimestampMs) -> Bytes {
         let state = self.state();
         let value = ShareSnapshotValue {
             snapshot_epoch: self.snapshot_epoch.wrapping_add(1),
@@ -68,10 +173,10 @@ impl Stored {
             truncation: self.truncation,
             origin: self.origin.encode(),
         };
-        record_form::value(0, &value)
+        record_form::value(VERSION, &value)
     }
 
-    fn update(&self, change: &ShareState) -> Bytes {
+    fn encode_update(&self, change: &ShareState) -> Bytes {
         let value = ShareUpdateValue {
             snapshot_epoch: self.snapshot_epoch,
             leader_epoch: change.leader_epoch,
@@ -79,7 +184,7 @@ impl Stored {
             delivery_complete_count: change.complete_count,
             state_batches: state_batches!(change.batches => share_update_value),
         };
-        record_form::value(0, &value)
+        record_form::value(VERSION, &value)
     }
 }
 
@@ -118,72 +223,43 @@ pub(super) fn decide(
     if !(1..=KEY_STRING_BYTES_MAX).contains(&key.group.len()) {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let record = |record_type, value| {
-        let (group_id, ShareKey { topic_id, partition, .. }) =
-            (key.group.to_string(), key.clone());
-        let key = ShareSnapshotKey { group_id, topic_id, partition };
-        Ok(Some(CoordinatorRecord { key: record_form::key(record_type, 0, &key), value }))
-    };
     let origin = origin_after(operation, key, stored, mirrored);
-    let next = match (operation, stored.cloned()) {
+    let next = match (operation, stored) {
         (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
-        (Operation::Delete, Some(_)) => return record(SNAPSHOT, None),
+        (Operation::Delete, Some(_)) => return Ok(Some(record(SNAPSHOT, key, None))),
         (Operation::Read { .. } | Operation::Write(_), None) => return Err(NO_STATE),
+        // Without an offset or a leader epoch, these operations store the state as it is.
         (Operation::Initialize { start_offset: ..0, .. }, Some(stored))
-        | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored,
+        | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored.clone(),
         (
             &Operation::Initialize { state_epoch, start_offset }
             | &Operation::Copy { state_epoch, start_offset },
-            stored,
-        ) => {
-            let (snapshot_epoch, before) =
-                stored.map_or((-1, -1), |it| (it.snapshot_epoch, it.state_epoch));
-            if (0..before).contains(&state_epoch) {
-                return Err(ErrorCode::FencedStateEpoch);
-            }
-            let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
-            let start_offset = if start_offset == START_AT_BEGINNING { 0 } else { start_offset };
-            let current = mirrored.and_then(|it| it.leader_epoch(key.id()));
-            Stored {
-                snapshot_epoch,
-                state_epoch,
-                leader_epoch: current.filter(|_| start_offset >= 0).map_or(-1, |it| it.0),
-                is_loaded: false,
-                updates: 0,
-                deliveries: Deliveries::new(start_offset, &[]),
-                truncation: mirrored.map_or(0, |it| it.last_truncation(key.id())),
-                origin,
-            }
+            previous,
+        ) => Stored::reset(key, previous, state_epoch, start_offset, origin, mirrored)?,
+        (Operation::Read { leader_epoch, epoch_starts }, Some(stored)) => {
+            stored.after_read(*leader_epoch, epoch_starts)?
         }
-        (
-            Operation::Read { leader_epoch, .. }
-            | Operation::Write(ShareState { leader_epoch, .. }),
-            Some(stored),
-        ) if *leader_epoch < stored.leader_epoch => return Err(ErrorCode::FencedLeaderEpoch),
-        (Operation::Read { leader_epoch, epoch_starts }, Some(mut stored)) => {
-            let unseen = epoch_starts.iter().find(|it| (0..it.0).contains(&stored.leader_epoch));
-            if let Some((_, start)) = unseen {
-                stored.deliveries.truncate(*start);
-            }
-            Stored { leader_epoch: *leader_epoch, is_loaded: true, ..stored }
-        }
-        (Operation::Write(change), Some(mut stored)) => {
-            // After a reset, even to the same state epoch, a leader has to read first.
-            if !stored.is_loaded
-                || change.state_epoch != stored.state_epoch
-                || change.leader_epoch != stored.leader_epoch
-            {
-                return Err(ErrorCode::FencedStateEpoch);
-            }
+        (Operation::Write(change), Some(stored)) => {
+            stored.check_write(change)?;
             // Only a snapshot stores the origin.
-            if stored.updates < updates_per_snapshot && stored.origin == origin {
-                return record(UPDATE, Some(stored.update(change)));
+            if !stored.is_snapshot_due(updates_per_snapshot) && stored.origin == origin {
+                return Ok(Some(record(UPDATE, key, Some(stored.encode_update(change)))));
             }
-            stored.deliveries.merge(change.start_offset, &change.batches);
-            Stored { origin, ..stored }
+            let mut merged = Stored { origin, ..stored.clone() };
+            merged.deliveries.merge(change.start_offset, &change.batches);
+            merged
         }
     };
-    record(SNAPSHOT, Some(next.snapshot(now)))
+    Ok(Some(record(SNAPSHOT, key, Some(next.encode_snapshot(now)))))
+}
+
+fn record(record_type: i16, key: &ShareKey, value: Option<Bytes>) -> CoordinatorRecord {
+    let key = ShareSnapshotKey {
+        group_id: key.group.to_string(),
+        topic_id: key.topic_id,
+        partition: key.partition,
+    };
+    CoordinatorRecord { key: record_form::key(record_type, VERSION, &key), value }
 }
 
 /// Applies a committed record.
@@ -194,35 +270,21 @@ pub(super) fn replay(
 ) -> Result<(), UnreadableRecord> {
     let (record_type, fields) = record_form::split(key);
     let ShareSnapshotKey { group_id, topic_id, partition } =
-        record_form::read(record_type, 0, fields)?;
+        record_form::read(record_type, VERSION, fields)?;
     let key = ShareKey { group: group_id.into(), topic_id, partition };
     match (record_type, value) {
         (SNAPSHOT, None) => drop(states.remove(&key)),
         (SNAPSHOT, Some(value)) => {
             let value: ShareSnapshotValue = record_form::read_value(record_type, value)?;
-            let ShareSnapshotValue {
-                snapshot_epoch, state_epoch, leader_epoch, truncation, ..
-            } = value;
-            let deliveries = Deliveries::new(value.start_offset, &value.state_batches);
-            let stored = Stored {
-                snapshot_epoch,
-                state_epoch,
-                leader_epoch,
-                is_loaded: value.delivery_complete_count >= 0,
-                updates: 0,
-                deliveries,
-                truncation,
-                origin: OffsetOrigin::decode(&value.origin),
-            };
-            states.insert(key, stored);
+            states.insert(key, Stored::from_snapshot(&value));
         }
         (UPDATE, Some(value)) => {
             let value: ShareUpdateValue = record_form::read_value(record_type, value)?;
-            // If its snapshot was pruned, a later one follows.
+            // If the snapshot before this update was pruned, a later snapshot includes the update.
             if let Some(stored) = states.get_mut(&key) {
                 let batches = state_batches!(value.state_batches => share_snapshot_value);
                 stored.deliveries.merge(value.start_offset, &batches);
-                stored.updates += 1;
+                stored.updates_since_snapshot += 1;
             }
         }
         _ => return Err(UnreadableRecord::UnknownType { record_type }),

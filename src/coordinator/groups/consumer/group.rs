@@ -105,8 +105,10 @@ impl ConsumerGroup {
         {
             return;
         }
-        let target = (self.assignment_epoch, &self.usable_target(cx, member));
-        let Some(next) = member.progress.advance(target, owned, |it| self.is_held(it)) else {
+        let target = self.usable_target(cx, member);
+        let is_held = |partition: &_| self.is_held(partition);
+        let Some(next) = member.progress.advance(self.assignment_epoch, &target, owned, is_held)
+        else {
             return;
         };
         self.step(cx, id, next);

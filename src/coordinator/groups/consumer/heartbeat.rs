@@ -20,7 +20,7 @@ use crate::groups::modern::member::{
     JOIN_EPOCH, LEAVE_EPOCH, Partitions, Progress, SAME_TIMEOUT, by_topic, of_topic, sorted,
 };
 use crate::groups::modern::records::check_size;
-use crate::groups::modern::sessions::Sender;
+use crate::groups::modern::sessions::{Sender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
 use crate::groups::modern::{GroupKind, Refusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups};
@@ -44,21 +44,19 @@ impl ConsumerHeartbeat {
         let is_join = request.member_epoch == JOIN_EPOCH;
         let has_subscription =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-        let faults = [
-            (
-                is_join && request.rebalance_timeout_ms == SAME_TIMEOUT,
-                "A member that joins must give its RebalanceTimeoutMs.",
-            ),
-            (
-                is_join && request.topic_partitions.as_ref().is_none_or(|it| !it.is_empty()),
-                "A member that joins must give an empty list of TopicPartitions.",
-            ),
-            (
-                is_join && !has_subscription,
-                "A member that joins must give SubscribedTopicNames or SubscribedTopicRegex.",
-            ),
-        ];
-        self.sender().validate(&faults)?;
+        self.sender().validate()?;
+        invalid_if(
+            is_join && request.rebalance_timeout_ms == SAME_TIMEOUT,
+            "A member that joins must give its RebalanceTimeoutMs.",
+        )?;
+        invalid_if(
+            is_join && request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()),
+            "A member that joins must give an empty list of TopicPartitions.",
+        )?;
+        invalid_if(
+            is_join && !has_subscription,
+            "A member that joins must give SubscribedTopicNames or SubscribedTopicRegex.",
+        )?;
         let names = || limits.assignors.iter().map(|assignor| assignor.name());
         match &request.server_assignor {
             Some(wish) if !names().any(|name| name == wish) => {
@@ -238,13 +236,13 @@ impl ConsumerGroup {
 
         let before = self.members()[id].progress.clone();
         self.reconcile(cx, id, owned.as_ref());
-        let is_news = self.end_heartbeat(cx, id, request.member_epoch, &before);
+        let needs_assignment = self.end_heartbeat(cx, id, request.member_epoch, &before);
         let progress = &self.members()[id].progress;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.to_owned()),
             member_epoch: progress.epoch,
             heartbeat_interval_ms: self.timing(cx).heartbeat_interval_ms,
-            assignment: (is_full || is_news).then(|| assignment(progress)),
+            assignment: (is_full || needs_assignment).then(|| assignment(progress)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }

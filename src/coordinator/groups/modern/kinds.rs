@@ -36,17 +36,21 @@ impl GroupKind {
 /// A [`ModernGroup`] of any kind.
 pub(in crate::groups) trait AnyGroup {
     fn kind(&self) -> GroupKind;
+    /// Kafka's name of the group's state.
     fn state(&self) -> &'static str;
     fn has_members(&self) -> bool;
+    /// Whether a member's rebalance timeout is running.
     fn has_duty(&self, id: &str) -> bool;
-    /// Returns whether there was such a member.
+    /// Removes a member. Returns whether the group had that member.
     fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool;
-    /// Returns whether there were any members.
+    /// Removes all members. Returns whether the group had any.
     fn expel_all(&mut self, cx: &mut Context<'_>) -> bool;
     fn on_loaded(&mut self, cx: &mut Context<'_>);
+    /// Takes the keys of the records that are out of date in the log.
     fn take_changed(&mut self) -> BTreeSet<Key>;
     /// The keys of all records that the log may have.
     fn keys(&self) -> Vec<Key>;
+    /// The current value of a record, or `None` for a tombstone.
     fn value(&self, key: &Key) -> Option<Bytes>;
 }
 
@@ -105,8 +109,9 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
 }
 
 impl Groups {
+    /// The consumer group, share group or streams group with this id.
     pub(in crate::groups) fn modern(&self, id: &str) -> Option<&dyn AnyGroup> {
-        let consumer = self.consumer.get(id).map(|it| it as &dyn AnyGroup);
+        let consumer = self.consumer.get(id).map(|group| group as &dyn AnyGroup);
         consumer.or_else(|| Some(self.share.get(id)?)).or_else(|| Some(self.streams.get(id)?))
     }
 
@@ -133,8 +138,9 @@ impl Groups {
         Refusal(ErrorCode::GroupIdNotFound, message)
     }
 
-    /// Like [`Groups::not_found`], on which clients give up. A member that `has_moved` here from a
-    /// mirror's source, or may have been evicted, is made to rejoin instead.
+    /// Refuses a heartbeat for a group that does not exist. Clients give up after
+    /// [`Groups::not_found`], so a member is told to rejoin instead if it `has_moved` here from a
+    /// mirror's source, or if it may have been evicted.
     pub(in crate::groups) fn refuse_stranger(
         &self,
         cx: &Context<'_>,

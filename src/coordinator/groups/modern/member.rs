@@ -27,12 +27,12 @@ pub(in crate::groups) const AWAY_EPOCH: i32 = -2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::groups) enum MemberState {
-    /// It has its whole target of its epoch.
+    /// The member has its whole target assignment for its epoch.
     #[default]
     Stable,
-    /// It stays in its epoch until it has given up some partitions.
+    /// The member stays in its epoch until it has revoked some partitions.
     Unrevoked,
-    /// It waits for partitions that others still hold.
+    /// The member waits for partitions that other members still hold.
     Unreleased,
 }
 
@@ -44,7 +44,7 @@ pub(in crate::groups) struct Progress<T = Partition> {
     pub previous_epoch: i32,
     pub state: MemberState,
     pub assigned: Held<T>,
-    /// Partitions that it has to revoke; it has not confirmed that yet.
+    /// Partitions that the member must revoke, until it confirms that it has.
     pub revoking: Held<T>,
 }
 
@@ -56,7 +56,7 @@ pub(in crate::groups) struct Member<Profile, T> {
 }
 
 impl MemberState {
-    /// The number that it is stored as.
+    /// The number that stands for this state in records.
     pub(in crate::groups) fn code(self) -> i8 {
         match self {
             MemberState::Stable => 0,
@@ -75,6 +75,7 @@ impl MemberState {
     }
 }
 
+/// Sorts topic names and removes duplicates.
 pub(in crate::groups) fn sorted(mut topics: Vec<String>) -> Vec<String> {
     topics.sort_unstable();
     topics.dedup();
@@ -104,11 +105,12 @@ pub(in crate::groups) fn of_topic(
 }
 
 impl<T: Clone + Ord> Progress<T> {
-    /// The partitions that nobody else may get.
+    /// The partitions that no other member may get yet.
     pub(in crate::groups) fn held(&self) -> impl Iterator<Item = &T> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
+    /// The member epoch in which a partition was assigned, if the member holds it.
     pub(in crate::groups) fn assignment_epoch(&self, partition: &T) -> Option<i32> {
         self.assigned.get(partition).or_else(|| self.revoking.get(partition)).copied()
     }
@@ -117,7 +119,8 @@ impl<T: Clone + Ord> Progress<T> {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// What a static member leaves to its successor, which has its own epochs.
+    /// The progress that a static member passes on to its successor. The successor keeps the
+    /// partitions, but counts its epochs from the beginning.
     pub(in crate::groups) fn inherited(&self, epoch: i32) -> Self {
         Progress {
             epoch,
@@ -133,7 +136,8 @@ impl<T: Clone + Ord> Progress<T> {
     /// outstanding.
     pub(in crate::groups) fn advance(
         &self,
-        (target_epoch, target): (i32, &BTreeSet<T>),
+        target_epoch: i32,
+        target: &BTreeSet<T>,
         owned: Option<&BTreeSet<T>>,
         is_held: impl Fn(&T) -> bool,
     ) -> Option<Self> {

@@ -1,7 +1,7 @@
 //! Encodes modern groups as records of `__consumer_offsets`, in Kafka's own formats, and replays
 //! them. Compaction keeps only the last record of each key, so they may come in any order.
 //!
-//! Where the kinds have the same layout, the message of consumer groups stands for all.
+//! Where all kinds of group share a layout, the message type of consumer groups is used for all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ const VERSION: i16 = 0;
 /// below the default size of a batch.
 pub(in crate::groups) const VALUE_BYTES_MAX: usize = 900 * 1024;
 
-/// A record of one group. Values are written in this order, after the tombstones in the reverse.
+/// Identifies a record within its group. An append has the tombstones first, in the reverse order
+/// of these variants, and then the values in this order, but with `AssignmentEpoch` last.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::groups) enum Key {
     Epoch,
@@ -44,7 +45,7 @@ pub(in crate::groups) enum Key {
     Classic,
 }
 
-/// The record types, each with the kind of group and a blank key.
+/// Kafka's record types, each with its kind of group and its key. The names in the keys are empty.
 static TYPES: [(i16, GroupKind, Key); 18] = [
     (3, GroupKind::Consumer, Key::Epoch),
     (5, GroupKind::Consumer, Key::Profile(String::new())),
@@ -71,10 +72,12 @@ impl Key {
         [Key::Profile, Key::Target, Key::Progress].map(|key| key(id.to_owned()))
     }
 
-    /// The field after the group's id.
+    /// The member id or regular expression that follows the group id in the encoded key.
     fn name_mut(&mut self) -> Option<&mut String> {
         match self {
-            Key::Profile(it) | Key::Regex(it) | Key::Target(it) | Key::Progress(it) => Some(it),
+            Key::Profile(name) | Key::Regex(name) | Key::Target(name) | Key::Progress(name) => {
+                Some(name)
+            }
             Key::Epoch | Key::Topics | Key::AssignmentEpoch | Key::Classic => None,
         }
     }
@@ -83,9 +86,11 @@ impl Key {
         if self == Key::Classic {
             return classic::group_tombstone(id).key;
         }
-        let (group_id, name) = (id.to_owned(), self.name_mut().map(std::mem::take));
-        let row = TYPES.iter().find(|row| row.1 == kind && row.2 == self);
-        let record_type = row.expect("a group has only the records of its kind").0;
+        let group_id = id.to_owned();
+        // Without its name, the key equals its entry in the table.
+        let name = self.name_mut().map(std::mem::take);
+        let row = TYPES.iter().find(|(_, row_kind, key)| *row_kind == kind && *key == self);
+        let &(record_type, ..) = row.expect("a group has only the records of its kind");
         match name {
             Some(member_id) => {
                 record_form::key(record_type, VERSION, &MemberKey { group_id, member_id })
@@ -95,18 +100,21 @@ impl Key {
     }
 }
 
-/// A record's type and its value.
+/// The value of a record that has not been decoded yet.
 #[derive(Clone, Copy)]
-pub(in crate::groups) struct Stored<'a>(i16, &'a Bytes);
+pub(in crate::groups) struct Stored<'a> {
+    record_type: i16,
+    bytes: &'a Bytes,
+}
 
 impl Stored<'_> {
     pub(in crate::groups) fn read<M: Message>(self) -> Result<M, UnreadableRecord> {
-        record_form::read_value(self.0, self.1)
+        record_form::read_value(self.record_type, self.bytes)
     }
 
     pub(in crate::groups) fn read_target(self) -> Result<Partitions, UnreadableRecord> {
         let topics = self.read::<TargetValue>()?.topic_partitions;
-        Ok(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
+        Ok(topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
     }
 }
 
@@ -130,8 +138,9 @@ pub(in crate::groups) fn check_size(fields: &impl Message) -> Result<(), Refusal
     Ok(())
 }
 
-/// The current records with these keys. Should only the first ones reach the log, members have
-/// left before others get their partitions, and an epoch has its targets.
+/// Encodes the current records with these keys. Their order keeps the group consistent if only the
+/// first ones reach the log: members are removed before others get their partitions, and the
+/// targets are written before their assignment epoch.
 pub(super) fn encode(
     groups: &Groups,
     group_id: &str,
@@ -154,9 +163,13 @@ pub(super) fn encode(
 /// no member has, so that they rejoin at a new coordinator too.
 fn classic_value(group: &Group) -> Option<Bytes> {
     let is_settled = matches!(group.state, GroupState::Stable { .. } | GroupState::Empty);
-    let generation = group.generation.saturating_add(i32::from(!is_settled));
-    let assignments: BTreeMap<String, Bytes> =
-        group.members.values().map(|it| (it.id.clone(), it.assignment.clone())).collect();
+    let generation =
+        if is_settled { group.generation } else { group.generation.saturating_add(1) };
+    let assignments: BTreeMap<String, Bytes> = group
+        .members
+        .values()
+        .map(|member| (member.id.clone(), member.assignment.clone()))
+        .collect();
     classic::group(&Group { generation, ..group.clone() }, &assignments).value
 }
 
@@ -196,16 +209,19 @@ impl Groups {
         value: Option<&Bytes>,
     ) -> Result<bool, UnreadableRecord> {
         let (record_type, fields) = record_form::split(key);
-        let row = TYPES.iter().find(|row| row.0 == record_type && row.1 == P::KIND);
+        let row =
+            TYPES.iter().find(|(number, kind, _)| *number == record_type && *kind == P::KIND);
         let Some((.., mut key)) = row.cloned() else { return Ok(false) };
-        let group_id;
-        if let Some(name) = key.name_mut() {
-            MemberKey { group_id, member_id: *name } =
-                record_form::read(record_type, VERSION, fields)?;
+        let group_id = if let Some(name) = key.name_mut() {
+            let decoded: MemberKey = record_form::read(record_type, VERSION, fields)?;
+            *name = decoded.member_id;
+            decoded.group_id
         } else {
-            GroupKey { group_id } = record_form::read(record_type, VERSION, fields)?;
-        }
-        match (P::groups(self).get_mut(&group_id), value.map(|it| Stored(record_type, it))) {
+            let decoded: GroupKey = record_form::read(record_type, VERSION, fields)?;
+            decoded.group_id
+        };
+        let value = value.map(|bytes| Stored { record_type, bytes });
+        match (P::groups(self).get_mut(&group_id), value) {
             (Some(group), Some(value)) => group.replay(key, value)?,
             (None, Some(value)) => {
                 let mut group = ModernGroup::<P>::new(&group_id);

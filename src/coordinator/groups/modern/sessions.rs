@@ -23,24 +23,29 @@ pub(in crate::groups) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Refuses a heartbeat with the first fault that applies: in these fields, or among `others`.
-    pub(in crate::groups) fn validate(self, others: &[(bool, &str)]) -> Result<(), Refusal> {
+    /// Checks the fields that the heartbeats of all kinds of group have.
+    pub(in crate::groups) fn validate(self) -> Result<(), Refusal> {
         let is_blank = |text: &str| text.trim().is_empty();
-        let faults = [
-            (is_blank(self.id), "MemberId can't be empty."),
-            (is_blank(self.group_id), "GroupId can't be empty."),
-            (self.instance_id.is_some_and(is_blank), "InstanceId can't be empty."),
-            (self.rack_id.is_some_and(is_blank), "RackId can't be empty."),
-            (self.epoch < AWAY_EPOCH, "MemberEpoch is invalid."),
-            (self.epoch == AWAY_EPOCH && self.instance_id.is_none(), "InstanceId can't be null."),
-        ];
-        let fault = faults.iter().chain(others).find(|(applies, _)| *applies);
-        fault.map_or(Ok(()), |it| Err(Refusal(ErrorCode::InvalidRequest, it.1.to_owned())))
+        invalid_if(is_blank(self.id), "MemberId can't be empty.")?;
+        invalid_if(is_blank(self.group_id), "GroupId can't be empty.")?;
+        invalid_if(self.instance_id.is_some_and(is_blank), "InstanceId can't be empty.")?;
+        invalid_if(self.rack_id.is_some_and(is_blank), "RackId can't be empty.")?;
+        invalid_if(self.epoch < AWAY_EPOCH, "MemberEpoch is invalid.")?;
+        invalid_if(
+            self.epoch == AWAY_EPOCH && self.instance_id.is_none(),
+            "InstanceId can't be null.",
+        )
     }
 }
 
+/// Refuses a request with INVALID_REQUEST if the condition holds.
+pub(in crate::groups) fn invalid_if(condition: bool, message: &str) -> Result<(), Refusal> {
+    if condition { Err(Refusal(ErrorCode::InvalidRequest, message.to_owned())) } else { Ok(()) }
+}
+
 impl<P: Protocol> ModernGroup<P> {
-    /// The member that a request continues: for a static member, the one with its instance id.
+    /// The existing member whose place a request takes. A static member is found by its instance
+    /// id, and any other by its member id.
     pub(in crate::groups) fn predecessor(
         &self,
         id: &str,
@@ -49,6 +54,7 @@ impl<P: Protocol> ModernGroup<P> {
         self.members().get(self.static_member(instance_id).map_or(id, String::as_str))
     }
 
+    /// Refuses a new member if the group is full.
     pub(in crate::groups) fn check_room(
         &self,
         cx: &Context<'_>,
@@ -69,7 +75,7 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Checks that the sender may join or continue. A member that missed the response with its new
-    /// epoch may, if it has no partition that could be another's by now.
+    /// epoch may continue, unless it reports a partition that it no longer holds.
     pub(in crate::groups) fn identify(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,8 +137,9 @@ impl<P: Protocol> ModernGroup<P> {
         self.set_duty(cx, id, must_revoke.then_some(Duty::Revoke));
     }
 
-    /// Renews the session of a member that sent `epoch`, and had reached `before` by then. Returns
-    /// whether it must be sent its assignment.
+    /// Renews a member's session, and returns whether the response must contain its assignment.
+    /// `epoch` is the one in the request, and `before` is the member's progress before the
+    /// request.
     pub(in crate::groups) fn end_heartbeat(
         &mut self,
         cx: &mut Context<'_>,
@@ -159,7 +166,7 @@ impl<P: Protocol> ModernGroup<P> {
         if epoch == LEAVE_EPOCH {
             self.remove_member(cx, id);
         } else {
-            // Its partitions wait for it until its session ends.
+            // A static member keeps its partitions until its session times out.
             self.set_progress(id, member.progress.inherited(AWAY_EPOCH));
             self.set_duty(cx, id, None);
         }
@@ -170,8 +177,8 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::groups) fn touch(&self, cx: &mut Context<'_>, id: &str) {
         let classic = P::classic_session_timeout_ms(&self.members[id].profile);
         let timeout_ms = classic.unwrap_or_else(|| self.timing(cx).session_timeout_ms);
-        let (group_id, member_id) = (self.id.clone(), id.to_owned());
-        cx.set_timer(GroupTimer::Member { group_id, member_id }, timeout_ms);
+        let timer = GroupTimer::Member { group_id: self.id.clone(), member_id: id.to_owned() };
+        cx.set_timer(timer, timeout_ms);
     }
 
     /// The member that a request comes from.
@@ -245,8 +252,10 @@ impl<P: Protocol> ModernGroup<P> {
 
     fn cancel_timers(&mut self, cx: &mut Context<'_>, id: &str) {
         self.set_duty(cx, id, None);
-        let (group_id, member_id) = (self.id.clone(), id.to_owned());
-        cx.cancel_timer(GroupTimer::Member { group_id, member_id });
+        cx.cancel_timer(GroupTimer::Member {
+            group_id: self.id.clone(),
+            member_id: id.to_owned(),
+        });
     }
 
     /// Sets the timers of a group that was loaded or converted.
@@ -279,14 +288,16 @@ impl<P: Protocol> ModernGroup<P> {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let progress = &member.progress;
-        let was_held = |it| progress.assignment_epoch(&it).is_some_and(|since| since <= epoch);
+        let was_held =
+            |partition| progress.assignment_epoch(&partition).is_some_and(|since| since <= epoch);
         if epoch == progress.epoch || (epoch < progress.epoch && partitions.all(was_held)) {
             return Ok(());
         }
         Err(stale_code::<P>(member))
     }
 
-    /// Only a client that names a member is checked.
+    /// Checks the member epoch in an OffsetFetch request. Admin clients name no member, and always
+    /// pass.
     pub(in crate::groups) fn check_fetch(
         &self,
         member_id: Option<&str>,

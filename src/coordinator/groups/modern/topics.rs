@@ -12,6 +12,7 @@ use crate::groups::mirrored::partition_id;
 /// Topics by name, each with its id and number of partitions.
 pub(in crate::groups) type Topics<'a> = BTreeMap<&'a String, (Uuid, i32)>;
 
+/// Looks up topics, and leaves out those that do not exist.
 pub(in crate::groups) fn existing<'a>(
     cx: &Context<'_>,
     names: BTreeSet<&'a String>,
@@ -19,15 +20,25 @@ pub(in crate::groups) fn existing<'a>(
     names.into_iter().filter_map(|name| Some((name, cx.metadata.topic(name)?))).collect()
 }
 
+/// A hash of the topics' ids and numbers of partitions.
 pub(in crate::groups) fn hash(topics: &Topics<'_>) -> i64 {
-    let fields = |(id, size): &(Uuid, i32)| id.into_bytes().into_iter().chain(size.to_be_bytes());
-    hash_bytes(&Vec::from_iter(topics.values().flat_map(fields)))
+    let mut bytes = Vec::new();
+    for (id, partition_count) in topics.values() {
+        bytes.extend(id.as_bytes());
+        bytes.extend(partition_count.to_be_bytes());
+    }
+    hash_bytes(&bytes)
 }
 
-/// FNV-1a, which is the same in every build; 0 for no bytes.
+/// The FNV-1a hash, or 0 for no bytes. Hashes are stored, so they must be the same in every build.
 pub(in crate::groups) fn hash_bytes(bytes: &[u8]) -> i64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    if bytes.is_empty() { 0 } else { bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).cast_signed() }
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x100_0000_01b3;
+    if bytes.is_empty() {
+        return 0;
+    }
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
+    bytes.iter().fold(OFFSET_BASIS, step).cast_signed()
 }
 
 /// Whether a member may have joined at a mirror's source: it owns or subscribes to a partition
@@ -39,7 +50,9 @@ pub(in crate::groups) fn follows_a_mirror(
     owned: BTreeSet<Partition>,
 ) -> bool {
     let committed = cx.offsets.of(group_id).map(|((_, index), offset)| (offset.topic_id, *index));
-    let subscribed = names.iter().filter_map(|name| Some((cx.metadata.topic(name)?.0, 0)));
+    // The first partition stands for a whole subscribed topic.
+    let subscribed =
+        names.iter().filter_map(|name| cx.metadata.topic(name)).map(|(topic_id, _)| (topic_id, 0));
     committed.chain(subscribed).chain(owned).any(|(topic_id, index)| {
         cx.mirrored.last_mirrored(partition_id(topic_id, index), cx.now) != TimestampMs::NONE
     })

@@ -5,36 +5,41 @@ use crate::groups::modern::member::{Partition, Partitions};
 
 pub(super) const NAME: &str = "simple";
 
-/// The partitions of each member, in the order of their `previous` ones.
+/// Returns the new partitions of each member. `previous` has their old ones, in the same order.
 pub(super) fn assign(partitions: &[Partition], previous: &[&Partitions]) -> Vec<Partitions> {
-    let mut shares = vec![Partitions::new(); previous.len()];
-    if partitions.is_empty() || shares.is_empty() {
-        return shares;
+    let mut targets = vec![Partitions::new(); previous.len()];
+    if partitions.is_empty() || targets.is_empty() {
+        return targets;
     }
-    let sharing = shares.len().div_ceil(partitions.len());
-    let places = sharing * partitions.len();
-    // `spare` members get one more than the quota.
-    let (quota, mut spare) = (places / shares.len(), places % shares.len());
-    let mut vacancies = vec![sharing; partitions.len()];
-    for (share, previous) in shares.iter_mut().zip(previous) {
+    let members_per_partition = targets.len().div_ceil(partitions.len());
+    let places = members_per_partition * partitions.len();
+    // Each member gets `quota` partitions, and `spare` members get one more.
+    let quota = places / targets.len();
+    let mut spare = places % targets.len();
+    let mut vacancies = vec![members_per_partition; partitions.len()];
+    // First, members keep their previous partitions as far as their quota allows.
+    for (target, previous) in targets.iter_mut().zip(previous) {
         for (partition, vacant) in partitions.iter().zip(&mut vacancies) {
-            let has_room = share.len() < quota + usize::from(spare > 0);
+            let has_room = target.len() < if spare > 0 { quota + 1 } else { quota };
             if has_room && *vacant > 0 && previous.contains(partition) {
-                share.insert(*partition);
+                target.insert(*partition);
                 *vacant -= 1;
             }
         }
-        spare -= usize::from(share.len() > quota);
+        if target.len() > quota {
+            spare -= 1;
+        }
     }
+    // Then each vacant place goes to the member with the fewest partitions.
     for (partition, vacant) in partitions.iter().zip(vacancies) {
         for _ in 0..vacant {
-            let others = shares.iter_mut().filter(|share| !share.contains(partition));
-            if let Some(share) = others.min_by_key(|share| share.len()) {
-                share.insert(*partition);
+            let others = targets.iter_mut().filter(|target| !target.contains(partition));
+            if let Some(target) = others.min_by_key(|target| target.len()) {
+                target.insert(*partition);
             }
         }
     }
-    shares
+    targets
 }
 
 #[cfg(test)]
@@ -45,18 +50,21 @@ mod tests {
     fn growing_and_shrinking_group_has_no_idle_member_and_no_unread_partition() {
         for size in 1..12 {
             let partitions = Vec::from_iter((0..size).map(|index| (uuid::Uuid::nil(), index)));
-            let mut shares = Vec::new();
+            let mut targets = Vec::new();
             for members in (1..15).chain((1..15).rev()) {
-                shares.resize(members, Partitions::new());
-                shares = assign(&partitions, &Vec::from_iter(&shares));
-                let sharing = members.div_ceil(partitions.len());
+                targets.resize(members, Partitions::new());
+                targets = assign(&partitions, &Vec::from_iter(&targets));
+                let members_per_partition = members.div_ceil(partitions.len());
                 for partition in &partitions {
-                    assert_eq!(shares.iter().filter(|it| it.contains(partition)).count(), sharing);
+                    assert_eq!(
+                        targets.iter().filter(|target| target.contains(partition)).count(),
+                        members_per_partition
+                    );
                 }
-                let quota = sharing * partitions.len() / members;
-                assert!(shares.iter().all(|it| (quota..=quota + 1).contains(&it.len())));
-                shares.reverse();
-                assert_eq!(assign(&partitions, &Vec::from_iter(&shares)), shares, "not sticky");
+                let quota = members_per_partition * partitions.len() / members;
+                assert!(targets.iter().all(|target| (quota..=quota + 1).contains(&target.len())));
+                targets.reverse();
+                assert_eq!(assign(&partitions, &Vec::from_iter(&targets)), targets, "not sticky");
             }
         }
     }

@@ -9,11 +9,12 @@ use protocol::messages::{AlterShareGroupOffsetsRequest, InitializeShareGroupStat
 use uuid::Uuid;
 
 use super::ShareGroup;
+use super::state::PartitionStart;
 use crate::groups::modern::Refusal;
 use crate::groups::{Context, GroupResponse};
 
 impl ShareGroup {
-    /// Ignores partitions that do not exist.
+    /// Begins to reset the start offsets of an empty group. Ignores partitions that do not exist.
     pub(super) fn alter_offsets(
         &mut self,
         cx: &Context<'_>,
@@ -24,12 +25,19 @@ impl ShareGroup {
         let mut topics = Vec::new();
         for topic in request.topics {
             let Some((id, size)) = cx.metadata.topic(&topic.topic_name) else { continue };
-            let starts = topic.partitions.iter().map(|it| (it.partition_index, it.start_offset));
-            let starts = Vec::from_iter(starts.filter(|(index, _)| (0..size).contains(index)));
+            let starts: Vec<_> = topic
+                .partitions
+                .iter()
+                .map(|requested| PartitionStart {
+                    partition: requested.partition_index,
+                    offset: requested.start_offset,
+                })
+                .filter(|start| (0..size).contains(&start.partition))
+                .collect();
             // A member that joins meanwhile must not get records from the old offsets.
             if let Some(known) = self.protocol.topics.get_mut(&id) {
-                for (index, _) in &starts {
-                    known.initialized.remove(index);
+                for start in &starts {
+                    known.initialized.remove(&start.partition);
                 }
             }
             if !starts.is_empty() {
@@ -40,6 +48,7 @@ impl ShareGroup {
         Ok(GroupResponse::ResetShareState(InitializeShareGroupStateRequest { group_id, topics }))
     }
 
+    /// Begins to delete the state of an empty group in these topics.
     pub(super) fn delete_offsets(
         &mut self,
         cx: &Context<'_>,
@@ -52,11 +61,11 @@ impl ShareGroup {
 
     /// The partitions that may have a start offset.
     pub(super) fn partitions(&self) -> GroupResponse {
-        let topics = self.protocol.topics.values().filter(|it| !it.is_deleting);
-        GroupResponse::SharePartitions(Vec::from_iter(topics.map(|it| {
+        let topics = self.protocol.topics.values().filter(|topic| !topic.is_deleting);
+        GroupResponse::SharePartitions(Vec::from_iter(topics.map(|topic| {
             requested::DescribeShareGroupOffsetsRequestTopic {
-                topic_name: it.name.clone(),
-                partitions: it.initialized.union(&it.initializing).copied().collect(),
+                topic_name: topic.name.clone(),
+                partitions: topic.initialized.union(&topic.initializing).copied().collect(),
             }
         })))
     }

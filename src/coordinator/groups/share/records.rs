@@ -1,4 +1,4 @@
-//! The values of a share group's records.
+//! Encodes and replays the records of a share group whose layout differs from other groups'.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
         Key::Epoch => {
             value(&EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash })
         }
-        Key::Topics => value(&stored_topics(&group.protocol)),
+        Key::Topics => value(&encode_topics(&group.protocol)),
         Key::Target(id) => target_value(&group.members().get(id)?.target),
         Key::Progress(id) => {
             let progress = &group.members().get(id)?.progress;
@@ -47,18 +47,21 @@ pub(super) fn replay(
 ) -> Result<(), UnreadableRecord> {
     match key {
         Key::Epoch => {
-            EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash } = value.read()?
+            let value: EpochValue = value.read()?;
+            group.epoch = value.epoch;
+            group.metadata_hash = value.metadata_hash;
         }
-        Key::Topics => group.protocol = loaded_topics(value.read()?),
+        Key::Topics => group.protocol = decode_topics(value.read()?),
         Key::Target(id) => group.set_target(&id, value.read_target()?),
         Key::Progress(id) => {
             let value: ProgressValue = value.read()?;
-            let (epoch, previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+            let epoch = value.member_epoch;
+            let previous_epoch = value.previous_member_epoch;
             let mut progress = Progress { epoch, previous_epoch, ..Progress::default() };
             for topic in &value.assigned_partitions {
-                progress
-                    .assigned
-                    .extend(of_topic(topic.topic_id, &topic.partitions).map(|it| (it, epoch)));
+                for partition in of_topic(topic.topic_id, &topic.partitions) {
+                    progress.assigned.insert(partition, epoch);
+                }
             }
             group.set_progress(&id, progress);
         }
@@ -67,19 +70,20 @@ pub(super) fn replay(
     Ok(())
 }
 
-fn stored_topics(share: &Share) -> TopicsValue {
+fn encode_topics(share: &Share) -> TopicsValue {
     let mut value = TopicsValue::default();
     for (&topic_id, topic) in &share.topics {
-        let info = |indexes: &BTreeSet<i32>| {
-            let (topic_name, partitions) = (topic.name.clone(), indexes.iter().copied().collect());
-            (!indexes.is_empty()).then_some(TopicPartitionsInfo {
-                topic_id,
-                topic_name,
-                partitions,
-            })
+        let info = |indexes: &BTreeSet<i32>| TopicPartitionsInfo {
+            topic_id,
+            topic_name: topic.name.clone(),
+            partitions: indexes.iter().copied().collect(),
         };
-        value.initializing_topics.extend(info(&topic.initializing));
-        value.initialized_topics.extend(info(&topic.initialized));
+        if !topic.initializing.is_empty() {
+            value.initializing_topics.push(info(&topic.initializing));
+        }
+        if !topic.initialized.is_empty() {
+            value.initialized_topics.push(info(&topic.initialized));
+        }
         if topic.is_deleting {
             value.deleting_topics.push(TopicInfo { topic_id, topic_name: topic.name.clone() });
         }
@@ -87,20 +91,22 @@ fn stored_topics(share: &Share) -> TopicsValue {
     value
 }
 
-fn loaded_topics(value: TopicsValue) -> Share {
+fn decode_topics(value: TopicsValue) -> Share {
     let mut share = Share::default();
-    for (infos, is_done) in [(value.initializing_topics, false), (value.initialized_topics, true)]
-    {
-        for info in infos {
-            let topic = share.topics.entry(info.topic_id).or_default();
-            topic.name = info.topic_name;
-            let indexes = if is_done { &mut topic.initialized } else { &mut topic.initializing };
-            indexes.extend(info.partitions);
-        }
+    for info in value.initializing_topics {
+        let topic = share.topics.entry(info.topic_id).or_default();
+        topic.name = info.topic_name;
+        topic.initializing.extend(info.partitions);
+    }
+    for info in value.initialized_topics {
+        let topic = share.topics.entry(info.topic_id).or_default();
+        topic.name = info.topic_name;
+        topic.initialized.extend(info.partitions);
     }
     for info in value.deleting_topics {
         let topic = share.topics.entry(info.topic_id).or_default();
-        (topic.name, topic.is_deleting) = (info.topic_name, true);
+        topic.name = info.topic_name;
+        topic.is_deleting = true;
     }
     share
 }

@@ -1,8 +1,8 @@
 //! Tracks the partitions in which the share coordinators have state for a group.
 //!
-//! The log has the intention before a share coordinator is called, so no state is ever left behind
-//! unknown. The handler of the request makes the call and reports its outcome. If no report comes,
-//! a later heartbeat or deletion repeats the call.
+//! The group writes its intention to the log before a share coordinator is called, so it knows of
+//! all state that may exist. The handler of the request makes the call and reports its outcome. If
+//! no report comes, a later heartbeat or deletion repeats the call.
 
 use std::collections::BTreeSet;
 
@@ -23,20 +23,35 @@ use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 /// How long a call without a report counts as being in progress.
 const CALL_TIMEOUT_MS: i32 = 30_000;
 
+/// What a group knows about its state in one topic.
 #[derive(Debug, Default)]
 pub(super) struct TopicState {
     pub name: String,
     pub initialized: BTreeSet<i32>,
     pub initializing: BTreeSet<i32>,
-    /// If set, it has no partitions of either sort.
+    /// While this is set, `initialized` and `initializing` are empty.
     pub is_deleting: bool,
-    /// The group epoch and the time at which the call in progress began. Not stored.
-    call: Option<(i32, TimestampMs)>,
-    /// When it was added, unless it was loaded.
+    /// The call in progress. It is not stored.
+    call: Option<Call>,
+    /// When the topic was added to the group; `None` if it was loaded from the log.
     added_at: Option<TimestampMs>,
     /// The number of partitions that the topic had when the group first subscribed to it. Not
     /// stored: after a load, an unfinished initialization starts at the beginning.
     first_size: i32,
+}
+
+/// A call to the share coordinators whose outcome has not been reported yet.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    group_epoch: i32,
+    started_at: TimestampMs,
+}
+
+/// Where a group begins to read a partition.
+pub(super) struct PartitionStart {
+    pub partition: i32,
+    /// An offset, [`START_BY_SETTING`] or [`START_AT_BEGINNING`].
+    pub offset: i64,
 }
 
 impl TopicState {
@@ -46,16 +61,18 @@ impl TopicState {
 
     /// `share.auto.offset.reset` applies only to a topic that is new to the group. The group must
     /// get all records of a partition that is added later.
-    fn start_of(&self, partition: i32) -> i64 {
+    fn start_of(&self, partition: i32) -> PartitionStart {
         let is_original = self.is_new() || partition < self.first_size;
-        if is_original { START_BY_SETTING } else { START_AT_BEGINNING }
+        let offset = if is_original { START_BY_SETTING } else { START_AT_BEGINNING };
+        PartitionStart { partition, offset }
     }
 }
 
 impl ShareGroup {
+    /// The partitions of a topic that have state, and can therefore be assigned.
     pub(super) fn initialized(&self, id: Uuid) -> impl Iterator<Item = Partition> {
         let topic = self.protocol.topics.get(&id).into_iter();
-        topic.flat_map(|it| &it.initialized).map(move |index| (id, *index))
+        topic.flat_map(|topic| &topic.initialized).map(move |index| (id, *index))
     }
 
     pub(in crate::groups) fn topics_with_state(&self) -> impl Iterator<Item = (String, Uuid)> {
@@ -74,79 +91,86 @@ impl ShareGroup {
         if self.protocol.is_initialized {
             return None;
         }
-        let (mut due, mut is_complete) = (Vec::new(), true);
+        let mut due = Vec::new();
+        let mut is_complete = true;
         let unknown = TopicState::default();
         for (name, (id, size)) in self.topics(cx) {
             let topic = self.protocol.topics.get(&id).unwrap_or(&unknown);
             let missing = (0..size).filter(|index| !topic.initialized.contains(index));
-            let missing = Vec::from_iter(missing.map(|index| (index, topic.start_of(index))));
-            let is_busy = topic.call.is_some_and(|it| cx.is_within(it.1, CALL_TIMEOUT_MS));
+            let missing: Vec<_> = missing.map(|index| topic.start_of(index)).collect();
+            let is_busy =
+                topic.call.is_some_and(|call| cx.is_within(call.started_at, CALL_TIMEOUT_MS));
             is_complete &= missing.is_empty();
             if !missing.is_empty() && !is_busy {
                 due.push((id, name.clone(), missing));
             }
         }
         self.protocol.is_initialized = is_complete;
+        if due.is_empty() {
+            return None;
+        }
         let topics = due
             .into_iter()
-            .map(|(id, name, starts)| self.begin_initialization(cx, id, name, &starts));
-        let topics = Vec::from_iter(topics);
-        (!topics.is_empty())
-            .then(|| InitializeShareGroupStateRequest { group_id: self.id.clone(), topics })
+            .map(|(id, name, starts)| self.begin_initialization(cx, id, name, &starts))
+            .collect();
+        Some(InitializeShareGroupStateRequest { group_id: self.id.clone(), topics })
     }
 
-    /// `starts` has partitions with their start offsets. The group epoch is their state epoch.
+    /// Records that partitions are being initialized, and returns their part of the request to the
+    /// share coordinators. The group epoch becomes their state epoch.
     pub(super) fn begin_initialization(
         &mut self,
         cx: &Context<'_>,
         topic_id: Uuid,
         name: String,
-        starts: &[(i32, i64)],
+        starts: &[PartitionStart],
     ) -> InitializeStateData {
         let new = TopicState { name, added_at: Some(cx.now), ..TopicState::default() };
-        let (topic, state_epoch) =
-            (self.protocol.topics.entry(topic_id).or_insert(new), self.epoch);
-        (topic.is_deleting, topic.call) = (false, Some((state_epoch, cx.now)));
+        let topic = self.protocol.topics.entry(topic_id).or_insert(new);
+        topic.is_deleting = false;
+        topic.call = Some(Call { group_epoch: self.epoch, started_at: cx.now });
         if topic.is_new() {
-            let original = starts.iter().filter(|(_, start)| *start == START_BY_SETTING);
-            topic.first_size = original.map(|(index, _)| index + 1).max().unwrap_or(0);
+            let original = starts.iter().filter(|start| start.offset == START_BY_SETTING);
+            topic.first_size = original.map(|start| start.partition + 1).max().unwrap_or(0);
         }
-        let indexes = starts.iter().map(|(index, _)| *index);
+        let indexes = starts.iter().map(|start| start.partition);
         topic.initializing.extend(indexes.filter(|index| !topic.initialized.contains(index)));
         self.changed.insert(Key::Topics);
-        let partitions = starts.iter().map(|&(partition, start_offset)| PartitionData {
-            partition,
-            state_epoch,
-            start_offset,
+        let partitions = starts.iter().map(|start| PartitionData {
+            partition: start.partition,
+            state_epoch: self.epoch,
+            start_offset: start.offset,
             is_copy: false,
         });
         InitializeStateData { topic_id, partitions: partitions.collect() }
     }
 
-    /// Ignores the report of a call that another has replaced.
+    /// Marks the `confirmed` partitions as initialized, unless a later call has replaced this one.
     pub(super) fn on_initialized(
         &mut self,
         request: &InitializeShareGroupStateRequest,
         confirmed: &Partitions,
     ) {
         for InitializeStateData { topic_id, partitions } in &request.topics {
-            let epoch = partitions.first().map(|it| it.state_epoch);
-            if let Some(topic) = self.protocol.topics.get_mut(topic_id)
-                && !topic.is_deleting
-                && topic.call.take_if(|call| Some(call.0) == epoch).is_some()
-            {
-                let indexes = topic.initializing.iter();
-                topic
-                    .initialized
-                    .extend(indexes.filter(|it| confirmed.contains(&(*topic_id, **it))));
-                topic.initializing.retain(|index| !topic.initialized.contains(index));
-                self.on_state_changed();
+            let Some(topic) = self.protocol.topics.get_mut(topic_id) else { continue };
+            let epoch = partitions.first().map(|partition| partition.state_epoch);
+            let is_current = topic.call.is_some_and(|call| Some(call.group_epoch) == epoch);
+            if topic.is_deleting || !is_current {
+                continue;
             }
+            topic.call = None;
+            for &index in &topic.initializing {
+                if confirmed.contains(&(*topic_id, index)) {
+                    topic.initialized.insert(index);
+                }
+            }
+            topic.initializing.retain(|index| !topic.initialized.contains(index));
+            self.on_state_changed();
         }
     }
 
     /// Begins to delete the state in the selected topics, if there is any. The share coordinators
-    /// drop that of deleted topics by themselves.
+    /// drop the state of deleted topics by themselves.
     pub(in crate::groups) fn begin_deletion(
         &mut self,
         cx: &Context<'_>,
@@ -154,11 +178,13 @@ impl ShareGroup {
     ) -> Option<DeleteShareGroupStateRequest> {
         let mut topics = Vec::new();
         for (id, topic) in self.protocol.topics.iter_mut().filter(|(id, _)| is_selected(**id)) {
-            if let Some((topic_id, size)) = cx.metadata.topic(&topic.name).filter(|it| it.0 == *id)
+            if let Some((topic_id, size)) = cx.metadata.topic(&topic.name)
+                && topic_id == *id
             {
                 topic.initialized.clear();
                 topic.initializing.clear();
-                (topic.is_deleting, topic.call) = (true, Some((self.epoch, cx.now)));
+                topic.is_deleting = true;
+                topic.call = Some(Call { group_epoch: self.epoch, started_at: cx.now });
                 let partitions = (0..size).map(|partition| delete::PartitionData { partition });
                 topics.push(DeleteStateData { topic_id, partitions: partitions.collect() });
             }
@@ -170,6 +196,7 @@ impl ShareGroup {
         Some(DeleteShareGroupStateRequest { group_id: self.id.clone(), topics })
     }
 
+    /// Stops tracking the topics whose state no longer exists.
     pub(super) fn forget(&mut self, is_gone: impl Fn(Uuid, &TopicState) -> bool) {
         let count = self.protocol.topics.len();
         self.protocol.topics.retain(|id, topic| !is_gone(*id, topic));
@@ -193,8 +220,8 @@ impl Groups {
         until: TimestampMs,
     ) {
         for group in self.share.values_mut() {
-            group.forget(|id, it| {
-                it.added_at <= Some(until) && deleted.contains(&(it.name.clone(), id))
+            group.forget(|id, topic| {
+                topic.added_at <= Some(until) && deleted.contains(&(topic.name.clone(), id))
             });
         }
         for group_id in self.share.keys().cloned().collect::<Vec<_>>() {

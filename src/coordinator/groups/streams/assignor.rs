@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::messages::streams_group_heartbeat_request::TaskOffset;
 
-use super::{Role, Task, Tasks};
+use super::{Role, Task, TaskSpec, Tasks};
 
 pub(super) const NAME: &str = "sticky";
 
+/// A member that tasks can be assigned to.
 pub(super) struct Candidate<'a> {
     pub process: &'a String,
     pub previous: &'a Tasks,
@@ -16,21 +17,39 @@ pub(super) struct Candidate<'a> {
     pub local_state: &'a [TaskOffset],
 }
 
-/// One task's members, each as its position among the candidates.
+/// A member's position among the candidates.
+type MemberIndex = usize;
+
+/// Where one task was before, and where it is going.
 #[derive(Clone, Default)]
 struct Placement {
-    was_active: Vec<usize>,
-    /// Former standbys come first.
-    has_state: Vec<usize>,
-    /// The first runs it as the active task.
-    chosen: Vec<usize>,
+    was_active: Vec<MemberIndex>,
+    /// The members that have the task's state. Former standbys come first.
+    has_state: Vec<MemberIndex>,
+    /// The first of these members gets the active task, and the others get standbys.
+    chosen: Vec<MemberIndex>,
+}
+
+/// The ways to choose a member for a task. Each is tried for all tasks before the next one.
+#[derive(Clone, Copy)]
+enum Preference {
+    WasActive,
+    HasState,
+    LeastLoaded,
+}
+
+struct Member {
+    /// The member's process, which is identified by its first member.
+    process: MemberIndex,
+    /// The number of tasks that the member has got so far.
+    load: usize,
 }
 
 #[derive(Default)]
 struct Process {
     tasks: usize,
-    /// Each member after its number of tasks.
-    by_load: BTreeSet<(usize, usize)>,
+    /// The load and index of each member, with the least loaded member first.
+    by_load: BTreeSet<(usize, MemberIndex)>,
 }
 
 /// The member of a process that has the fewest tasks. The lowest rank gets the next task.
@@ -39,81 +58,119 @@ struct Rank {
     load: usize,
     /// Proportional to the average load of the process's members.
     process_load: usize,
-    member: usize,
+    member: MemberIndex,
 }
 
+/// The load of all members and processes while tasks are being placed.
 #[derive(Default)]
 struct Plan {
-    /// For each member: the first member of its process, and its number of tasks.
-    members: Vec<(usize, usize)>,
-    /// The processes, each under its first member.
-    processes: BTreeMap<usize, Process>,
+    members: Vec<Member>,
+    processes: BTreeMap<MemberIndex, Process>,
     /// The rank of every process.
     ranks: BTreeSet<Rank>,
-    /// The tasks that each member should have; `spare` more members may exceed that by one.
+    /// The number of tasks that each member should have.
     quota: usize,
+    /// How many more members may exceed the quota by one task.
     spare: usize,
 }
 
 impl Plan {
     fn new(candidates: &[Candidate<'_>]) -> Plan {
-        let (mut plan, mut firsts) = (Plan::default(), BTreeMap::new());
+        let mut plan = Plan::default();
+        let mut first_members = BTreeMap::new();
         for (member, candidate) in candidates.iter().enumerate() {
-            let process = *firsts.entry(candidate.process).or_insert(member);
-            plan.members.push((process, 0));
+            let process = *first_members.entry(candidate.process).or_insert(member);
+            plan.members.push(Member { process, load: 0 });
             plan.processes.entry(process).or_default().by_load.insert((0, member));
         }
-        plan.ranks = firsts.into_values().map(|first| plan.rank_in_process_of(first)).collect();
+        plan.ranks =
+            first_members.into_values().map(|first| plan.rank_in_process_of(first)).collect();
         plan
     }
 
-    fn rank_in_process_of(&self, member: usize) -> Rank {
-        let Process { tasks, by_load } = &self.processes[&self.members[member].0];
+    fn rank_in_process_of(&self, member: MemberIndex) -> Rank {
+        let Process { tasks, by_load } = &self.processes[&self.members[member].process];
         let &(load, member) = by_load.first().expect("a process has a member");
         Rank { load, process_load: tasks * self.members.len() / by_load.len(), member }
     }
 
     /// Raises the quota for `count` more tasks.
     fn make_room(&mut self, count: usize) {
-        let total = count + self.members.iter().map(|it| it.1).sum::<usize>();
+        let total = count + self.members.iter().map(|member| member.load).sum::<usize>();
         self.quota = total / self.members.len();
-        let above = self.members.iter().filter(|it| it.1 > self.quota).count();
+        let above = self.members.iter().filter(|member| member.load > self.quota).count();
         self.spare = (total % self.members.len()).saturating_sub(above);
     }
 
-    fn has_room(&self, member: usize) -> bool {
-        self.members[member].1 < self.quota + usize::from(self.spare > 0)
+    fn has_room(&self, member: MemberIndex) -> bool {
+        let limit = if self.spare > 0 { self.quota + 1 } else { self.quota };
+        self.members[member].load < limit
     }
 
-    fn runs_in_process(&self, members: &[usize], member: usize) -> bool {
-        members.iter().any(|other| self.members[*other].0 == self.members[member].0)
+    /// Whether any of `members` is in the same process as `member`.
+    fn runs_in_process(&self, members: &[MemberIndex], member: MemberIndex) -> bool {
+        members.iter().any(|other| self.members[*other].process == self.members[member].process)
     }
 
-    fn place(&mut self, task: &mut Placement, member: Option<usize>) {
-        let Some(member) = member else { return };
+    /// Adds members to each task until it has one, or `copies` if it is stateful.
+    fn fill(&mut self, tasks: &[TaskSpec], placements: &mut [Placement], copies: usize) {
+        let by_subtopology: Vec<_> = (0..tasks.len()).collect();
+        let mut by_partition = by_subtopology.clone();
+        by_partition.sort_unstable_by_key(|&index| (tasks[index].task.partition, index));
+        // Each member should get a part of every subtopology. Members keep old tasks until they
+        // are full, so those are visited by partition. The remaining tasks are dealt out in turn,
+        // so they are visited by subtopology.
+        for (preference, order) in [
+            (Preference::WasActive, &by_partition),
+            (Preference::HasState, &by_partition),
+            (Preference::LeastLoaded, &by_subtopology),
+        ] {
+            for &index in order {
+                let placement = &mut placements[index];
+                let wanted = if tasks[index].is_stateful { copies } else { 1 };
+                while placement.chosen.len() < wanted
+                    && let Some(member) = self.choose(placement, preference)
+                {
+                    self.place(placement, member);
+                }
+            }
+        }
+    }
+
+    fn choose(&self, task: &Placement, preference: Preference) -> Option<MemberIndex> {
+        match preference {
+            Preference::WasActive => self.first_free(task, &task.was_active),
+            Preference::HasState => self.first_free(task, &task.has_state),
+            Preference::LeastLoaded => self.least_loaded(task),
+        }
+    }
+
+    fn place(&mut self, task: &mut Placement, member: MemberIndex) {
         self.ranks.remove(&self.rank_in_process_of(member));
-        let (first, load) = &mut self.members[member];
-        let process = self.processes.entry(*first).or_default();
+        let Member { process, load } = &mut self.members[member];
+        let process = self.processes.entry(*process).or_default();
         process.by_load.remove(&(*load, member));
         *load += 1;
         process.by_load.insert((*load, member));
         process.tasks += 1;
-        self.spare = self.spare.saturating_sub(usize::from(*load > self.quota));
+        if *load > self.quota {
+            self.spare = self.spare.saturating_sub(1);
+        }
         self.ranks.insert(self.rank_in_process_of(member));
         task.chosen.push(member);
     }
 
     /// The first of `members` that has room, and whose process does not run the task yet.
-    fn first_free(&self, task: &Placement, members: &[usize]) -> Option<usize> {
+    fn first_free(&self, task: &Placement, members: &[MemberIndex]) -> Option<MemberIndex> {
         members
             .iter()
             .copied()
-            .find(|it| self.has_room(*it) && !self.runs_in_process(&task.chosen, *it))
+            .find(|member| self.has_room(*member) && !self.runs_in_process(&task.chosen, *member))
     }
 
     /// Of the members that may run the task, one with the fewest tasks; if possible, one in a
     /// process that has the task's state.
-    fn least_loaded(&self, task: &Placement) -> Option<usize> {
+    fn least_loaded(&self, task: &Placement) -> Option<MemberIndex> {
         let is_allowed = |rank: &Rank| !self.runs_in_process(&task.chosen, rank.member);
         let lowest = self.ranks.iter().copied().find(is_allowed)?;
         let with_state = task.was_active.iter().chain(&task.has_state);
@@ -123,40 +180,27 @@ impl Plan {
     }
 }
 
-/// The target of each candidate, of which there is at least one. `tasks` are active, sorted, and
-/// come with whether they have state.
+/// Returns the target of each candidate. There must be at least one candidate, and `tasks` must be
+/// sorted.
 pub(super) fn assign(
-    tasks: &[(Task, bool)],
+    tasks: &[TaskSpec],
     candidates: &[Candidate<'_>],
     standbys: usize,
 ) -> Vec<Tasks> {
     let mut plan = Plan::new(candidates);
-    let mut placements = history(tasks, candidates);
-    let stateful = tasks.iter().filter(|(_, has_state)| *has_state).count();
+    let mut placements = previous_placements(tasks, candidates);
+    // First, place the active tasks.
+    plan.make_room(tasks.len());
+    plan.fill(tasks, &mut placements, 1);
+
+    // Then add the standbys, each of which needs a process of its own.
     let standbys = standbys.min(plan.processes.len() - 1);
-    let mut by_partition = Vec::from_iter(0..tasks.len());
-    by_partition.sort_unstable_by_key(|at| (tasks[*at].0.partition, *at));
-    // First the active tasks, then the standbys.
-    for (count, copies) in [(tasks.len(), 1), (stateful * standbys, 1 + standbys)] {
-        plan.make_room(count);
-        for pass in 0..3 {
-            for (at, interleaved) in by_partition.iter().enumerate() {
-                // Either way, each member ends up with a part of every subtopology.
-                let at = if pass < 2 { *interleaved } else { at };
-                let (task, has_state) = (&mut placements[at], tasks[at].1);
-                for _ in task.chosen.len()..if has_state { copies } else { 1 } {
-                    let member = match pass {
-                        0 => plan.first_free(task, &task.was_active),
-                        1 => plan.first_free(task, &task.has_state),
-                        _ => plan.least_loaded(task),
-                    };
-                    plan.place(task, member);
-                }
-            }
-        }
-    }
+    let stateful = tasks.iter().filter(|spec| spec.is_stateful).count();
+    plan.make_room(stateful * standbys);
+    plan.fill(tasks, &mut placements, 1 + standbys);
+
     let mut targets = vec![Tasks::new(); candidates.len()];
-    for ((task, _), placement) in tasks.iter().zip(placements) {
+    for (TaskSpec { task, .. }, placement) in tasks.iter().zip(placements) {
         let roles = std::iter::once(Role::Active).chain(std::iter::repeat(Role::Standby));
         for (member, role) in placement.chosen.into_iter().zip(roles) {
             targets[member].insert(Task { role, ..task.clone() });
@@ -165,23 +209,24 @@ pub(super) fn assign(
     targets
 }
 
-fn history(tasks: &[(Task, bool)], candidates: &[Candidate<'_>]) -> Vec<Placement> {
+/// Finds for each task the members that have run it or have its state.
+fn previous_placements(tasks: &[TaskSpec], candidates: &[Candidate<'_>]) -> Vec<Placement> {
     let mut positions = BTreeMap::new();
-    positions.extend(tasks.iter().map(|(task, _)| task.clone()).zip(0_usize..));
+    positions.extend(tasks.iter().map(|spec| spec.task.clone()).zip(0_usize..));
     let find = |id: &str, partition| positions.get(&Role::Active.task(id, partition)).copied();
     let mut placements = vec![Placement::default(); tasks.len()];
     for (member, candidate) in candidates.iter().enumerate() {
         for task in candidate.previous {
             match (find(&task.subtopology, task.partition), task.role) {
-                (Some(at), Role::Active) => placements[at].was_active.push(member),
-                (Some(at), Role::Standby) => placements[at].has_state.insert(0, member),
+                (Some(index), Role::Active) => placements[index].was_active.push(member),
+                (Some(index), Role::Standby) => placements[index].has_state.insert(0, member),
                 (None, _) => {}
             }
         }
-        for at in
-            candidate.local_state.iter().filter_map(|it| find(&it.subtopology_id, it.partition))
-        {
-            placements[at].has_state.push(member);
+        for reported in candidate.local_state {
+            if let Some(index) = find(&reported.subtopology_id, reported.partition) {
+                placements[index].has_state.push(member);
+            }
         }
     }
     placements

@@ -9,10 +9,13 @@ use protocol::messages::streams_group_describe_response::{
 use protocol::messages::streams_group_heartbeat_response::{
     self as heartbeat, EndpointToPartitions, TopicPartition,
 };
-use protocol::messages::{StreamsGroupHeartbeatResponse, streams_group_topology_value as stored};
+use protocol::messages::{
+    StreamsGroupHeartbeatResponse, streams_group_heartbeat_request as sent,
+    streams_group_topology_value as stored,
+};
 
 use super::topology::{self, Layout, inputs};
-use super::{Role, Streams, StreamsGroup, Task, assignor};
+use super::{Endpoints, Role, Streams, StreamsGroup, Task, assignor};
 use crate::groups::modern::records::value;
 use crate::groups::modern::topics::{existing, hash_bytes};
 use crate::groups::modern::{GroupKind, MemberOf, Refusal};
@@ -38,7 +41,7 @@ impl GroupMachine {
             members: group
                 .members()
                 .iter()
-                .map(|(id, it)| group.describe_member(id, it))
+                .map(|(id, member)| group.describe_member(id, member))
                 .collect(),
             assignor_name: Some(assignor::NAME.to_owned()),
             ..DescribedGroup::default()
@@ -48,24 +51,39 @@ impl GroupMachine {
 
 fn describe_topology(cx: &Context<'_>, topology: &topology::Topology) -> Topology {
     let sizes = Layout::of(topology, &existing(cx, topology::required_topics(topology))).sizes;
-    let topic = |it: stored::TopicInfo| {
-        let configs =
-            it.topic_configs.into_iter().map(|it| KeyValue { key: it.key, value: it.value });
+    let describe_topic = |topic: stored::TopicInfo| {
+        let configs = topic
+            .topic_configs
+            .into_iter()
+            .map(|config| KeyValue { key: config.key, value: config.value });
         TopicInfo {
-            partitions: *sizes.get(&it.name).unwrap_or(&it.partitions),
-            name: it.name,
-            replication_factor: it.replication_factor,
+            partitions: *sizes.get(&topic.name).unwrap_or(&topic.partitions),
+            name: topic.name,
+            replication_factor: topic.replication_factor,
             topic_configs: configs.collect(),
         }
     };
-    let subtopologies = topology.subtopologies.iter().cloned().map(|it| Subtopology {
-        subtopology_id: it.subtopology_id,
-        source_topics: it.source_topics,
-        repartition_sink_topics: it.repartition_sink_topics,
-        state_changelog_topics: it.state_changelog_topics.into_iter().map(topic).collect(),
-        repartition_source_topics: it.repartition_source_topics.into_iter().map(topic).collect(),
+    let subtopologies = topology.subtopologies.iter().cloned().map(|subtopology| Subtopology {
+        subtopology_id: subtopology.subtopology_id,
+        source_topics: subtopology.source_topics,
+        repartition_sink_topics: subtopology.repartition_sink_topics,
+        state_changelog_topics: subtopology
+            .state_changelog_topics
+            .into_iter()
+            .map(describe_topic)
+            .collect(),
+        repartition_source_topics: subtopology
+            .repartition_source_topics
+            .into_iter()
+            .map(describe_topic)
+            .collect(),
     });
     Topology { epoch: topology.epoch, subtopologies: Some(subtopologies.collect()) }
+}
+
+fn describe_offset(reported: sent::TaskOffset) -> TaskOffset {
+    let sent::TaskOffset { subtopology_id, partition, offset } = reported;
+    TaskOffset { subtopology_id, partition, offset }
 }
 
 fn assignment<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Assignment {
@@ -84,16 +102,9 @@ fn assignment<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Assignment {
 impl StreamsGroup {
     fn describe_member(&self, id: &str, member: &MemberOf<Streams>) -> Member {
         let profile = member.profile.clone();
-        let offsets = self.protocol.task_offsets.get(id).cloned().unwrap_or_default();
-        let [task_offsets, task_end_offsets] = offsets.map(|list| {
-            Vec::from_iter(list.into_iter().map(|it| TaskOffset {
-                subtopology_id: it.subtopology_id,
-                partition: it.partition,
-                offset: it.offset,
-            }))
-        });
+        let reported = self.protocol.task_offsets.get(id).cloned().unwrap_or_default();
         let tags =
-            profile.client_tags.into_iter().map(|it| KeyValue { key: it.key, value: it.value });
+            profile.client_tags.into_iter().map(|tag| KeyValue { key: tag.key, value: tag.value });
         Member {
             member_id: id.to_owned(),
             member_epoch: member.progress.epoch,
@@ -105,58 +116,63 @@ impl StreamsGroup {
             process_id: profile.process_id,
             user_endpoint: profile
                 .user_endpoint
-                .map(|it| Endpoint { host: it.host, port: it.port }),
+                .map(|endpoint| Endpoint { host: endpoint.host, port: endpoint.port }),
             client_tags: tags.collect(),
-            task_offsets,
-            task_end_offsets,
+            task_offsets: reported.offsets.into_iter().map(describe_offset).collect(),
+            task_end_offsets: reported.end_offsets.into_iter().map(describe_offset).collect(),
             assignment: assignment(member.progress.assigned.keys()),
             target_assignment: assignment(member.target.iter()),
             is_classic: false,
         }
     }
 
-    /// The epoch of the endpoints, and their list unless it has the epoch `known`. Members only
-    /// echo that number. It is a hash, so that it means the same at the next coordinator.
-    pub(super) fn endpoints_since(
-        &mut self,
-        known: i32,
-    ) -> (i32, Option<Vec<EndpointToPartitions>>) {
-        let cached = self.protocol.endpoints.take().filter(|_| self.changed.is_empty());
-        let current = cached.unwrap_or_else(|| {
-            let list = Vec::from_iter(self.members().values().filter_map(|it| self.endpoint(it)));
-            let message = StreamsGroupHeartbeatResponse {
-                partitions_by_user_endpoint: Some(list.clone()),
-                ..Default::default()
-            };
-            let hash = hash_bytes(&value(&message)).rem_euclid(i32::MAX.into()) + 1;
-            (if list.is_empty() { 0 } else { i32::try_from(hash).unwrap_or(1) }, list)
-        });
-        let (epoch, list) = self.protocol.endpoints.insert(current);
-        (*epoch, (*epoch != known).then(|| list.clone()))
+    /// The current endpoints, from the cache unless the group has changed.
+    pub(super) fn endpoints(&mut self) -> &Endpoints {
+        let current = match self.protocol.endpoints.take() {
+            Some(cached) if self.changed.is_empty() => cached,
+            Some(_) | None => self.list_endpoints(),
+        };
+        self.protocol.endpoints.insert(current)
+    }
+
+    fn list_endpoints(&self) -> Endpoints {
+        let list: Vec<_> =
+            self.members().values().filter_map(|member| self.endpoint(member)).collect();
+        if list.is_empty() {
+            return Endpoints { epoch: 0, list };
+        }
+        let message = StreamsGroupHeartbeatResponse {
+            partitions_by_user_endpoint: Some(list.clone()),
+            ..Default::default()
+        };
+        let positive_hash = hash_bytes(&value(&message)).rem_euclid(i32::MAX.into()) + 1;
+        Endpoints { epoch: i32::try_from(positive_hash).unwrap_or(1), list }
     }
 
     fn endpoint(&self, member: &MemberOf<Streams>) -> Option<EndpointToPartitions> {
         let endpoint = member.profile.user_endpoint.clone()?;
-        let partitions = |role: Role| {
-            let mut topics = Vec::new();
-            for (id, tasks) in role.list(member.progress.assigned.keys()) {
-                for topic in
-                    topology::find(&self.protocol.topology, &id).into_iter().flat_map(inputs)
-                {
-                    let size = self.protocol.layout.sizes.get(topic);
-                    let existing = tasks.iter().copied().take_while(|it| Some(it) < size);
-                    let partitions = Vec::from_iter(existing);
-                    if !partitions.is_empty() {
-                        topics.push(TopicPartition { topic: topic.clone(), partitions });
-                    }
-                }
-            }
-            topics
-        };
         Some(EndpointToPartitions {
             user_endpoint: heartbeat::Endpoint { host: endpoint.host, port: endpoint.port },
-            active_partitions: partitions(Role::Active),
-            standby_partitions: partitions(Role::Standby),
+            active_partitions: self.input_partitions(member, Role::Active),
+            standby_partitions: self.input_partitions(member, Role::Standby),
         })
+    }
+
+    /// The partitions that are read by a member's tasks with this role.
+    fn input_partitions(&self, member: &MemberOf<Streams>, role: Role) -> Vec<TopicPartition> {
+        let mut topics = Vec::new();
+        for (id, tasks) in role.list(member.progress.assigned.keys()) {
+            let Some(subtopology) = topology::find(&self.protocol.topology, &id) else { continue };
+            for topic in inputs(subtopology) {
+                let Some(size) = self.protocol.layout.sizes.get(topic) else { continue };
+                // An input can have fewer partitions than its subtopology has tasks.
+                let partitions: Vec<_> =
+                    tasks.iter().copied().take_while(|index| index < size).collect();
+                if !partitions.is_empty() {
+                    topics.push(TopicPartition { topic: topic.clone(), partitions });
+                }
+            }
+        }
+        topics
     }
 }

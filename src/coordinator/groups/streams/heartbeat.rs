@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
+use protocol::messages::streams_group_heartbeat_request::TaskOffset;
 use protocol::messages::streams_group_heartbeat_response::{Status, TaskIds};
 use protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use protocol::messages::{
@@ -14,7 +15,7 @@ use super::topology::{self, Topology};
 use super::{Profile, Role, StatusCode, StreamsGroup, Tasks};
 use crate::groups::modern::member::{JOIN_EPOCH, Partitions, SAME_TIMEOUT};
 use crate::groups::modern::records::{Key, check_size};
-use crate::groups::modern::sessions::Sender;
+use crate::groups::modern::sessions::{Sender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
 use crate::groups::modern::{GroupKind, Refusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups, StreamsHeartbeat};
@@ -40,26 +41,26 @@ impl StreamsHeartbeat {
 
     /// Checks what does not depend on the group.
     fn validate(&self) -> Result<(), Refusal> {
-        let (request, is_join) = (&self.request, self.request.member_epoch == JOIN_EPOCH);
+        self.sender().validate()?;
+        let request = &self.request;
+        let is_join = request.member_epoch == JOIN_EPOCH;
         let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-        self.sender().validate(&[
-            (
-                is_join && request.rebalance_timeout_ms == SAME_TIMEOUT,
-                "A member that joins must give its RebalanceTimeoutMs.",
-            ),
-            (
-                is_join && !lists.iter().all(|it| it.as_ref().is_some_and(Vec::is_empty)),
-                "A member that joins must give empty lists of tasks.",
-            ),
-            (
-                is_join != request.topology.is_some(),
-                "A member must give its Topology when it joins, and only then.",
-            ),
-            (
-                lists.iter().any(|it| it.is_some() != lists[0].is_some()),
-                "A member must give all three lists of tasks, or none.",
-            ),
-        ])
+        invalid_if(
+            is_join && request.rebalance_timeout_ms == SAME_TIMEOUT,
+            "A member that joins must give its RebalanceTimeoutMs.",
+        )?;
+        invalid_if(
+            is_join && !lists.iter().all(|list| list.as_ref().is_some_and(Vec::is_empty)),
+            "A member that joins must give empty lists of tasks.",
+        )?;
+        invalid_if(
+            is_join != request.topology.is_some(),
+            "A member must give its Topology when it joins, and only then.",
+        )?;
+        invalid_if(
+            lists.iter().any(|list| list.is_some() != request.active_tasks.is_some()),
+            "A member must give all three lists of tasks, or none.",
+        )
     }
 
     /// The sender's profile: fields that the request leaves out stay as they were.
@@ -70,21 +71,27 @@ impl StreamsHeartbeat {
             rack_id: None,
             ..Profile::default()
         });
-        let endpoint =
-            request.user_endpoint.clone().map(|it| Endpoint { host: it.host, port: it.port });
+        let endpoint = request
+            .user_endpoint
+            .clone()
+            .map(|endpoint| Endpoint { host: endpoint.host, port: endpoint.port });
         let tags = request.client_tags.clone().map(|tags| {
-            tags.into_iter().map(|it| KeyValue { key: it.key, value: it.value }).collect()
+            tags.into_iter().map(|tag| KeyValue { key: tag.key, value: tag.value }).collect()
         });
-        let timeout = Some(request.rebalance_timeout_ms).filter(|it| *it != SAME_TIMEOUT);
+        // Only a member that joins sends a topology, and it does not inherit an endpoint.
+        let old_endpoint = if topology.is_some() { None } else { old.user_endpoint };
         Profile {
             instance_id: request.instance_id.clone().or(old.instance_id),
             rack_id: request.rack_id.clone().or(old.rack_id),
             client_id: self.client.id.clone(),
             client_host: self.client.host.clone(),
-            rebalance_timeout_ms: timeout.unwrap_or(old.rebalance_timeout_ms),
-            topology_epoch: topology.map_or(old.topology_epoch, |it| it.epoch),
+            rebalance_timeout_ms: match request.rebalance_timeout_ms {
+                SAME_TIMEOUT => old.rebalance_timeout_ms,
+                timeout_ms => timeout_ms,
+            },
+            topology_epoch: topology.map_or(old.topology_epoch, |topology| topology.epoch),
             process_id: request.process_id.clone().unwrap_or(old.process_id),
-            user_endpoint: endpoint.or(old.user_endpoint.filter(|_| topology.is_none())),
+            user_endpoint: endpoint.or(old_endpoint),
             client_tags: tags.unwrap_or(old.client_tags),
         }
     }
@@ -133,12 +140,13 @@ impl Groups {
     ) -> Result<GroupResponse, Refusal> {
         heartbeat.validate()?;
         let topology = heartbeat.request.topology.take().map(topology::accept).transpose()?;
-        let sender @ Sender { group_id, id, instance_id, epoch, .. } = heartbeat.sender();
-        let known = self
-            .streams
-            .get(group_id)
-            .and_then(|it| Some(&it.predecessor(id, instance_id)?.profile));
-        let (profile, is_new) = (heartbeat.profile(known, topology.as_ref()), known.is_none());
+        let sender = heartbeat.sender();
+        let Sender { group_id, id, instance_id, epoch, .. } = sender;
+        let member =
+            self.streams.get(group_id).and_then(|group| group.predecessor(id, instance_id));
+        let is_new = member.is_none();
+        let known = member.map(|member| &member.profile);
+        let profile = heartbeat.profile(known, topology.as_ref());
         if known != Some(&profile) {
             check_size(&profile)?;
         }
@@ -161,8 +169,8 @@ impl Groups {
         Ok(GroupResponse::StreamsHeartbeat(response, group.protocol.layout.missing.clone()))
     }
 
-    /// Compares a topology with the group's, or creates the group. It takes the place and the
-    /// offsets of a classic group without members.
+    /// Compares a joining member's topology with the group's, and creates the group if necessary.
+    /// A new group replaces an empty classic group with the same id, and keeps its offsets.
     fn join_with(&mut self, group_id: &str, topology: Topology) -> Result<(), Refusal> {
         if self.modern(group_id).is_none() && !self.has_members(group_id) {
             self.insert(StreamsGroup::new(group_id));
@@ -170,7 +178,8 @@ impl Groups {
         let Some(group) = self.streams.get_mut(group_id) else { return Ok(()) };
         let known = &group.protocol.topology;
         if *known == Topology::default() {
-            (group.protocol.topology, group.hashed_version) = (topology, None);
+            group.protocol.topology = topology;
+            group.hashed_version = None;
             group.changed.insert(Key::Topics);
         } else if topology.epoch >= known.epoch && topology != *known {
             let message = "Topology updates are not supported yet. Use a new application.id, or \
@@ -188,8 +197,10 @@ impl StreamsGroup {
         heartbeat: &StreamsHeartbeat,
         profile: Profile,
     ) -> Result<Response, Refusal> {
-        let (request, owned) = (&heartbeat.request, heartbeat.owned(&self.protocol.topology)?);
-        let (id, settings) = (&request.member_id, cx.metadata.streams_settings(&self.id));
+        let request = &heartbeat.request;
+        let id = &request.member_id;
+        let owned = heartbeat.owned(&self.protocol.topology)?;
+        let settings = cx.metadata.streams_settings(&self.id);
         self.identify(cx, heartbeat.sender(), owned.as_ref())?;
         if self.is_empty() {
             self.protocol.started_at = Some(cx.now);
@@ -202,17 +213,20 @@ impl StreamsGroup {
 
         let before = self.members()[id].progress.clone();
         self.reconcile(cx, id, owned.as_ref());
-        let is_news = self.end_heartbeat(cx, id, request.member_epoch, &before);
-        let (endpoint_information_epoch, partitions_by_user_endpoint) =
-            self.endpoints_since(request.endpoint_information_epoch);
+        let needs_assignment = self.end_heartbeat(cx, id, request.member_epoch, &before);
+        let endpoints = self.endpoints();
+        let endpoint_information_epoch = endpoints.epoch;
+        let needs_endpoints = endpoints.epoch != request.endpoint_information_epoch;
+        let partitions_by_user_endpoint = needs_endpoints.then(|| endpoints.list.clone());
         let member = &self.members()[id];
         let assigned = || member.progress.assigned.keys();
         // A member that reports other tasks may have missed a response. Unless it has to revoke
         // some, it can wait for the assignment that is about to follow.
         let can_wait = delay.is_some() && member.progress.revoking.is_empty();
-        let is_mistaken = owned.is_some_and(|owned| !assigned().eq(&owned));
-        let is_news =
-            is_news || member.progress.epoch != before.epoch || (is_mistaken && !can_wait);
+        let reports_other_tasks = owned.is_some_and(|owned| !assigned().eq(&owned));
+        let needs_assignment = needs_assignment
+            || member.progress.epoch != before.epoch
+            || (reports_other_tasks && !can_wait);
         let list = |role: Role| {
             role.list(assigned())
                 .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
@@ -230,9 +244,9 @@ impl StreamsGroup {
             task_offset_interval_ms: settings.task_offset_interval_ms,
             acceptable_recovery_lag: settings.acceptable_recovery_lag,
             status: Some(self.status(&member.profile, delay, tags)),
-            active_tasks: is_news.then(|| list(Role::Active)),
-            standby_tasks: is_news.then(|| list(Role::Standby)),
-            warmup_tasks: is_news.then(Vec::new),
+            active_tasks: needs_assignment.then(|| list(Role::Active)),
+            standby_tasks: needs_assignment.then(|| list(Role::Standby)),
+            warmup_tasks: needs_assignment.then(Vec::new),
             endpoint_information_epoch,
             partitions_by_user_endpoint,
             ..Response::default()
@@ -242,29 +256,40 @@ impl StreamsGroup {
     /// Stores a profile, and returns whether the target assignment depends on the change.
     fn update_member(&mut self, id: &str, new: Profile) -> bool {
         let known = self.members().get(id);
-        let has_moved = known.is_none_or(|it| it.profile.process_id != new.process_id);
-        if let Some(member) = known.filter(|it| has_moved && it.progress.epoch == JOIN_EPOCH) {
+        let has_new_process =
+            known.is_none_or(|member| member.profile.process_id != new.process_id);
+        if has_new_process
+            && let Some(member) = known
+            && member.progress.epoch == JOIN_EPOCH
+        {
             // A static member's new process may already run the tasks that it has inherited.
             let mut progress = member.progress.clone();
             progress.assigned.clear();
             self.set_progress(id, progress);
         }
         self.set_profile(id, new);
-        has_moved
+        has_new_process
     }
 
+    /// Remembers the task offsets in a heartbeat, which show where the state of tasks is.
     fn note_offsets(&mut self, request: &Request) {
         if request.member_epoch == JOIN_EPOCH {
             self.drop_stale_reports();
         }
         let topology = &self.protocol.topology;
-        let kept = self.protocol.task_offsets.entry(request.member_id.clone()).or_default();
-        for (kept, sent) in kept.iter_mut().zip([&request.task_offsets, &request.task_end_offsets])
-        {
-            let Some(sent) = sent else { continue };
-            let valid =
-                sent.iter().filter(|it| topology::find(topology, &it.subtopology_id).is_some());
-            *kept = valid.take(TASK_OFFSETS_MAX).cloned().collect();
+        let valid = |sent: &[TaskOffset]| -> Vec<TaskOffset> {
+            sent.iter()
+                .filter(|task| topology::find(topology, &task.subtopology_id).is_some())
+                .take(TASK_OFFSETS_MAX)
+                .cloned()
+                .collect()
+        };
+        let reported = self.protocol.task_offsets.entry(request.member_id.clone()).or_default();
+        if let Some(sent) = &request.task_offsets {
+            reported.offsets = valid(sent);
+        }
+        if let Some(sent) = &request.task_end_offsets {
+            reported.end_offsets = valid(sent);
         }
     }
 
@@ -274,33 +299,41 @@ impl StreamsGroup {
         }
     }
 
-    fn status(&self, of: &Profile, delay: Option<&str>, tags: &[String]) -> Vec<Status> {
-        let mut all = Vec::new();
-        let (own, current) = (of.topology_epoch, self.protocol.topology.epoch);
+    /// The conditions to report to a member. `delay` names the setting that delays the assignment,
+    /// if one does.
+    fn status(
+        &self,
+        profile: &Profile,
+        delay: Option<&str>,
+        required_tags: &[String],
+    ) -> Vec<Status> {
+        let mut statuses = Vec::new();
+        let own = profile.topology_epoch;
+        let current = self.protocol.topology.epoch;
         if own < current {
             let detail = format!("The member has topology epoch {own}, and its group {current}.");
-            all.push(StatusCode::StaleTopology.with(detail));
+            statuses.push(StatusCode::StaleTopology.with(detail));
         }
         if let Some(setting) = delay {
-            all.push(
+            statuses.push(
                 StatusCode::AssignmentDelayed
                     .with(format!("The assignment waits for the {setting}.")),
             );
         }
-        all.extend(self.protocol.layout.fault.clone());
+        statuses.extend(self.protocol.layout.fault.clone());
         if let Some(id) = &self.protocol.shutdown_by {
             let detail = format!("Member {id} has failed, and shuts down the whole application.");
-            all.push(StatusCode::ShutdownApplication.with(detail));
+            statuses.push(StatusCode::ShutdownApplication.with(detail));
         }
-        let mut missing = tags.to_vec();
+        let mut missing = required_tags.to_vec();
         if !missing.is_empty() {
-            let given = BTreeSet::from_iter(of.client_tags.iter().map(|tag| &tag.key));
+            let given = BTreeSet::from_iter(profile.client_tags.iter().map(|tag| &tag.key));
             missing.retain(|tag| !given.contains(tag));
         }
         if !missing.is_empty() {
             let detail = format!("Set client.tag.NAME for these names: {}.", missing.join(", "));
-            all.push(StatusCode::MissingClientTags.with(detail));
+            statuses.push(StatusCode::MissingClientTags.with(detail));
         }
-        all
+        statuses
     }
 }

@@ -1,4 +1,4 @@
-//! The values of a streams group's records.
+//! Encodes and replays the records of a streams group whose layout differs from other groups'.
 
 use bytes::Bytes;
 use protocol::messages::streams_group_current_member_assignment_value::TaskIds;
@@ -14,10 +14,10 @@ use crate::groups::modern::member::{Held, MemberState, Progress};
 use crate::groups::modern::records::{Key, Stored, value};
 use crate::machine::UnreadableRecord;
 
-/// The validated topology epoch of a group whose topics do not fit.
+/// The validated topology epoch of a group whose topics do not match its topology.
 const NOT_VALIDATED: i32 = -1;
 
-/// In streams groups, the states of members are numbered from here.
+/// Kafka numbers the states of members from 1 in streams groups, but from 0 in other groups.
 const FIRST_STATE: i8 = 1;
 
 pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
@@ -51,10 +51,10 @@ pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
                 member_epoch: progress.epoch,
                 previous_member_epoch: progress.previous_epoch,
                 state: progress.state.code() + FIRST_STATE,
-                active_tasks: stored(Role::Active, &progress.assigned),
-                standby_tasks: stored(Role::Standby, &progress.assigned),
-                active_tasks_pending_revocation: stored(Role::Active, &progress.revoking),
-                standby_tasks_pending_revocation: stored(Role::Standby, &progress.revoking),
+                active_tasks: encode_tasks(Role::Active, &progress.assigned),
+                standby_tasks: encode_tasks(Role::Standby, &progress.assigned),
+                active_tasks_pending_revocation: encode_tasks(Role::Active, &progress.revoking),
+                standby_tasks_pending_revocation: encode_tasks(Role::Standby, &progress.revoking),
                 ..ProgressValue::default()
             })
         }
@@ -70,23 +70,13 @@ pub(super) fn replay(
     match key {
         Key::Epoch => {
             let value: EpochValue = value.read()?;
-            (group.epoch, group.metadata_hash) = (value.epoch, value.metadata_hash);
+            group.epoch = value.epoch;
+            group.metadata_hash = value.metadata_hash;
             group.protocol.is_ready = value.validated_topology_epoch != NOT_VALIDATED;
             group.protocol.assignment_configs = value.last_assignment_configs.unwrap_or_default();
         }
         Key::Topics => group.protocol.topology = value.read()?,
-        Key::Target(id) => {
-            let (value, mut tasks) = (value.read::<TargetValue>()?, Tasks::new());
-            for (role, list) in
-                [(Role::Active, value.active_tasks), (Role::Standby, value.standby_tasks)]
-            {
-                for it in list {
-                    tasks
-                        .extend(it.partitions.iter().map(|at| role.task(&it.subtopology_id, *at)));
-                }
-            }
-            group.set_target(&id, tasks);
-        }
+        Key::Target(id) => group.set_target(&id, decode_target(value.read()?)),
         Key::Progress(id) => {
             let value: ProgressValue = value.read()?;
             let epoch = value.member_epoch;
@@ -94,8 +84,8 @@ pub(super) fn replay(
                 epoch,
                 previous_epoch: value.previous_member_epoch,
                 state: MemberState::from_code(value.state.wrapping_sub(FIRST_STATE)),
-                assigned: loaded(&value.active_tasks, &value.standby_tasks, epoch),
-                revoking: loaded(
+                assigned: decode_tasks(&value.active_tasks, &value.standby_tasks, epoch),
+                revoking: decode_tasks(
                     &value.active_tasks_pending_revocation,
                     &value.standby_tasks_pending_revocation,
                     epoch,
@@ -108,25 +98,38 @@ pub(super) fn replay(
     Ok(())
 }
 
+fn decode_target(value: TargetValue) -> Tasks {
+    let mut tasks = Tasks::new();
+    for (role, list) in [(Role::Active, value.active_tasks), (Role::Standby, value.standby_tasks)]
+    {
+        for target::TaskIds { subtopology_id, partitions } in list {
+            tasks.extend(partitions.iter().map(|index| role.task(&subtopology_id, *index)));
+        }
+    }
+    tasks
+}
+
 /// Only active tasks commit offsets, so only their epochs are stored.
-fn stored(role: Role, held: &Held<Task>) -> Vec<TaskIds> {
+fn encode_tasks(role: Role, held: &Held<Task>) -> Vec<TaskIds> {
     let entries = role.list(held.keys()).map(|(subtopology_id, partitions)| {
-        let epochs = partitions.iter().map(|at| held[&role.task(&subtopology_id, *at)]);
-        let assignment_epochs = Some(epochs.filter(|_| role == Role::Active).collect());
-        TaskIds { subtopology_id, partitions, assignment_epochs }
+        let epoch_of = |index: &i32| held[&role.task(&subtopology_id, *index)];
+        let epochs = match role {
+            Role::Active => partitions.iter().map(epoch_of).collect(),
+            Role::Standby => Vec::new(),
+        };
+        TaskIds { subtopology_id, partitions, assignment_epochs: Some(epochs) }
     });
     entries.collect()
 }
 
-fn loaded(active: &[TaskIds], standby: &[TaskIds], member_epoch: i32) -> Held<Task> {
+/// A task without a stored epoch counts as assigned in `member_epoch`.
+fn decode_tasks(active: &[TaskIds], standby: &[TaskIds], member_epoch: i32) -> Held<Task> {
     let mut held = Held::new();
     for (role, list) in [(Role::Active, active), (Role::Standby, standby)] {
-        for it in list {
-            let epochs = it.assignment_epochs.iter().flatten().copied();
-            let epochs = epochs.chain(std::iter::repeat(member_epoch.max(0)));
-            held.extend(
-                it.partitions.iter().map(|at| role.task(&it.subtopology_id, *at)).zip(epochs),
-            );
+        for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
+            let tasks = partitions.iter().map(|index| role.task(subtopology_id, *index));
+            let stored_epochs = assignment_epochs.iter().flatten().copied();
+            held.extend(tasks.zip(stored_epochs.chain(std::iter::repeat(member_epoch.max(0)))));
         }
     }
     held

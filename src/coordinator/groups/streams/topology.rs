@@ -11,7 +11,7 @@ use protocol::messages::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 
-use super::{Role, StatusCode, Task};
+use super::{Role, StatusCode, TaskSpec};
 use crate::groups::modern::Refusal;
 use crate::groups::modern::records::check_size;
 use crate::groups::modern::topics::Topics;
@@ -21,33 +21,83 @@ const TASKS_MAX: i64 = 50_000;
 const SUBTOPOLOGIES_MAX: usize = 2_000;
 const ID_BYTES_MAX: usize = 64;
 
-/// The partitions of all inputs. Heartbeats list them by endpoint.
+/// The limit for the partitions of all inputs together, which heartbeat responses have to list.
 const INPUT_PARTITIONS_MAX: i64 = 100_000;
 
-/// Topics named in a status; the rest are counted.
+/// How many topics a status names. It only counts the others.
 const NAMED_MAX: usize = 3;
 
 /// The number of partitions of each topic.
 type Sizes = BTreeMap<String, i32>;
 
+/// What is wrong with a subtopology. Each text continues "Subtopology ID".
+#[derive(Debug, thiserror::Error)]
+enum SubtopologyFault {
+    #[error("is listed twice")]
+    Repeated,
+    #[error("has no source topics")]
+    NoInput,
+    #[error("lists a source topic twice")]
+    RepeatedInput,
+    #[error("sets the number of partitions of a changelog topic")]
+    FixedChangelogSize,
+    #[error("has a repartition topic with a negative number of partitions")]
+    NegativeRepartitionSize,
+    #[error("has a copartition group with an index out of range")]
+    InvalidCopartitionIndex,
+}
+
+/// Why the topics' numbers of partitions do not suit a topology.
+#[derive(Debug, thiserror::Error)]
+enum PartitioningError {
+    #[error("The topology has {0} tasks; the limit is {TASKS_MAX}.")]
+    TooManyTasks(i64),
+    #[error("The topology reads {0} partitions; the limit is {INPUT_PARTITIONS_MAX}.")]
+    TooManyInputs(i64),
+    #[error("Topic {name} has {found} partitions, but needs {needed}.")]
+    WrongSize { name: String, found: i32, needed: i32 },
+    #[error(
+        "Topics {first} and {second} are joined, so they need the same number of partitions, but \
+         have {first_size} and {second_size}."
+    )]
+    UnequalJoin { first: String, first_size: i32, second: String, second_size: i32 },
+}
+
+impl From<PartitioningError> for Status {
+    fn from(error: PartitioningError) -> Status {
+        StatusCode::IncorrectlyPartitionedTopics.with(error.to_string())
+    }
+}
+
+/// A topic of a copartition group.
+struct JoinedTopic<'a> {
+    name: &'a String,
+    /// False if the coordinator may choose the number of partitions.
+    has_fixed_size: bool,
+}
+
 /// The topics that a subtopology reads.
-pub(super) fn inputs(of: &Subtopology) -> impl Iterator<Item = &String> {
-    of.source_topics.iter().chain(of.repartition_source_topics.iter().map(|it| &it.name))
-}
-
-fn internal_topics(of: &Topology) -> impl Iterator<Item = &TopicInfo> {
-    of.subtopologies
+pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &String> {
+    subtopology
+        .source_topics
         .iter()
-        .flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics))
+        .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
 }
 
-fn source_topics(of: &Topology) -> impl Iterator<Item = &String> {
-    of.subtopologies.iter().flat_map(|it| &it.source_topics)
+fn internal_topics(topology: &Topology) -> impl Iterator<Item = &TopicInfo> {
+    topology.subtopologies.iter().flat_map(|subtopology| {
+        subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
+    })
 }
 
-pub(super) fn required_topics(of: &Topology) -> BTreeSet<&String> {
+fn source_topics(topology: &Topology) -> impl Iterator<Item = &String> {
+    topology.subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics)
+}
+
+pub(super) fn required_topics(topology: &Topology) -> BTreeSet<&String> {
     let mut names = BTreeSet::new();
-    names.extend(source_topics(of).chain(internal_topics(of).map(|it| &it.name)));
+    names
+        .extend(source_topics(topology).chain(internal_topics(topology).map(|topic| &topic.name)));
     names
 }
 
@@ -62,14 +112,15 @@ pub(super) fn readers(topology: &Topology) -> BTreeMap<&String, &String> {
 
 pub(super) fn find<'a>(topology: &'a Topology, id: &str) -> Option<&'a Subtopology> {
     let all = &topology.subtopologies;
-    all.get(all.binary_search_by_key(&id, |it| &it.subtopology_id).ok()?)
+    all.get(all.binary_search_by_key(&id, |subtopology| &subtopology.subtopology_id).ok()?)
 }
 
-/// The topology of a member that joins, as it is stored: sorted by the ids of its subtopologies.
+/// Validates the topology of a joining member, and converts it to the stored form, in which the
+/// subtopologies are sorted by id.
 pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
     let invalid = |message| Refusal(ErrorCode::StreamsInvalidTopology, message);
     let mut all = BTreeMap::new();
-    for subtopology in sent.subtopologies.into_iter().map(stored) {
+    for subtopology in sent.subtopologies.into_iter().map(to_stored) {
         let id = &subtopology.subtopology_id;
         if !subtopology.source_topic_regex.is_empty() {
             let message = "Source topics cannot be given by a regular expression: name them, or \
@@ -80,7 +131,7 @@ pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
             let limit = format!("{SUBTOPOLOGIES_MAX} subtopologies with ids of {ID_BYTES_MAX}");
             return Err(invalid(format!("A topology may have at most {limit} bytes.")));
         }
-        let repeated = all.contains_key(id).then_some("is listed twice");
+        let repeated = all.contains_key(id).then_some(SubtopologyFault::Repeated);
         if let Some(fault) = fault_of(&subtopology).or(repeated) {
             return Err(invalid(format!("Subtopology {id} {fault}.")));
         }
@@ -88,77 +139,93 @@ pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
     }
     let topology = Topology { epoch: sent.epoch, subtopologies: all.into_values().collect() };
     check_size(&topology)?;
+    // With any size for the source topics, exactly the reachable topics get a size.
     let sizes = propagate(&topology, |_| 1);
     if let Some(name) =
-        topology.subtopologies.iter().flat_map(inputs).find(|it| !sizes.contains_key(*it))
+        topology.subtopologies.iter().flat_map(inputs).find(|name| !sizes.contains_key(*name))
     {
         return Err(invalid(format!("No source topic leads to the repartition topic {name}.")));
     }
     Ok(topology)
 }
 
-fn stored(sent: sent::Subtopology) -> Subtopology {
-    let topic = |it: sent::TopicInfo| {
-        let configs =
-            it.topic_configs.into_iter().map(|it| TopicConfig { key: it.key, value: it.value });
+fn to_stored(sent: sent::Subtopology) -> Subtopology {
+    let stored_topic = |topic: sent::TopicInfo| {
+        let configs = topic
+            .topic_configs
+            .into_iter()
+            .map(|config| TopicConfig { key: config.key, value: config.value });
         TopicInfo {
-            name: it.name,
-            partitions: it.partitions,
-            replication_factor: it.replication_factor,
+            name: topic.name,
+            partitions: topic.partitions,
+            replication_factor: topic.replication_factor,
             topic_configs: configs.collect(),
         }
     };
-    let groups = sent.copartition_groups.into_iter().map(|it| CopartitionGroup {
-        source_topics: it.source_topics,
-        source_topic_regex: it.source_topic_regex,
-        repartition_source_topics: it.repartition_source_topics,
+    let groups = sent.copartition_groups.into_iter().map(|group| CopartitionGroup {
+        source_topics: group.source_topics,
+        source_topic_regex: group.source_topic_regex,
+        repartition_source_topics: group.repartition_source_topics,
     });
     Subtopology {
         subtopology_id: sent.subtopology_id,
         source_topics: sent.source_topics,
         source_topic_regex: sent.source_topic_regex,
-        state_changelog_topics: sent.state_changelog_topics.into_iter().map(topic).collect(),
+        state_changelog_topics: sent
+            .state_changelog_topics
+            .into_iter()
+            .map(stored_topic)
+            .collect(),
         repartition_sink_topics: sent.repartition_sink_topics,
-        repartition_source_topics: sent.repartition_source_topics.into_iter().map(topic).collect(),
+        repartition_source_topics: sent
+            .repartition_source_topics
+            .into_iter()
+            .map(stored_topic)
+            .collect(),
         copartition_groups: groups.collect(),
     }
 }
 
-fn fault_of(of: &Subtopology) -> Option<&'static str> {
-    if inputs(of).next().is_none() {
-        Some("has no source topics")
-    } else if BTreeSet::from_iter(inputs(of)).len() < inputs(of).count() {
-        Some("lists a source topic twice")
-    } else if of.state_changelog_topics.iter().any(|it| it.partitions != 0) {
-        Some("sets the number of partitions of a changelog topic")
-    } else if of.repartition_source_topics.iter().any(|it| it.partitions < 0) {
-        Some("has a repartition topic with a negative number of partitions")
-    } else if of.copartition_groups.iter().any(|it| copartitioned(of, it).is_none()) {
-        Some("has a copartition group with an index out of range")
+fn fault_of(subtopology: &Subtopology) -> Option<SubtopologyFault> {
+    if inputs(subtopology).next().is_none() {
+        Some(SubtopologyFault::NoInput)
+    } else if BTreeSet::from_iter(inputs(subtopology)).len() < inputs(subtopology).count() {
+        Some(SubtopologyFault::RepeatedInput)
+    } else if subtopology.state_changelog_topics.iter().any(|topic| topic.partitions != 0) {
+        Some(SubtopologyFault::FixedChangelogSize)
+    } else if subtopology.repartition_source_topics.iter().any(|topic| topic.partitions < 0) {
+        Some(SubtopologyFault::NegativeRepartitionSize)
+    } else if subtopology
+        .copartition_groups
+        .iter()
+        .any(|group| copartitioned(subtopology, group).is_none())
+    {
+        Some(SubtopologyFault::InvalidCopartitionIndex)
     } else {
         None
     }
 }
 
-/// The topics of a copartition group, each with whether its number of partitions is fixed.
+/// The topics of a copartition group; `None` if one of its indexes is out of range.
 fn copartitioned<'a>(
-    of: &'a Subtopology,
+    subtopology: &'a Subtopology,
     group: &CopartitionGroup,
-) -> Option<Vec<(&'a String, bool)>> {
+) -> Option<Vec<JoinedTopic<'a>>> {
     let mut topics = Vec::new();
     for index in &group.source_topics {
-        topics.push((of.source_topics.get(usize::try_from(*index).ok()?)?, true));
+        let name = subtopology.source_topics.get(usize::try_from(*index).ok()?)?;
+        topics.push(JoinedTopic { name, has_fixed_size: true });
     }
     for index in &group.repartition_source_topics {
-        let topic = of.repartition_source_topics.get(usize::try_from(*index).ok()?)?;
-        topics.push((&topic.name, topic.partitions > 0));
+        let topic = subtopology.repartition_source_topics.get(usize::try_from(*index).ok()?)?;
+        topics.push(JoinedTopic { name: &topic.name, has_fixed_size: topic.partitions > 0 });
     }
     Some(topics)
 }
 
 /// A subtopology has a task for each partition of its largest input.
-fn task_count(of: &Subtopology, sizes: &Sizes) -> i32 {
-    inputs(of).filter_map(|name| sizes.get(name)).max().map_or(0, |size| *size)
+fn task_count(subtopology: &Subtopology, sizes: &Sizes) -> i32 {
+    inputs(subtopology).filter_map(|name| sizes.get(name)).max().map_or(0, |size| *size)
 }
 
 /// Unless its size is fixed, a repartition topic has a partition for each task that writes to it.
@@ -169,10 +236,10 @@ fn task_count(of: &Subtopology, sizes: &Sizes) -> i32 {
 fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes {
     let mut sizes = Sizes::new();
     sizes.extend(source_topics(topology).map(|name| (name.clone(), source_size(name))));
-    let fixed = internal_topics(topology).filter(|it| it.partitions > 0);
-    sizes.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
+    let fixed = internal_topics(topology).filter(|topic| topic.partitions > 0);
+    sizes.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
     let mut readers: BTreeMap<&String, Vec<usize>> = BTreeMap::new();
-    // Each is a round and the position of a subtopology.
+    // The pending visits, ordered by round and then by the position of the subtopology.
     let mut turns: BTreeSet<(usize, usize)> = BTreeSet::new();
     for (position, reader) in topology.subtopologies.iter().enumerate() {
         if task_count(reader, &sizes) > 0 {
@@ -190,8 +257,10 @@ fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes
         let count = task_count(writer, &sizes);
         for sink in &writer.repartition_sink_topics {
             sizes.entry(sink.clone()).or_insert(count);
-            let waiting = readers.remove(sink).into_iter().flatten();
-            turns.extend(waiting.map(|reader| (round + usize::from(reader < position), reader)));
+            for reader in readers.remove(sink).unwrap_or_default() {
+                let next_round = if reader < position { round + 1 } else { round };
+                turns.insert((next_round, reader));
+            }
         }
     }
     sizes
@@ -204,6 +273,7 @@ pub(super) struct Layout {
     pub sizes: Sizes,
     /// Why there are no tasks.
     pub fault: Option<Status>,
+    /// The internal topics that have to be created.
     pub missing: Vec<CreatableTopic>,
 }
 
@@ -220,38 +290,17 @@ impl Layout {
             let detail = format!("Source topics {} are missing.", summary(&absent));
             return Err(StatusCode::MissingSourceTopics.with(detail));
         }
-        let misfit = |detail| StatusCode::IncorrectlyPartitionedTopics.with(detail);
-        let (mut sizes, mut tasks) = (propagate(topology, |name| topics[name].1), 0);
-        for subtopology in &topology.subtopologies {
-            copartition(subtopology, &mut sizes).map_err(misfit)?;
-            let count = task_count(subtopology, &sizes);
-            tasks += i64::from(count);
-            for changelog in &subtopology.state_changelog_topics {
-                sizes.entry(changelog.name.clone()).or_insert(count);
-            }
-        }
-        if tasks > TASKS_MAX {
-            return Err(misfit(format!(
-                "The topology has {tasks} tasks; the limit is {TASKS_MAX}."
-            )));
-        }
-        let read = topology.subtopologies.iter().flat_map(inputs).filter_map(|it| sizes.get(it));
-        let read: i64 = read.copied().map(i64::from).sum();
-        if read > INPUT_PARTITIONS_MAX {
-            return Err(misfit(format!(
-                "The topology reads {read} partitions; the limit is {INPUT_PARTITIONS_MAX}."
-            )));
-        }
+        let sizes = required_sizes(topology, topics)?;
         let mut missing = Vec::new();
         for topic in internal_topics(topology) {
-            let (name, size) = (&topic.name, sizes.get(&topic.name).map_or(0, |size| *size));
+            let name = &topic.name;
+            let needed = sizes.get(name).copied().unwrap_or(0);
             match topics.get(name) {
-                Some((_, found)) if *found != size => {
-                    return Err(misfit(format!(
-                        "Topic {name} has {found} partitions, but needs {size}."
-                    )));
+                Some(&(_, found)) if found != needed => {
+                    let name = name.clone();
+                    return Err(PartitioningError::WrongSize { name, found, needed }.into());
                 }
-                None if absent.insert(name) => missing.push(creatable(topic, size)),
+                None if absent.insert(name) => missing.push(creatable(topic, needed)),
                 Some(_) | None => {}
             }
         }
@@ -260,38 +309,71 @@ impl Layout {
         Ok(Layout { sizes, fault, missing })
     }
 
-    /// The active tasks, each with whether it has state.
-    pub(super) fn tasks(&self, topology: &Topology) -> Vec<(Task, bool)> {
+    /// All tasks in sorted order. There are none while the layout has a fault.
+    pub(super) fn tasks(&self, topology: &Topology) -> Vec<TaskSpec> {
+        if self.fault.is_some() {
+            return Vec::new();
+        }
         let mut tasks = Vec::new();
-        for it in topology.subtopologies.iter().filter(|_| self.fault.is_none()) {
-            let task = |index| {
-                (
-                    Role::Active.task(&it.subtopology_id, index),
-                    !it.state_changelog_topics.is_empty(),
-                )
-            };
-            tasks.extend((0..task_count(it, &self.sizes)).map(task));
+        for subtopology in &topology.subtopologies {
+            let is_stateful = !subtopology.state_changelog_topics.is_empty();
+            for partition in 0..task_count(subtopology, &self.sizes) {
+                let task = Role::Active.task(&subtopology.subtopology_id, partition);
+                tasks.push(TaskSpec { task, is_stateful });
+            }
         }
         tasks
     }
 }
 
+/// The number of partitions that each topic must have. All source topics must be in `topics`.
+fn required_sizes(topology: &Topology, topics: &Topics<'_>) -> Result<Sizes, PartitioningError> {
+    let mut sizes = propagate(topology, |name| {
+        let (_, size) = topics[name];
+        size
+    });
+    let mut tasks = 0;
+    for subtopology in &topology.subtopologies {
+        copartition(subtopology, &mut sizes)?;
+        let count = task_count(subtopology, &sizes);
+        tasks += i64::from(count);
+        for changelog in &subtopology.state_changelog_topics {
+            sizes.entry(changelog.name.clone()).or_insert(count);
+        }
+    }
+    if tasks > TASKS_MAX {
+        return Err(PartitioningError::TooManyTasks(tasks));
+    }
+    let all_inputs = topology.subtopologies.iter().flat_map(inputs);
+    let partitions: i64 =
+        all_inputs.filter_map(|name| sizes.get(name)).copied().map(i64::from).sum();
+    if partitions > INPUT_PARTITIONS_MAX {
+        return Err(PartitioningError::TooManyInputs(partitions));
+    }
+    Ok(sizes)
+}
+
 /// Gives topics that are joined the same size: that of the fixed ones, or else of the largest.
-fn copartition(of: &Subtopology, sizes: &mut Sizes) -> Result<(), String> {
-    for topics in of.copartition_groups.iter().filter_map(|it| copartitioned(of, it)) {
-        let ranks = topics
+fn copartition(subtopology: &Subtopology, sizes: &mut Sizes) -> Result<(), PartitioningError> {
+    for group in &subtopology.copartition_groups {
+        let Some(topics) = copartitioned(subtopology, group) else { continue };
+        let deciding = topics
             .iter()
-            .filter_map(|(name, is_fixed)| Some((*is_fixed, *sizes.get(*name)?, *name)));
-        let Some((_, size, model)) = ranks.max() else { continue };
-        for (name, is_fixed) in topics {
-            if let Some(own) = sizes.insert(name.clone(), size)
-                && is_fixed
-                && own != size
+            .filter(|topic| sizes.contains_key(topic.name))
+            .max_by_key(|topic| (topic.has_fixed_size, sizes[topic.name], topic.name));
+        let Some(deciding) = deciding else { continue };
+        let size = sizes[deciding.name];
+        for topic in &topics {
+            if let Some(own_size) = sizes.insert(topic.name.clone(), size)
+                && topic.has_fixed_size
+                && own_size != size
             {
-                return Err(format!(
-                    "Topics {model} and {name} are joined, so they need the same number of \
-                     partitions, but have {size} and {own}."
-                ));
+                return Err(PartitioningError::UnequalJoin {
+                    first: deciding.name.clone(),
+                    first_size: size,
+                    second: topic.name.clone(),
+                    second_size: own_size,
+                });
             }
         }
     }
@@ -303,10 +385,11 @@ fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
         .topic_configs
         .iter()
         .cloned()
-        .map(|it| CreatableTopicConfig { name: it.key, value: Some(it.value) });
+        .map(|config| CreatableTopicConfig { name: config.key, value: Some(config.value) });
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions,
+        // The broker's default is requested with 0 in a topology, but with -1 in CreateTopics.
         replication_factor: if topic.replication_factor == 0 {
             -1
         } else {
@@ -317,8 +400,9 @@ fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
     }
 }
 
+/// Lists the first few names for a status, and counts the others.
 fn summary(names: &BTreeSet<&String>) -> String {
-    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(|it| it.as_str())).join(", ");
+    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(|name| name.as_str())).join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),

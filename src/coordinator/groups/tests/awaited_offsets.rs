@@ -10,7 +10,7 @@ use super::shard::{Shard, topic_id};
 use crate::groups::mirrored::MirroredPartitions;
 use crate::groups::{GroupCommand, GroupResponse};
 
-/// Has yet to replace the offsets in every partition 0.
+/// A mirror that has yet to replace the offsets in partition 0 of every topic.
 #[derive(Debug)]
 struct OwingMirror;
 
@@ -45,8 +45,11 @@ fn fetch_waits_only_for_the_partitions_that_it_names() {
     shard.machine.mirrored = Box::new(OwingMirror);
     let mut waits = |named: Option<Vec<i32>>| {
         let topics = named.map(|partition_indexes| {
-            let (name, topic_id) = ("t".to_owned(), topic_id("t"));
-            vec![OffsetFetchRequestTopics { name, topic_id, partition_indexes }]
+            vec![OffsetFetchRequestTopics {
+                name: "t".to_owned(),
+                topic_id: topic_id("t"),
+                partition_indexes,
+            }]
         });
         let request =
             OffsetFetchRequestGroup { group_id: "g".to_owned(), topics, ..Default::default() };

@@ -32,6 +32,7 @@ pub(super) fn code(response: &GroupResponse) -> ErrorCode {
 }
 
 impl Shard {
+    /// An empty coordinator in a cluster with these topics and numbers of partitions.
     pub(super) fn new(topics: &[(&str, i32)]) -> Shard {
         let cluster = FakeCluster::default();
         let machine = GroupMachine::new(
@@ -48,14 +49,17 @@ impl Shard {
         self.cluster.set_topic(name, topic_id(name), size);
     }
 
+    /// Runs a command, completes its appends, and returns its response.
     pub(super) fn send(&mut self, command: GroupCommand) -> GroupResponse {
         self.machine.metadata = Box::new(self.cluster.clone());
-        let (now, mut reply) = (TimestampMs(self.now), None);
+        let now = TimestampMs(self.now);
+        let mut reply = None;
         let mut effects = VecDeque::from(self.machine.handle(now, RequestId(1), command));
         while let Some(effect) = effects.pop_front() {
             if let Effect::Append { records, token } = effect {
+                // The log is compacted at once.
                 self.log.retain(|old| records.iter().all(|new| new.key != old.key));
-                self.log.extend(records.into_iter().filter(|it| it.value.is_some()));
+                self.log.extend(records.into_iter().filter(|record| record.value.is_some()));
                 effects.extend(self.machine.on_appended(now, token, Ok(())));
             } else if let Effect::Reply { response, .. } = effect {
                 reply = Some(response);
@@ -64,6 +68,7 @@ impl Shard {
         reply.expect("every request gets a response")
     }
 
+    /// Replaces the coordinator with one that has replayed the log.
     pub(super) fn reload(&mut self) {
         self.machine = Shard::new(&[]).machine;
         for record in &self.log {
@@ -76,6 +81,7 @@ impl Shard {
         self.send(GroupCommand::DeleteGroup { group_id: "g".into() })
     }
 
+    /// Commits an offset of the group `g` in the topic `t`.
     pub(super) fn commit(&mut self, member: &str, epoch: i32, partition_index: i32) -> ErrorCode {
         use protocol::messages::offset_commit_request::*;
         let partitions =

@@ -17,15 +17,23 @@ pub(super) fn heartbeat(member_epoch: i32) -> GroupCommand {
     GroupCommand::Share("g".into(), ShareCommand::Heartbeat(request, client()))
 }
 
-/// The member's partitions, and the call to make.
-fn join(shard: &mut Shard) -> (Vec<i32>, Option<Call>) {
+/// The outcome of a heartbeat that joins the group.
+#[derive(Debug, PartialEq)]
+struct Joined {
+    assigned: Vec<i32>,
+    /// The call that the handler would make to the share coordinators.
+    call: Option<Call>,
+}
+
+fn join(shard: &mut Shard) -> Joined {
     let GroupResponse::ShareHeartbeat(response, call) = shard.send(heartbeat(0)) else {
         panic!("refused")
     };
     let topics = response.assignment.unwrap().topic_partitions;
-    (topics.into_iter().flat_map(|it| it.partitions).collect(), call)
+    Joined { assigned: topics.into_iter().flat_map(|topic| topic.partitions).collect(), call }
 }
 
+/// Reports that a call has initialized these partitions.
 fn confirm(shard: &mut Shard, call: Option<Call>, partitions: &[i32]) {
     let confirmed = partitions.iter().map(|index| (topic_id("t"), *index)).collect();
     shard.send(GroupCommand::Share(
@@ -37,39 +45,41 @@ fn confirm(shard: &mut Shard, call: Option<Call>, partitions: &[i32]) {
 #[test]
 fn partitions_are_assigned_only_once_their_state_is_initialized() {
     let mut shard = Shard::new(&[("t", 2)]);
-    let (_, lost) = join(&mut shard);
-    assert_eq!(join(&mut shard), (vec![], None));
+    let lost = join(&mut shard).call;
+    assert_eq!(join(&mut shard), Joined { assigned: vec![], call: None });
     shard.now += 30_000;
-    assert_eq!(join(&mut shard).1, lost);
+    assert_eq!(join(&mut shard).call, lost);
     confirm(&mut shard, lost, &[1]);
     shard.reload();
-    let (assigned, call) = join(&mut shard);
+    let Joined { assigned, call } = join(&mut shard);
     assert_eq!(assigned, [1]);
     confirm(&mut shard, call, &[0]);
-    assert_eq!(join(&mut shard), (vec![0, 1], None));
+    assert_eq!(join(&mut shard), Joined { assigned: vec![0, 1], call: None });
 
-    // As a mirror topic does, it returns under the same id.
-    let (topics, until) = (shard.machine.topics_with_offsets(), TimestampMs(shard.now));
+    // The topic is deleted and returns with the same id, as a mirror topic can.
+    let topics = shard.machine.topics_with_offsets();
+    let until = TimestampMs(shard.now);
     shard.send(GroupCommand::TopicsDeleted { topics, until });
-    let (assigned, call) = join(&mut shard);
-    assert_eq!((assigned.len(), call.unwrap().topics[0].partitions.len()), (0, 2));
+    let Joined { assigned, call } = join(&mut shard);
+    assert!(assigned.is_empty());
+    assert_eq!(call.unwrap().topics[0].partitions.len(), 2);
 }
 
 #[test]
 fn only_partitions_of_a_new_topic_start_by_the_setting() {
     let starts = |call: &Option<Call>| {
         let partitions = &call.as_ref().unwrap().topics[0].partitions;
-        Vec::from_iter(partitions.iter().map(|one| (one.partition, one.start_offset)))
+        Vec::from_iter(partitions.iter().map(|data| (data.partition, data.start_offset)))
     };
     let mut shard = Shard::new(&[("t", 1)]);
-    assert_eq!(starts(&join(&mut shard).1), [(0, START_BY_SETTING)]);
+    assert_eq!(starts(&join(&mut shard).call), [(0, START_BY_SETTING)]);
     shard.set_topic("t", 2);
     shard.now += 30_000;
-    let (_, repeated) = join(&mut shard);
+    let repeated = join(&mut shard).call;
     assert_eq!(starts(&repeated), [(0, START_BY_SETTING), (1, START_AT_BEGINNING)]);
     confirm(&mut shard, repeated, &[0]);
     shard.reload();
-    assert_eq!(starts(&join(&mut shard).1), [(1, START_AT_BEGINNING)]);
+    assert_eq!(starts(&join(&mut shard).call), [(1, START_AT_BEGINNING)]);
 }
 
 #[test]

@@ -11,13 +11,18 @@ use protocol::messages::{
 };
 
 use super::shard::{Shard, client, code};
+use crate::groups::modern::member::{AWAY_EPOCH, LEAVE_EPOCH};
 use crate::groups::*;
+
+// Status codes in the response to a heartbeat.
+const SHUTDOWN_APPLICATION: i8 = 4;
+const ASSIGNMENT_DELAYED: i8 = 5;
 
 fn internal(name: &str) -> Vec<TopicInfo> {
     vec![TopicInfo { name: name.into(), ..TopicInfo::default() }]
 }
 
-/// Reads `t`, and has the changelog `log`.
+/// A stateful subtopology that reads the topic `t`, and has the changelog `log`.
 fn counter() -> Subtopology {
     Subtopology {
         subtopology_id: "0".into(),
@@ -58,20 +63,21 @@ impl Member {
         Member { request, active: Vec::new(), standby: Vec::new() }
     }
 
-    fn beat(&mut self, shard: &mut Shard) -> Response {
+    fn heartbeat(&mut self, shard: &mut Shard) -> Response {
         let Member { request, active, standby } = self;
         let response = send(shard, request.clone());
         let GroupResponse::StreamsHeartbeat(response, _) = response else {
             panic!("{response:?}")
         };
-        (request.member_epoch, request.topology) = (response.member_epoch, None);
+        request.member_epoch = response.member_epoch;
+        request.topology = None;
         request.endpoint_information_epoch = response.endpoint_information_epoch;
         for (assigned, own, reported) in [
             (&response.active_tasks, active, &mut request.active_tasks),
             (&response.standby_tasks, standby, &mut request.standby_tasks),
         ] {
             if let Some(tasks) = assigned {
-                *own = tasks.iter().flat_map(|it| it.partitions.clone()).collect();
+                *own = tasks.iter().flat_map(|ids| ids.partitions.clone()).collect();
             }
             *reported =
                 Some(vec![TaskIds { subtopology_id: "0".into(), partitions: own.clone() }]);
@@ -81,27 +87,25 @@ impl Member {
 
     fn leave(mut self, shard: &mut Shard, epoch: i32) {
         self.request.member_epoch = epoch;
-        self.beat(shard);
+        self.heartbeat(shard);
     }
 }
 
 fn status(response: &Response) -> Vec<i8> {
-    response.status.iter().flatten().map(|it| it.status_code).collect()
+    response.status.iter().flatten().map(|status| status.status_code).collect()
 }
 
 /// Lets all members reach their targets, and checks after each step that no task runs twice.
 fn settle(shard: &mut Shard, members: &mut [Member]) {
-    for at in (0..members.len()).cycle().take(members.len() * 4) {
-        members[at].beat(shard);
-        let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
-        for it in &*members {
-            assert!(it.active.iter().all(|task| active.insert(task)));
-            assert!(
-                it.active
-                    .iter()
-                    .chain(&it.standby)
-                    .all(|task| in_process.insert((&it.request.process_id, task)))
-            );
+    for index in (0..members.len()).cycle().take(members.len() * 4) {
+        members[index].heartbeat(shard);
+        let mut active = BTreeSet::new();
+        let mut in_process = BTreeSet::new();
+        for member in &*members {
+            assert!(member.active.iter().all(|task| active.insert(task)));
+            for task in member.active.iter().chain(&member.standby) {
+                assert!(in_process.insert((&member.request.process_id, task)));
+            }
         }
     }
 }
@@ -118,7 +122,7 @@ fn inputs_must_be_distinct_and_their_partitions_are_limited() {
     };
     let repeated = send(&mut shard, reading(["t", "u", "t"]).request);
     assert_eq!(code(&repeated), ErrorCode::StreamsInvalidTopology);
-    let status = reading(["t", "u", "v"]).beat(&mut shard).status.unwrap();
+    let status = reading(["t", "u", "v"]).heartbeat(&mut shard).status.unwrap();
     assert!(status[0].status_detail.contains("reads 120000 partitions"), "{status:?}");
 }
 
@@ -149,13 +153,16 @@ fn internal_topics_get_their_sizes_from_sources_and_joins() {
         ErrorCode::StreamsInvalidTopology
     );
     assert_eq!(shard.log, []);
+    // Sets a topic's size, and returns the status codes and the topics to create. Status 1 means
+    // missing source topics, 2 wrong numbers of partitions, and 3 missing internal topics.
     let mut after = |name, size| {
         shard.set_topic(name, size);
         let response = send(&mut shard, joining(vec![reader.clone(), writer.clone()]));
         let GroupResponse::StreamsHeartbeat(response, missing) = response else {
             panic!("{response:?}")
         };
-        let missing = missing.iter().map(|it| format!(" {}:{}", it.name, it.num_partitions));
+        let missing =
+            missing.iter().map(|topic| format!(" {}:{}", topic.name, topic.num_partitions));
         format!("{:?}{}", status(&response), String::from_iter(missing))
     };
     assert_eq!(after("u", 2), "[1]");
@@ -190,8 +197,8 @@ fn standby_takes_over_the_task_of_a_member_that_leaves() {
     settle(&mut shard, &mut members);
     let leaver = members.remove(0);
     let task = leaver.active[0];
-    let heir = members.iter().position(|it| it.standby.contains(&task)).unwrap();
-    leaver.leave(&mut shard, -1);
+    let heir = members.iter().position(|member| member.standby.contains(&task)).unwrap();
+    leaver.leave(&mut shard, LEAVE_EPOCH);
     settle(&mut shard, &mut members);
     assert!(members[heir].active.contains(&task));
 }
@@ -200,12 +207,14 @@ fn standby_takes_over_the_task_of_a_member_that_leaves() {
 fn static_member_returns_to_its_tasks_without_a_new_epoch() {
     let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
     let [mut old, mut new] = ["a1", "a2"].map(Member::new);
-    (old.request.instance_id, new.request.instance_id) = (Some("i".into()), Some("i".into()));
-    let epoch = old.beat(&mut shard).member_epoch;
+    old.request.instance_id = Some("i".into());
+    new.request.instance_id = Some("i".into());
+    let epoch = old.heartbeat(&mut shard).member_epoch;
     assert_eq!(code(&send(&mut shard, new.request.clone())), ErrorCode::UnreleasedInstanceId);
-    old.leave(&mut shard, -2);
+    old.leave(&mut shard, AWAY_EPOCH);
     shard.reload();
-    assert_eq!((new.beat(&mut shard).member_epoch, new.active), (epoch, vec![0, 1]));
+    assert_eq!(new.heartbeat(&mut shard).member_epoch, epoch);
+    assert_eq!(new.active, [0, 1]);
 }
 
 #[test]
@@ -214,19 +223,21 @@ fn members_learn_of_delays_endpoints_and_a_shutdown() {
     shard.cluster.streams.initial_rebalance_delay_ms = 3_000;
     let [mut a, mut b] = ["a", "b"].map(Member::new);
     a.request.user_endpoint = Some(Endpoint { host: "h".into(), port: 1 });
-    assert_eq!([&mut a, &mut b].map(|it| status(&it.beat(&mut shard))), [[5], [5]]);
+    assert_eq!(status(&a.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
+    assert_eq!(status(&b.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
     shard.now += 3_000;
-    a.beat(&mut shard);
-    let endpoints = b.beat(&mut shard).partitions_by_user_endpoint.unwrap();
+    a.heartbeat(&mut shard);
+    let endpoints = b.heartbeat(&mut shard).partitions_by_user_endpoint.unwrap();
     assert_eq!(endpoints[0].active_partitions[0].partitions, a.active);
     shard.reload();
-    assert_eq!(b.beat(&mut shard).partitions_by_user_endpoint, None);
+    assert_eq!(b.heartbeat(&mut shard).partitions_by_user_endpoint, None);
     a.request.shutdown_application = true;
-    a.leave(&mut shard, -1);
-    let response = b.beat(&mut shard);
-    assert_eq!((status(&response), response.partitions_by_user_endpoint), (vec![4], Some(vec![])));
-    b.leave(&mut shard, -1);
-    assert_eq!(status(&Member::new("c").beat(&mut shard)), [5]);
+    a.leave(&mut shard, LEAVE_EPOCH);
+    let response = b.heartbeat(&mut shard);
+    assert_eq!(status(&response), [SHUTDOWN_APPLICATION]);
+    assert_eq!(response.partitions_by_user_endpoint, Some(vec![]));
+    b.leave(&mut shard, LEAVE_EPOCH);
+    assert_eq!(status(&Member::new("c").heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
 }
 
 proptest! {
@@ -244,23 +255,26 @@ proptest! {
     ) {
         let mut shard = Shard::new(&[("t", tasks.into()), ("log", tasks.into())]);
         shard.cluster.streams.standby_replicas = standbys;
-        let (tasks, mut members) = (usize::from(tasks), vec![Member::new("a0")]);
+        let tasks = usize::from(tasks);
+        let mut members = vec![Member::new("a0")];
         for id in toggled {
-            match members.iter().position(|it| it.request.member_id == id) {
-                Some(at) => members.remove(at).leave(&mut shard, -1),
+            match members.iter().position(|member| member.request.member_id == id) {
+                Some(index) => members.remove(index).leave(&mut shard, LEAVE_EPOCH),
                 None => members.push(Member::new(&id)),
             }
-            let before = Vec::from_iter(members.iter().map(|it| it.active.clone()));
+            let before = Vec::from_iter(members.iter().map(|member| member.active.clone()));
             shard.reload();
             settle(&mut shard, &mut members);
             let quota = tasks / members.len();
             for (member, before) in members.iter().zip(before) {
                 prop_assert!((quota..=quota + 1).contains(&member.active.len()));
-                let kept = before.iter().filter(|it| member.active.contains(it)).count();
+                let kept = before.iter().filter(|task| member.active.contains(task)).count();
                 prop_assert_eq!(kept, before.len().min(member.active.len()));
             }
-            let processes = BTreeSet::from_iter(members.iter().map(|it| &it.request.process_id));
-            let copies: usize = members.iter().map(|it| it.active.len() + it.standby.len()).sum();
+            let processes: BTreeSet<_> =
+                members.iter().map(|member| &member.request.process_id).collect();
+            let copies: usize =
+                members.iter().map(|member| member.active.len() + member.standby.len()).sum();
             prop_assert_eq!(copies, tasks * processes.len().min(1 + standbys));
         }
     }
