@@ -44,21 +44,22 @@ impl SharePartitions {
     /// Passes a member's request to a share partition, which is started if necessary.
     ///
     /// # Errors
-    /// The log cannot be read, or NOT_LEADER_OR_FOLLOWER, which clients retry.
+    /// NOT_LEADER_OR_FOLLOWER, which clients retry, if this node does not lead the partition or
+    /// the share partition does not respond.
     pub(crate) async fn exchange(
         &self,
         key: &ShareKey,
         exchange: Exchange,
     ) -> Result<Exchanged, ErrorCode> {
-        let gone = ErrorCode::NotLeaderOrFollower;
+        let unavailable = ErrorCode::NotLeaderOrFollower;
         if self.running.get(key).is_none() {
-            let supervisor = self.supervisor.lock().clone().ok_or(gone)?;
+            let supervisor = self.supervisor.lock().clone().ok_or(unavailable)?;
             let start = |reply| SharesMsg::Start(key.clone(), reply);
-            mailbox::call(&supervisor, Some(DEADLINE), start).await.or(Err(gone))?;
+            mailbox::call(&supervisor, Some(DEADLINE), start).await.or(Err(unavailable))?;
         }
-        let actor = self.running.get(key).ok_or(gone)?;
+        let actor = self.running.get(key).ok_or(unavailable)?;
         let message = |reply| SharePartitionMsg::Exchange(exchange, reply);
-        mailbox::call(&actor, Some(DEADLINE), message).await.or(Err(gone))?
+        mailbox::call(&actor, Some(DEADLINE), message).await.or(Err(unavailable))?
     }
 
     /// Ends a member's locks.
@@ -71,10 +72,9 @@ impl SharePartitions {
     /// The totals of the share partitions that are loaded and reply within `deadline`.
     pub(crate) async fn totals(&self, deadline: Duration) -> Vec<(ShareKey, ShareTotals)> {
         let calls = self.running.entries().into_iter().map(|(key, actor)| async move {
-            Some((
-                key,
-                mailbox::call(&actor, Some(deadline), SharePartitionMsg::Totals).await.ok()??,
-            ))
+            let reply = mailbox::call(&actor, Some(deadline), SharePartitionMsg::Totals).await;
+            let totals = reply.ok().flatten()?;
+            Some((key, totals))
         });
         join_all(calls).await.into_iter().flatten().collect()
     }
@@ -103,6 +103,7 @@ pub(crate) type Shares = SupervisorActor<SharesState>;
 pub(crate) struct SharesState {
     args: SharesArgs,
     children: Children<ShareKey>,
+    /// The number of share partitions, including those that are being restarted.
     count: usize,
     _pruning: AbortOnDrop,
 }
@@ -113,10 +114,14 @@ impl Supervisor for SharesState {
     type Child = ShareKey;
 
     async fn start(myself: ActorRef<SharesMsg>, args: SharesArgs) -> ActorResult<Self> {
-        let (SharesArgs { shards, partitions, shares }, host) = (args.clone(), &args.shards.host);
+        let SharesArgs { shards, partitions, shares } = args.clone();
+        let host = &args.shards.host;
         let name = Part::Shares.name();
         let children = host.children(name, &myself, SharesMsg::Child, |_| RestartPolicy::Always);
-        shares.running.entries().iter().for_each(|(dead, _)| shares.running.remove(dead));
+        // The children of the previous incarnation have ended with it.
+        for (key, _) in shares.running.entries() {
+            shares.running.remove(&key);
+        }
         *shares.supervisor.lock() = Some(myself);
         let pruning = host.runtimes.spawn_data(pruning::prune_for_ever(shards, partitions));
         Ok(SharesState { args, children, count: 0, _pruning: AbortOnDrop::new(pruning) })
@@ -145,7 +150,8 @@ impl Supervisor for SharesState {
         let topic = image.topics.name_of(key.id().topic_id).map_or("", |name| name.as_str());
         let name =
             format!("share-partition/{topic}-{}:{}", key.partition, key.group.escape_debug());
-        let (actor, args) = (SharePartitionActor::default(), (key.clone(), self.args.clone()));
+        let actor = SharePartitionActor::default();
+        let args = (key.clone(), self.args.clone());
         let change = self.children.spawn_and_wait(key, &name, actor, args).await;
         self.on_start_or_end(change)
     }

@@ -7,6 +7,7 @@
 
 pub(crate) mod consumer;
 pub(crate) mod deletion;
+mod modern;
 pub(crate) mod offsets;
 pub(crate) mod share;
 pub(crate) mod share_offsets;
@@ -48,11 +49,20 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 const SYNC_NAMES_PROTOCOL_FROM: i16 = 5;
 
 /// An error code, perhaps with a message.
-struct GroupError(ErrorCode, Option<String>);
+struct GroupError {
+    code: ErrorCode,
+    message: Option<String>,
+}
+
+impl GroupError {
+    fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
+        GroupError { code, message: Some(message.into()) }
+    }
+}
 
 impl From<ErrorCode> for GroupError {
     fn from(code: ErrorCode) -> GroupError {
-        GroupError(code, None)
+        GroupError { code, message: None }
     }
 }
 
@@ -60,34 +70,10 @@ impl From<ErrorCode> for GroupError {
 impl From<GroupResponse> for GroupError {
     fn from(response: GroupResponse) -> GroupError {
         match response {
-            GroupResponse::Refused(code, message) => GroupError(code, Some(message)),
+            GroupResponse::Refused(code, message) => GroupError::new(code, message),
             _ => ErrorCode::UnknownServerError.into(),
         }
     }
-}
-
-/// A member needs DESCRIBE on the topics that it names.
-fn check_topics<'a>(
-    context: &RequestContext,
-    mut topics: impl Iterator<Item = &'a String>,
-) -> Result<(), ErrorCode> {
-    let access = context.access();
-    let checked =
-        topics.try_for_each(|it| access.check(Operation::Describe, ResourceType::Topic, it));
-    checked.map_err(|denial| denial.code())
-}
-
-/// A group is described only to those who may describe its topics.
-fn check_visible<'a>(
-    context: &RequestContext,
-    mut topics: impl Iterator<Item = &'a String>,
-) -> Result<(), GroupError> {
-    let access = context.access();
-    if topics.all(|it| access.allows(Operation::Describe, ResourceType::Topic, it)) {
-        return Ok(());
-    }
-    let message = "The group reads topics that the client is not authorized to describe.";
-    Err(GroupError(ErrorCode::TopicAuthorizationFailed, Some(message.to_owned())))
 }
 
 /// Calls the coordinator of a group, if it is here.

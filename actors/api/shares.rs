@@ -37,7 +37,18 @@ const SESSION_CODES: [ErrorCode; 4] = [
     ErrorCode::GroupAuthorizationFailed,
 ];
 
-/// Injected errors, by topic and partition.
+// The acquire modes (KIP-1206).
+const BATCH_OPTIMIZED: i8 = 0;
+const RECORD_LIMIT: i8 = 1;
+
+/// The API that a request came in by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ShareApi {
+    Fetch,
+    Acknowledge,
+}
+
+/// The errors that chaos commands have injected, by topic and partition.
 type Injected = BTreeMap<(Uuid, i32), ErrorCode>;
 
 /// Handles a ShareFetch request.
@@ -45,7 +56,7 @@ pub(super) async fn fetch(
     context: &RequestContext,
     request: ShareFetchRequest,
 ) -> ShareFetchResponse {
-    serve(context, request, true, Injected::new()).await
+    serve(context, request, ShareApi::Fetch, Injected::new()).await
 }
 
 /// Handles a ShareAcknowledge request.
@@ -53,44 +64,57 @@ pub(super) async fn acknowledge(
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
-    acknowledged(serve(context, as_fetch(request), false, Injected::new()).await)
+    as_acknowledge_response(
+        serve(context, as_fetch(request), ShareApi::Acknowledge, Injected::new()).await,
+    )
 }
 
-/// A request with injected errors is not split, because its session has to see all of it.
+/// Serves a request for which errors were injected. Unlike other requests it is not split into the
+/// refused partitions and the rest, because its session has to see all of them.
 pub(super) fn serve_whole(
     context: &RequestContext,
     whole: impl Into<Request>,
     split: &mut Split,
 ) -> Option<StartedRequest> {
-    let unified = |request| match request {
-        Request::ShareFetch(it) => Some((it, true)),
-        Request::ShareAcknowledge(it) => Some((as_fetch(it), false)),
-        _ => None,
-    };
     let mut injected = Injected::new();
     for (part, refusal) in split.refused.drain(..) {
         let code = ErrorCode::from_code(refusal.code);
-        for FetchTopic { topic_id, partitions } in unified(part)?.0.topics {
-            injected.extend(partitions.iter().map(|it| ((topic_id, it.partition_index), code)));
+        let (_, refused) = unify(part)?;
+        for FetchTopic { topic_id, partitions } in refused.topics {
+            for partition in partitions {
+                injected.insert((topic_id, partition.partition_index), code);
+            }
         }
     }
-    let (context, (request, is_fetch)) = (context.clone(), unified(whole.into())?);
+    let (api, request) = unify(whole.into())?;
+    let context = context.clone();
     Some(StartedRequest::later(async move {
-        let response = serve(&context, request, is_fetch, injected).await;
-        Reply::Response(if is_fetch { response.into() } else { acknowledged(response).into() })
+        let response = serve(&context, request, api, injected).await;
+        Reply::Response(match api {
+            ShareApi::Fetch => response.into(),
+            ShareApi::Acknowledge => as_acknowledge_response(response).into(),
+        })
     }))
 }
 
-/// Makes a request name all partitions of its session.
+/// Turns a request of either API into a ShareFetch.
+fn unify(request: Request) -> Option<(ShareApi, ShareFetchRequest)> {
+    match request {
+        Request::ShareFetch(request) => Some((ShareApi::Fetch, request)),
+        Request::ShareAcknowledge(request) => Some((ShareApi::Acknowledge, as_fetch(request))),
+        _ => None,
+    }
+}
+
+/// Adds the partitions that a request fetches implicitly, because they are in its session.
 pub(super) fn add_session_partitions(context: &RequestContext, request: &mut ShareFetchRequest) {
-    let known = context.broker.share_sessions.fetched(&member_of(request));
-    request.topics.extend(known.iter().filter(|_| request.share_session_epoch > OPEN).map(
-        |key| {
-            let partition =
-                FetchPartition { partition_index: key.partition, ..Default::default() };
-            FetchTopic { topic_id: key.topic_id, partitions: vec![partition] }
-        },
-    ));
+    if request.share_session_epoch <= OPEN {
+        return;
+    }
+    for key in context.broker.share_sessions.fetched(&member_of(request)) {
+        let partition = FetchPartition { partition_index: key.partition, ..Default::default() };
+        request.topics.push(FetchTopic { topic_id: key.topic_id, partitions: vec![partition] });
+    }
 }
 
 fn max_wait(request: &ShareFetchRequest) -> Duration {
@@ -100,31 +124,34 @@ fn max_wait(request: &ShareFetchRequest) -> Duration {
 async fn serve(
     context: &RequestContext,
     request: ShareFetchRequest,
-    is_fetch: bool,
+    api: ShareApi,
     injected: Injected,
 ) -> ShareFetchResponse {
-    let (member, sessions) = (member_of(&request), &context.broker.share_sessions);
+    let member = member_of(&request);
+    let sessions = &context.broker.share_sessions;
     let admitted = match injected.values().find(|code| SESSION_CODES.contains(code)) {
         Some(code) => Err(Error::from_code(*code)),
-        None => admit(context, &member, &request, is_fetch)
+        // If the request is refused anyway, an injected error takes the place of the real one.
+        None => admit(context, &member, &request, api)
             .map_err(|real| injected.values().next().map_or(real, |code| Error::from_code(*code))),
     };
     let ended = match admitted {
         Ok(ended) => ended,
         Err(error) => {
             if error.code() == ErrorCode::ShareSessionLimitReached {
-                // Clients retry at once.
+                // Clients retry this error without a backoff, so the response is delayed.
                 tokio::time::sleep(max_wait(&request)).await;
             }
-            let (error_code, error_message) = (error.code().code(), Some(error.to_string()));
-            return ShareFetchResponse { error_code, error_message, ..Default::default() };
+            return ShareFetchResponse {
+                error_code: error.code().code(),
+                error_message: Some(error.to_string()),
+                ..Default::default()
+            };
         }
     };
     let closes = request.share_session_epoch == CLOSE;
-    let fetched = match is_fetch && !closes && !request.is_renew_ack {
-        true => sessions.fetched(&member),
-        false => Vec::new(),
-    };
+    let acquires = api == ShareApi::Fetch && !closes && !request.is_renew_ack;
+    let fetched = if acquires { sessions.fetched(&member) } else { Vec::new() };
     let response =
         Box::pin(exchanges::run(context, &member, request, fetched, &injected, &ended)).await;
     if closes {
@@ -133,13 +160,15 @@ async fn serve(
     response
 }
 
-/// Checks a request, and opens or continues its session.
+/// Checks a request, and opens or continues its session. Returns a token that is cancelled when
+/// the session ends.
 fn admit(
     context: &RequestContext,
     member: &Member,
     request: &ShareFetchRequest,
-    is_fetch: bool,
+    api: ShareApi,
 ) -> Result<CancellationToken, Error> {
+    let is_fetch = api == ShareApi::Fetch;
     let invalid = |why| Err(Error::with_message(ErrorCode::InvalidRequest, why));
     if context.broker.host.image().share_version() < 1 {
         let why = "Share groups are disabled: upgrade the feature share.version to 1.";
@@ -154,15 +183,16 @@ fn admit(
     if is_fetch && request.is_renew_ack && limits != [0; 4] {
         return invalid("A fetch that renews locks must set its wait and its limits to 0.");
     }
-    if !(0..=1).contains(&request.share_acquire_mode) {
+    if !matches!(request.share_acquire_mode, BATCH_OPTIMIZED | RECORD_LIMIT) {
         return invalid("The acquire mode must be 0 (batch_optimized) or 1 (record_limit).");
     }
     let sessions = &context.broker.share_sessions;
     if request.share_session_epoch == OPEN {
-        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
         if !is_fetch {
             return Err(Error::from_code(ErrorCode::InvalidShareSessionEpoch));
-        } else if partitions.any(|it| !it.acknowledgement_batches.is_empty()) {
+        }
+        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        if partitions.any(|partition| !partition.acknowledgement_batches.is_empty()) {
             return invalid("The request that opens a share session cannot acknowledge records.");
         }
         let disconnected = context.disconnected.clone().unwrap_or_default();
@@ -177,10 +207,10 @@ fn as_fetch(request: ShareAcknowledgeRequest) -> ShareFetchRequest {
     let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let batches =
-                partition.acknowledgement_batches.into_iter().map(|it| AcknowledgementBatch {
-                    first_offset: it.first_offset,
-                    last_offset: it.last_offset,
-                    acknowledge_types: it.acknowledge_types,
+                partition.acknowledgement_batches.into_iter().map(|batch| AcknowledgementBatch {
+                    first_offset: batch.first_offset,
+                    last_offset: batch.last_offset,
+                    acknowledge_types: batch.acknowledge_types,
                 });
             FetchPartition {
                 partition_index: partition.partition_index,
@@ -200,15 +230,15 @@ fn as_fetch(request: ShareAcknowledgeRequest) -> ShareFetchRequest {
     }
 }
 
-fn acknowledged(response: ShareFetchResponse) -> ShareAcknowledgeResponse {
+fn as_acknowledge_response(response: ShareFetchResponse) -> ShareAcknowledgeResponse {
     let topics = response.responses.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|it| PartitionData {
-            partition_index: it.partition_index,
-            error_code: it.acknowledge_error_code,
-            error_message: it.acknowledge_error_message,
+        let partitions = topic.partitions.into_iter().map(|partition| PartitionData {
+            partition_index: partition.partition_index,
+            error_code: partition.acknowledge_error_code,
+            error_message: partition.acknowledge_error_message,
             current_leader: LeaderIdAndEpoch {
-                leader_id: it.current_leader.leader_id,
-                leader_epoch: it.current_leader.leader_epoch,
+                leader_id: partition.current_leader.leader_id,
+                leader_epoch: partition.current_leader.leader_epoch,
             },
         });
         ShareAcknowledgeTopicResponse {
@@ -216,11 +246,11 @@ fn acknowledged(response: ShareFetchResponse) -> ShareAcknowledgeResponse {
             partitions: partitions.collect(),
         }
     });
-    let endpoints = response.node_endpoints.into_iter().map(|it| NodeEndpoint {
-        node_id: it.node_id,
-        host: it.host,
-        port: it.port,
-        rack: it.rack,
+    let endpoints = response.node_endpoints.into_iter().map(|endpoint| NodeEndpoint {
+        node_id: endpoint.node_id,
+        host: endpoint.host,
+        port: endpoint.port,
+        rack: endpoint.rack,
     });
     ShareAcknowledgeResponse {
         throttle_time_ms: response.throttle_time_ms,

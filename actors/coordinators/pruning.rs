@@ -9,7 +9,7 @@ use super::{ShardId, ShardKind, Shards, locate};
 use crate::Error;
 use crate::partition::Partitions;
 
-/// What fails is left for the next round.
+/// Prunes all logs at the configured interval. After a failure, the next round tries again.
 pub(crate) async fn prune_for_ever(shards: Shards, partitions: Partitions) {
     loop {
         tokio::time::sleep(shards.host.config.groups.share.prune_interval).await;
@@ -30,14 +30,15 @@ async fn prune(
     partitions: &Partitions,
     id: TopicIdPartition,
 ) -> Result<(), Error> {
-    let shard = locate::shard::<ShareMachine>(shards, id.partition).ok();
-    let Some((shard, log)) = shard.zip(partitions.get(&id)) else { return Ok(()) };
+    let Ok(shard) = locate::shard::<ShareMachine>(shards, id.partition) else { return Ok(()) };
+    let Some(log) = partitions.get(&id) else { return Ok(()) };
     let Some(view) = log.shared().view() else { return Ok(()) };
-    let (end, timeout) = (view.high_watermark(), shards.host.config.groups.share.write_timeout);
-    let records = usize::try_from(end.0 - view.log_start().0).unwrap_or(0);
-    match shard.call(ShareStateCommand::Snapshot(records), timeout).await? {
+    let end = view.high_watermark();
+    let timeout = shards.host.config.groups.share.write_timeout;
+    let log_records = usize::try_from(end.0 - view.log_start().0).unwrap_or(0);
+    match shard.call(ShareStateCommand::Snapshot { log_records }, timeout).await? {
         Ok(_) => log.delete_records(end, timeout).await.map(drop),
-        // There is nothing to gain.
+        // New snapshots would not shorten the log.
         Err(ErrorCode::OffsetNotAvailable) => Ok(()),
         Err(code) => Err(Error::from_code(code)),
     }

@@ -21,11 +21,11 @@ const LARGE_ENTRIES: usize = 10_000;
 /// What is known about the work for a command before it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// It never waits for a turn, which would cost more than the command.
+    /// The command never waits for a turn, because waiting would cost more than running it.
     Small,
-    /// It depends on the coordinator's state.
+    /// The work depends on the coordinator's state. The command waits if its account is slow.
     Unknown,
-    /// It always waits for a turn.
+    /// The command always waits for a turn.
     Large,
 }
 

@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
-use protocol::messages::read_share_group_state_request::EpochStart;
 use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
@@ -27,11 +26,13 @@ const CONCURRENT_MAX: usize = 128;
 /// initialization creates the internal topic; until then there is no state.
 ///
 /// # Errors
-/// The coordinator's refusal, or COORDINATOR_NOT_AVAILABLE: then it may still take effect.
+/// The coordinator's refusal, or COORDINATOR_NOT_AVAILABLE after the timeout. In the latter case
+/// the operation may still take effect.
 pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> ShareResult {
     let host = &shards.host;
     let timeout = host.config.groups.share.write_timeout;
-    let (end, mut retries) = (Instant::now() + timeout, RETRIES);
+    let deadline = Instant::now() + timeout;
+    let mut retries = RETRIES;
     if matches!(operation, Operation::Initialize { .. } | Operation::Copy { .. }) {
         let created = Box::pin(locate::ensure_topic(host, ShardKind::Share, timeout)).await;
         created.or(Err(ErrorCode::CoordinatorNotAvailable))?;
@@ -49,27 +50,33 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> Shar
             Some(node) => {
                 let leads = |image: &MetadataImage| coordinator_of(image, key) == Some(node);
                 let sent =
-                    leader_client::call(host, node, request(key, &operation), timeout, leads);
-                sent.await.ok().and_then(result)
+                    leader_client::call(host, node, to_request(key, &operation), timeout, leads);
+                sent.await.ok().and_then(from_response)
             }
         };
-        match result {
-            None
-            | Some(Err(
-                ErrorCode::NotCoordinator
-                | ErrorCode::CoordinatorLoadInProgress
-                | ErrorCode::CoordinatorNotAvailable
-                | ErrorCode::RequestTimedOut,
-            )) => {}
-            // The coordinator's image is behind.
-            Some(Err(ErrorCode::UnknownTopicOrPartition))
-                if host.image().topics.partition(key.id()).is_some() => {}
-            Some(result) => return result,
+        if let Some(result) = result
+            && !result.as_ref().is_err_and(|code| is_retriable(shards, key, *code))
+        {
+            return result;
         }
-        if !retries.wait_before(end).await {
+        if !retries.wait_before(deadline).await {
             return Err(if lacks_topic() { NO_STATE } else { ErrorCode::CoordinatorNotAvailable });
         }
     }
+}
+
+fn is_retriable(shards: &Shards, key: &ShareKey, code: ErrorCode) -> bool {
+    if code == ErrorCode::UnknownTopicOrPartition {
+        // If this node knows the partition, the coordinator's metadata is behind.
+        return shards.host.image().topics.partition(key.id()).is_some();
+    }
+    matches!(
+        code,
+        ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::RequestTimedOut
+    )
 }
 
 /// Like [`call`] for each operation. The results are in the same order.
@@ -81,8 +88,9 @@ pub async fn call_all(
         return vec![Err(ErrorCode::InvalidGroupId); operations.len()];
     }
     let mut results = Vec::new();
-    for some in operations.chunks(CONCURRENT_MAX) {
-        results.extend(join_all(some.iter().map(|(key, it)| call(shards, key, it.clone()))).await);
+    for chunk in operations.chunks(CONCURRENT_MAX) {
+        let calls = chunk.iter().map(|(key, operation)| call(shards, key, operation.clone()));
+        results.extend(join_all(calls).await);
     }
     results
 }
@@ -113,7 +121,9 @@ fn coordinator_of(image: &MetadataImage, key: &ShareKey) -> Option<NodeId> {
     locate::leader(image, ShardId { kind: ShardKind::Share, partition })
 }
 
-fn request(key: &ShareKey, operation: &Operation) -> Request {
+/// The request that runs an operation on another node.
+fn to_request(key: &ShareKey, operation: &Operation) -> Request {
+    // Builds a request with one topic and one partition, and sets these fields of the partition.
     macro_rules! request {
         ($message:ident { $($field:ident: $value:expr),* }) => {{
             let mut request = protocol::messages::$message {
@@ -121,13 +131,13 @@ fn request(key: &ShareKey, operation: &Operation) -> Request {
                 topics: vec![Default::default()],
             };
             let topic = &mut request.topics[0];
-            (topic.topic_id, topic.partitions) = (key.topic_id, vec![Default::default()]);
+            topic.topic_id = key.topic_id;
+            topic.partitions.push(Default::default());
             topic.partitions[0].partition = key.partition;
             $(topic.partitions[0].$field = $value;)*
             request.into()
         }};
     }
-    let start = |&(epoch, start_offset): &(i32, i64)| EpochStart { epoch, start_offset };
     match operation {
         Operation::Initialize { state_epoch, start_offset }
         | Operation::Copy { state_epoch, start_offset } => {
@@ -139,7 +149,7 @@ fn request(key: &ShareKey, operation: &Operation) -> Request {
         }
         Operation::Read { leader_epoch, epoch_starts } => request!(ReadShareGroupStateRequest {
             leader_epoch: *leader_epoch,
-            epoch_starts: epoch_starts.iter().map(start).collect()
+            epoch_starts: epoch_starts.clone()
         }),
         Operation::Write(change) => request!(WriteShareGroupStateRequest {
             state_epoch: change.state_epoch,
@@ -153,28 +163,35 @@ fn request(key: &ShareKey, operation: &Operation) -> Request {
     }
 }
 
-/// The state has only what the response's API reports.
-fn result(response: Response) -> Option<ShareResult> {
+/// Reads the result for the only partition in a response; `None` if there is none. The fields of
+/// the state that the API does not report keep their defaults.
+fn from_response(response: Response) -> Option<ShareResult> {
     let mut state = ShareState::default();
     let code = match response {
-        Response::InitializeShareGroupState(it) => {
-            it.results.first()?.partitions.first()?.error_code
+        Response::InitializeShareGroupState(response) => {
+            response.results.first()?.partitions.first()?.error_code
         }
-        Response::WriteShareGroupState(it) => it.results.first()?.partitions.first()?.error_code,
-        Response::DeleteShareGroupState(it) => it.results.first()?.partitions.first()?.error_code,
-        Response::ReadShareGroupState(it) => {
-            let it = it.results.first()?.partitions.first()?;
-            (state.state_epoch, state.start_offset) = (it.state_epoch, it.start_offset);
-            state.batches = state_batches!(it.state_batches => share_snapshot_value);
-            it.error_code
+        Response::WriteShareGroupState(response) => {
+            response.results.first()?.partitions.first()?.error_code
         }
-        Response::ReadShareGroupStateSummary(it) => {
-            let it = it.results.first()?.partitions.first()?;
-            (state.state_epoch, state.start_offset) = (it.state_epoch, it.start_offset);
-            (state.leader_epoch, state.complete_count) =
-                (it.leader_epoch, it.delivery_complete_count);
-            state.origin = OffsetOrigin::decode(&it.origin);
-            it.error_code
+        Response::DeleteShareGroupState(response) => {
+            response.results.first()?.partitions.first()?.error_code
+        }
+        Response::ReadShareGroupState(response) => {
+            let partition = response.results.first()?.partitions.first()?;
+            state.state_epoch = partition.state_epoch;
+            state.start_offset = partition.start_offset;
+            state.batches = state_batches!(partition.state_batches => share_snapshot_value);
+            partition.error_code
+        }
+        Response::ReadShareGroupStateSummary(response) => {
+            let partition = response.results.first()?.partitions.first()?;
+            state.state_epoch = partition.state_epoch;
+            state.start_offset = partition.start_offset;
+            state.leader_epoch = partition.leader_epoch;
+            state.complete_count = partition.delivery_complete_count;
+            state.origin = OffsetOrigin::decode(&partition.origin);
+            partition.error_code
         }
         _ => return None,
     };

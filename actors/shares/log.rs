@@ -1,15 +1,19 @@
 //! The log as a share partition reads it: where a group begins, and which batches it gets.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use config::{ShareSettings, StartPosition};
-use coordinator::shares::{Demand, LogBatch, Operation, ShareKey, SharePartition, ShareResult};
+use coordinator::shares::{
+    Demand, EpochStart, LogBatch, Operation, ShareKey, SharePartition, ShareResult,
+};
 use protocol::batch::BatchHeader;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::share_fetch_response::AcquiredRecords;
 use raft::{MirrorDesired, MirrorRole, ResourceKind};
-use storage::{ReadUpTo, ReadView, Serving, ServingRole};
+use storage::{ReadBatches, ReadUpTo, ReadView, Serving, ServingRole};
 
 use crate::coordinators::{Shards, share_states};
 use crate::host::Host;
@@ -41,6 +45,28 @@ pub(crate) struct ReadLimits {
     pub account: net::Account,
 }
 
+impl ReadLimits {
+    /// Deducts what one partition has added to the response.
+    pub(crate) fn deduct(&mut self, acquired: &[AcquiredRecords], bytes: usize) {
+        for range in acquired {
+            self.demand.records -= range.last_offset - range.first_offset + 1;
+        }
+        if !acquired.is_empty() {
+            self.is_first = false;
+            self.bytes_min = 0;
+        }
+        self.bytes_max = self.bytes_max.saturating_sub(bytes);
+    }
+}
+
+/// The records that a fetch has locked for its member.
+#[derive(Default)]
+pub(super) struct Acquisition {
+    /// Whole batches, which may also contain records outside `ranges`.
+    pub batches: Bytes,
+    pub ranges: Vec<AcquiredRecords>,
+}
+
 /// A log that this node leads.
 #[derive(Clone)]
 pub(super) struct Log {
@@ -51,6 +77,7 @@ pub(super) struct Log {
 }
 
 impl Log {
+    /// Returns `None` unless this node leads the partition and can serve reads.
     pub(super) fn find(
         partitions: &Partitions,
         key: &ShareKey,
@@ -71,97 +98,140 @@ impl Log {
 
     /// Loads a share partition's state. The first leader also chooses and stores its start.
     pub(super) async fn load(self, shards: Shards, key: ShareKey) -> ShareResult {
-        let (Log { view, serving, .. }, host) = (self, &shards.host);
-        let (leader_epoch, latest) = (serving.leader_epoch.0, view.high_watermark());
-        let epochs = view.epochs_from(Offset::ZERO);
-        let epochs = epochs.iter().skip(epochs.len().saturating_sub(EPOCHS_MAX));
-        let epochs = epochs.map(|it| (it.epoch.0, it.start.0));
-        // What a mirror's log lacks comes back from the source, unless it is being stopped.
-        let (image, id) = (host.image(), key.id());
-        let is_copy = matches!(
-            image.mirror_of(id.topic_id, id.partition),
-            Some(MirrorRole::Mirroring { desired, .. }) if desired != MirrorDesired::Stopped
-        );
-        let own = (!is_copy).then(|| (leader_epoch, view.log_end().0));
-        let epoch_starts = epochs.chain(own).collect();
-        if view.serving() != serving {
-            return Err(protocol::error_code::ErrorCode::NotLeaderOrFollower);
+        let leader_epoch = self.serving.leader_epoch.0;
+        let latest = self.view.high_watermark();
+        let epoch_starts = self.epoch_starts(&shards.host, &key);
+        if self.view.serving() != self.serving {
+            return Err(ErrorCode::NotLeaderOrFollower);
         }
         let read = Operation::Read { leader_epoch, epoch_starts };
         let mut state = share_states::call(&shards, &key, read).await?;
         state.leader_epoch = leader_epoch;
         if state.start_offset < 0 {
-            let position = settings_of(host, &key.group).offset_reset;
-            state.start_offset = match position.timestamp_ms(host.clock.wall_time().0) {
-                None if position == StartPosition::Earliest => view.log_start().0,
-                None => latest.0,
-                Some(time) => {
-                    let found = read_cached_first(&view, move |view, mode| {
-                        view.offset_for_timestamp(TimestampMs(time), ReadUpTo::HighWatermark, mode)
-                    });
-                    found
-                        .await
-                        .map_err(|error| error.error_code())?
-                        .map_or(latest, |it| it.offset)
-                        .0
-                }
-            };
+            state.start_offset = self.first_offset(&shards.host, &key.group, latest).await?.0;
             share_states::call(&shards, &key, Operation::Write(state.clone())).await?;
         }
         Ok(state)
     }
 
-    /// Reads batches, and acquires records of them. `record_bytes` is the average size in the last
-    /// read, so that this one reads little more than it acquires.
+    /// The log's latest leader epochs, by which the coordinator detects a truncation.
+    fn epoch_starts(&self, host: &Host, key: &ShareKey) -> Vec<EpochStart> {
+        let epochs = self.view.epochs_from(Offset::ZERO);
+        let mut starts: Vec<_> = epochs
+            .iter()
+            .skip(epochs.len().saturating_sub(EPOCHS_MAX))
+            .map(|entry| EpochStart { epoch: entry.epoch.0, start_offset: entry.start.0 })
+            .collect();
+        let id = key.id();
+        let is_mirroring = matches!(
+            host.image().mirror_of(id.topic_id, id.partition),
+            Some(MirrorRole::Mirroring { desired, .. }) if desired != MirrorDesired::Stopped
+        );
+        // New records will take the offsets past the log's end, so any state there is void. But a
+        // mirror copies the same records from its source again, and their state stays valid.
+        if !is_mirroring {
+            starts.push(EpochStart {
+                epoch: self.serving.leader_epoch.0,
+                start_offset: self.view.log_end().0,
+            });
+        }
+        starts
+    }
+
+    /// The offset at which a group begins, according to its `share.auto.offset.reset`.
+    async fn first_offset(
+        &self,
+        host: &Host,
+        group: &str,
+        latest: Offset,
+    ) -> Result<Offset, ErrorCode> {
+        let position = settings_of(host, group).offset_reset;
+        if position == StartPosition::Earliest {
+            return Ok(self.view.log_start());
+        }
+        let Some(time) = position.timestamp_ms(host.clock.wall_time().0) else {
+            return Ok(latest);
+        };
+        let lookup = read_cached_first(&self.view, move |view, mode| {
+            view.offset_for_timestamp(TimestampMs(time), ReadUpTo::HighWatermark, mode)
+        });
+        let found = lookup.await.map_err(|error| error.error_code())?;
+        Ok(found.map_or(latest, |record| record.offset))
+    }
+
+    /// Reads batches, and acquires records from them. `record_bytes` keeps the average size of a
+    /// record between calls, so that a call reads little more than it acquires.
     pub(super) async fn acquire(
         &self,
         machine: &mut SharePartition,
         member: &Arc<str>,
         limits: ReadLimits,
         record_bytes: &mut usize,
-    ) -> Result<(Bytes, Vec<AcquiredRecords>), storage::Error> {
+    ) -> Result<Acquisition, storage::Error> {
         let ReadLimits { demand, bytes_min, bytes_max, is_first, account } = limits;
-        let (end, up_to) = (self.end(), self.up_to);
+        let end = self.end();
+        let up_to = self.up_to;
         let Some(from) = machine.next_offset().filter(|next| *next < end) else {
-            return Ok(Default::default());
+            return Ok(Acquisition::default());
         };
         let wanted = record_bytes.saturating_mul(usize::try_from(demand.records).unwrap_or(0));
-        let mut loan = account.take_some(wanted.saturating_add(READ_BYTES_MIN).min(bytes_max));
-        let bytes = loan.amount();
+        let mut grant = account.take_some(wanted.saturating_add(READ_BYTES_MIN).min(bytes_max));
+        let bytes = grant.amount();
         let read =
             move |view: &ReadView, mode| view.read(Offset(from), bytes, up_to, is_first, mode);
         let read = read_cached_first(&self.view, read).await?;
-        let is_little = read.bytes.len() < bytes_min
+        let should_wait_for_more = read.bytes.len() < bytes_min
             && read.next_offset.0 >= end
             && end - from < demand.records;
-        if is_little || self.view.serving() != self.serving {
-            return Ok(Default::default());
+        if should_wait_for_more || self.view.serving() != self.serving {
+            return Ok(Acquisition::default());
         }
         let headers = Vec::from_iter(
-            protocol::batch::split(read.bytes.clone()).map_while(|it| Some(it.ok()?.header)),
+            protocol::batch::split(read.bytes.clone()).map_while(|batch| Some(batch.ok()?.header)),
         );
-        let is_aborted = |batch: &BatchHeader| {
-            let mut aborted = read.aborted.iter().filter(|it| it.producer_id == batch.producer_id);
-            batch.is_transactional()
-                && aborted.any(|it| (it.first_offset..it.last_offset).contains(&batch.base_offset))
+        let batches: Vec<_> = headers.iter().map(|header| log_batch(header, &read)).collect();
+        let ranges = machine.acquire(member, demand, &batches);
+        let Some(sent) = byte_range(&headers, &ranges) else {
+            return Ok(Acquisition::default());
         };
-        let batches = Vec::from_iter(headers.iter().map(|it| LogBatch {
-            offsets: it.base_offset.0..it.next_offset().0,
-            is_deliverable: it.record_count > 0 && !it.is_control() && !is_aborted(it),
-        }));
-        let acquired = machine.acquire(member, demand, &batches);
-        let Some((first, last)) = acquired.first().zip(acquired.last()) else {
-            return Ok(Default::default());
-        };
-        let (mut sent, mut records) = (0..0, 0);
-        for it in &headers {
-            records += usize::try_from(it.record_count).unwrap_or(0);
-            sent.start +=
-                if it.last_offset().0 < first.first_offset { it.size_in_bytes() } else { 0 };
-            sent.end += if it.base_offset.0 <= last.last_offset { it.size_in_bytes() } else { 0 };
-        }
+        let records: usize =
+            headers.iter().map(|header| usize::try_from(header.record_count).unwrap_or(0)).sum();
         *record_bytes = read.bytes.len().div_ceil(records.max(1));
-        loan.set(read.bytes.len());
-        Ok((with_grant(read.bytes.slice(sent), loan), acquired))
+        grant.set(read.bytes.len());
+        Ok(Acquisition { batches: with_grant(read.bytes.slice(sent), grant), ranges })
     }
+}
+
+fn log_batch(header: &BatchHeader, read: &ReadBatches) -> LogBatch {
+    LogBatch {
+        offsets: header.base_offset.0..header.next_offset().0,
+        is_deliverable: header.record_count > 0
+            && !header.is_control()
+            && !is_aborted(header, read),
+    }
+}
+
+fn is_aborted(header: &BatchHeader, read: &ReadBatches) -> bool {
+    header.is_transactional()
+        && read.aborted.iter().any(|transaction| {
+            transaction.producer_id == header.producer_id
+                && (transaction.first_offset..transaction.last_offset)
+                    .contains(&header.base_offset)
+        })
+}
+
+/// The bytes from the first to the last batch with acquired records; `None` if there are none.
+fn byte_range(headers: &[BatchHeader], acquired: &[AcquiredRecords]) -> Option<Range<usize>> {
+    let first_offset = acquired.first()?.first_offset;
+    let last_offset = acquired.last()?.last_offset;
+    let mut bytes = 0..0;
+    for header in headers {
+        if header.last_offset().0 < first_offset {
+            bytes.start += header.size_in_bytes();
+        }
+        if header.base_offset.0 <= last_offset {
+            bytes.end += header.size_in_bytes();
+        }
+    }
+    Some(bytes)
 }

@@ -4,6 +4,7 @@
 //! Acquired records wait for a write too, although locks are not stored. It proves that no later
 //! leader has loaded the state, so a deposed one never delivers what was accepted elsewhere.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,23 +34,24 @@ use crate::supervision::worker::{Worker, WorkerActor};
 /// How often locks are checked without a request, and a failed call is repeated.
 const TICK: Duration = Duration::from_millis(500);
 
-/// How long it keeps running without requests: while it is loaded, and otherwise.
+/// How long the actor keeps running without requests, if it has loaded its state.
 const IDLE_LOADED: Duration = Duration::from_secs(60);
+/// The same, if it has no state or no longer leads the partition.
 const IDLE_UNLOADED: Duration = Duration::from_secs(2);
 
-/// The size of a record until one has been read.
+/// The assumed size of a record, until the first ones have been read.
 const RECORD_BYTES_GUESS: usize = 2_048;
 
-/// State that is lost cannot be told from state that was deleted, so an operator has to decide.
+/// Lost state looks the same as state that was deleted on purpose, so an operator has to decide.
 pub(crate) const NO_STATE_ADVICE: &str = "The share group has no state in this partition. If it \
     is assigned, the state was lost: stop the members, and reset the group's offsets.";
 
 /// What one request of a member wants of one share partition.
 pub(crate) struct Exchange {
     pub member: Arc<str>,
-    /// The member's first fetch. The state is verified, since offsets may have been reset while
-    /// the group was empty.
-    pub is_new: bool,
+    /// Whether this is the member's first fetch from the partition. The state is then verified,
+    /// because the offsets may have been reset while the group was empty.
+    pub is_first_fetch: bool,
     pub acknowledgements: Vec<AcknowledgementBatch>,
     pub fetch: Option<ReadLimits>,
 }
@@ -59,12 +61,13 @@ pub(crate) struct Exchange {
 pub(crate) struct Exchanged {
     pub acknowledge_error: Option<ErrorCode>,
     pub read_error: Option<storage::Error>,
+    /// The share coordinator has no state for this share partition.
     pub lacks_state: bool,
     pub records: Bytes,
     pub acquired: Vec<AcquiredRecords>,
     /// The member may learn of the result only once this yields a value.
     pub stored: Option<oneshot::Receiver<()>>,
-    /// If nothing was acquired: closes when another attempt is worthwhile.
+    /// Set if nothing was acquired. It closes when another attempt is worthwhile.
     pub changed: Option<oneshot::Receiver<()>>,
 }
 
@@ -89,17 +92,22 @@ struct Unconfirmed {
 /// The state of the calls to the coordinator.
 enum Call {
     Idle,
-    /// It confirms the first `covers` exchanges.
+    /// If the call succeeds, it confirms the first `covers` unconfirmed exchanges.
     Running {
         covers: usize,
         _task: AbortOnDrop,
     },
-    /// The next one waits for a tick.
+    /// The last call has failed, and the next one waits for a tick.
     Failed,
 }
 
-/// The next offset to acquire and the end of the log, if there is something to acquire.
-type Supply = Option<(i64, i64)>;
+/// A fetch that has acquired nothing, and waits for a change.
+struct WaitingFetch {
+    /// The offsets that were available at its last attempt.
+    available: Option<Range<i64>>,
+    /// Dropping this wakes the fetch.
+    wake: oneshot::Sender<()>,
+}
 
 pub(super) type SharePartitionArgs = (ShareKey, SharesArgs);
 pub(super) type SharePartitionHandle = ActorRef<SharePartitionMsg>;
@@ -110,7 +118,7 @@ pub(super) struct SharePartitionState {
     args: SharesArgs,
     myself: ActorRef<SharePartitionMsg>,
     leader_epoch: LeaderEpoch,
-    /// `None` until it is loaded in that epoch.
+    /// `None` until the state has been loaded in `leader_epoch`.
     machine: Option<SharePartition>,
     call: Call,
     /// The error of the last call. Nothing is acquired until one succeeds: the records would hold
@@ -119,8 +127,8 @@ pub(super) struct SharePartitionState {
     /// Whether to write even without a change, to find out if the state was reset.
     must_verify: bool,
     unconfirmed: Vec<Unconfirmed>,
-    /// Waiting fetches, each with the range that was available at its last attempt.
-    waiting: Vec<(Supply, oneshot::Sender<()>)>,
+    waiting: Vec<WaitingFetch>,
+    /// The average size of a record in the last read.
     record_bytes: usize,
     last_used: Instant,
     moves: Arc<MovedPartitions>,
@@ -135,7 +143,8 @@ impl Worker for SharePartitionState {
     async fn start(myself: ActorRef<Self::Msg>, (key, args): Self::Args) -> ActorResult<Self> {
         send_interval(&myself, TICK, || SharePartitionMsg::Tick);
         let moves = Arc::<MovedPartitions>::default();
-        let (actor, watched) = (myself.clone(), Arc::clone(&moves));
+        let actor = myself.clone();
+        let watched = Arc::clone(&moves);
         let watch = args.shards.host.runtimes.spawn_data(async move {
             while actor.cast(SharePartitionMsg::LogMoved).is_ok() {
                 watched.readable().await;
@@ -168,10 +177,12 @@ impl Worker for SharePartitionState {
                 None => respond(reply, Err(ErrorCode::NotLeaderOrFollower)),
             },
             SharePartitionMsg::Release(member) => {
-                self.machine.iter_mut().for_each(|it| it.release(&member))
+                if let Some(machine) = &mut self.machine {
+                    machine.release(&member);
+                }
             }
             SharePartitionMsg::Totals(reply) => {
-                respond(reply, self.machine.as_ref().map(|it| it.totals))
+                respond(reply, self.machine.as_ref().map(|machine| machine.totals))
             }
             SharePartitionMsg::Called(epoch, result) if epoch == self.leader_epoch => {
                 self.on_called(result)
@@ -194,8 +205,9 @@ impl SharePartitionState {
         let settings = settings_of(&self.args.shards.host, &self.key.group);
         let log = Log::find(&self.args.partitions, &self.key, &settings)?;
         if log.serving.leader_epoch != self.leader_epoch {
-            (self.leader_epoch, self.machine, self.call) =
-                (log.serving.leader_epoch, None, Call::Idle);
+            self.leader_epoch = log.serving.leader_epoch;
+            self.machine = None;
+            self.call = Call::Idle;
             self.unconfirmed.clear();
         }
         if let Some(machine) = &mut self.machine {
@@ -210,10 +222,10 @@ impl SharePartitionState {
     }
 
     async fn exchange(&mut self, log: &Log, exchange: Exchange) -> Exchanged {
-        let Exchange { member, is_new, acknowledgements, fetch } = exchange;
+        let Exchange { member, is_first_fetch, acknowledgements, fetch } = exchange;
         let mut result = Exchanged::default();
         self.last_used = Instant::now();
-        self.must_verify |= is_new && self.machine.is_some();
+        self.must_verify |= is_first_fetch && self.machine.is_some();
         if !acknowledgements.is_empty() {
             result.acknowledge_error = match &mut self.machine {
                 Some(machine) => machine.acknowledge(&member, &acknowledgements).err(),
@@ -221,23 +233,7 @@ impl SharePartitionState {
             };
         }
         if let Some(limits) = fetch {
-            let supply = self.supply(log);
-            if self.call_error == Some(NO_STATE) {
-                result.lacks_state = true;
-                self.warn_of_missing_state();
-            } else if let (Some(machine), None) = (&mut self.machine, self.call_error) {
-                match log.acquire(machine, &member, limits, &mut self.record_bytes).await {
-                    Ok(found) => (result.records, result.acquired) = found,
-                    // Retention has overtaken the read; the next event skips those records.
-                    Err(error) if error.error_code() == ErrorCode::OffsetOutOfRange => {}
-                    Err(error) => result.read_error = Some(error),
-                }
-            }
-            if result.acquired.is_empty() {
-                let (sender, changed) = oneshot::channel();
-                self.waiting.push((supply, sender));
-                result.changed = Some(changed);
-            }
+            self.fetch(log, &member, limits, &mut result).await;
         }
         let has_acknowledged = !acknowledgements.is_empty() && result.acknowledge_error.is_none();
         if has_acknowledged || !result.acquired.is_empty() {
@@ -252,12 +248,46 @@ impl SharePartitionState {
         result
     }
 
+    /// Acquires records into `result`, or else registers the fetch as waiting.
+    async fn fetch(
+        &mut self,
+        log: &Log,
+        member: &Arc<str>,
+        limits: ReadLimits,
+        result: &mut Exchanged,
+    ) {
+        let available = self.available(log);
+        if self.call_error == Some(NO_STATE) {
+            result.lacks_state = true;
+            self.warn_of_missing_state();
+        } else if self.call_error.is_none()
+            && let Some(machine) = &mut self.machine
+        {
+            match log.acquire(machine, member, limits, &mut self.record_bytes).await {
+                Ok(acquisition) => {
+                    result.records = acquisition.batches;
+                    result.acquired = acquisition.ranges;
+                }
+                // Retention has overtaken the read; the next event skips those records.
+                Err(error) if error.error_code() == ErrorCode::OffsetOutOfRange => {}
+                Err(error) => result.read_error = Some(error),
+            }
+        }
+        if result.acquired.is_empty() {
+            let (wake, changed) = oneshot::channel();
+            self.waiting.push(WaitingFetch { available, wake });
+            result.changed = Some(changed);
+        }
+    }
+
     fn warn_of_missing_state(&self) {
-        let (host, key) = (&self.args.shards.host, &self.key);
+        let host = &self.args.shards.host;
+        let key = &self.key;
         host.log_limits.share_states.admit(host.clock.now(), |suppressed| {
             let image = host.image();
             let topic = image.topics.name_of(key.id().topic_id).map(|name| name.as_str());
-            let (group, partition) = (Shortened(&key.group), key.partition);
+            let group = Shortened(&key.group);
+            let partition = key.partition;
             tracing::warn!(?group, topic, partition, suppressed, "{NO_STATE_ADVICE}");
         });
     }
@@ -265,25 +295,26 @@ impl SharePartitionState {
     /// Starts the load, or the next write.
     fn call_coordinator(&mut self, log: Option<&Log>) {
         let Call::Idle = self.call else { return };
-        let (shards, key) = (self.args.shards.clone(), self.key.clone());
+        let shards = self.args.shards.clone();
+        let key = self.key.clone();
         let call: net::BoxFuture<'static, ShareResult> = match (&self.machine, log) {
             (None, None) => return,
             (None, Some(log)) => Box::pin(log.clone().load(shards, key)),
             (Some(machine), _) => {
-                let (change, is_news) = machine.change();
-                if !std::mem::take(&mut self.must_verify)
-                    && !is_news
-                    && self.unconfirmed.is_empty()
-                {
+                let change = machine.change();
+                if !change.needs_write && !self.must_verify && self.unconfirmed.is_empty() {
                     return;
                 }
-                let (write, state) = (Operation::Write(change), machine.state());
-                Box::pin(
-                    async move { share_states::call(&shards, &key, write).await.and(Ok(state)) },
-                )
+                self.must_verify = false;
+                let whole_state = machine.state();
+                Box::pin(async move {
+                    share_states::call(&shards, &key, Operation::Write(change.state)).await?;
+                    Ok(whole_state)
+                })
             }
         };
-        let (myself, epoch) = (self.myself.clone(), self.leader_epoch);
+        let myself = self.myself.clone();
+        let epoch = self.leader_epoch;
         let task = self.args.shards.host.runtimes.spawn_data(async move {
             drop(myself.cast(SharePartitionMsg::Called(epoch, call.await)));
         });
@@ -291,6 +322,7 @@ impl SharePartitionState {
             Call::Running { covers: self.unconfirmed.len(), _task: AbortOnDrop::new(task) };
     }
 
+    /// Handles the result of a load if there is no machine yet, and otherwise that of a write.
     fn on_called(&mut self, result: ShareResult) {
         let Call::Running { covers, .. } = std::mem::replace(&mut self.call, Call::Idle) else {
             return;
@@ -309,25 +341,30 @@ impl SharePartitionState {
                 machine.on_stored(state);
                 for Unconfirmed { member, acquired, stored } in self.unconfirmed.drain(..covers) {
                     if stored.send(()).is_err() {
+                        // The request has ended, so its records never reach the member.
                         machine.revoke(&member, &acquired);
                     }
                 }
             }
             // The other members keep their locks while the coordinator is away.
             (Some(machine), Err(ErrorCode::CoordinatorNotAvailable)) => {
-                self.unconfirmed.drain(..).for_each(|it| machine.revoke(&it.member, &it.acquired));
-                (self.call, self.must_verify) = (Call::Failed, true);
+                for exchange in self.unconfirmed.drain(..) {
+                    machine.revoke(&exchange.member, &exchange.acquired);
+                }
+                self.call = Call::Failed;
+                self.must_verify = true;
             }
-            (Some(_), Err(_fenced)) => {
+            // The write was fenced, so the state must be loaded again.
+            (Some(_), Err(_)) => {
                 self.machine = None;
                 self.unconfirmed.clear();
             }
         }
     }
 
-    fn on_tick(&mut self, leads: bool) {
-        let idle_max = match self.machine.as_ref().filter(|_| leads) {
-            Some(machine) if machine.has_locks() || machine.change().1 => Duration::MAX,
+    fn on_tick(&mut self, is_leader: bool) {
+        let idle_max = match self.machine.as_ref().filter(|_| is_leader) {
+            Some(machine) if machine.has_locks() || machine.change().needs_write => Duration::MAX,
             Some(_) => IDLE_LOADED,
             None => IDLE_UNLOADED,
         };
@@ -338,11 +375,16 @@ impl SharePartitionState {
         }
     }
 
-    fn supply(&self, log: &Log) -> Supply {
-        let machine = self.machine.as_ref().filter(|_| self.call_error.is_none())?;
-        Some((machine.next_offset()?, log.end())).filter(|(next, end)| next < end)
+    /// The offsets from the next one to acquire up to the log's end, if any can be acquired now.
+    fn available(&self, log: &Log) -> Option<Range<i64>> {
+        if self.call_error.is_some() {
+            return None;
+        }
+        let offsets = self.machine.as_ref()?.next_offset()?..log.end();
+        (!offsets.is_empty()).then_some(offsets)
     }
 
+    /// Wakes the fetches that would now find other records, and watches the log for the rest.
     fn wake_fetches(&mut self, log: &Log) {
         if self.waiting.is_empty() {
             return;
@@ -350,8 +392,10 @@ impl SharePartitionState {
         self.moves.take();
         let subscription = log.shared.waiters.subscribe(log.up_to, &self.moves, 0);
         self.subscription.insert(subscription).wait_from(Offset(log.end()));
-        let supply = self.supply(log);
-        self.waiting
-            .retain(|(seen, fetch)| !fetch.is_closed() && (supply.is_none() || supply == *seen));
+        let available = self.available(log);
+        self.waiting.retain(|fetch| {
+            let should_retry = available.is_some() && available != fetch.available;
+            !should_retry && !fetch.wake.is_closed()
+        });
     }
 }

@@ -53,7 +53,7 @@ async fn delete_group(context: &RequestContext, group_id: &str) -> Result<ErrorC
                 .await
                 .and(Err(ErrorCode::NonEmptyGroup))
         }
-        other => Err(GroupError::from(other).0),
+        other => Err(GroupError::from(other).code),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coordinator::groups::ShareCommand;
+use coordinator::groups::{GroupKind, ShareCommand};
 use coordinator::shares::{Operation, ShareKey};
 use coordinator::{GroupCommand, GroupResponse};
 use protocol::error_code::ErrorCode;
@@ -12,21 +12,13 @@ use protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use raft::acl::ResourceType;
 
-use super::{
-    CALL_DEADLINE, GroupError, call_coordinator, check_group_id, check_topics, check_visible,
-    client_identity,
-};
-use crate::api::merging;
+use super::modern::{self, check_enabled, check_topics, check_visible};
+use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
 use crate::coordinators::share_states;
 use crate::request::context::RequestContext;
 
-pub(super) fn check_enabled(context: &RequestContext) -> Result<(), ErrorCode> {
-    let is_enabled = context.broker.host.image().share_version() > 0;
-    if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
-}
-
+/// Sends a command to the group coordinator of a share group.
 pub(super) async fn call(
     context: &RequestContext,
     group_id: &str,
@@ -41,20 +33,14 @@ pub async fn heartbeat(
     context: &RequestContext,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    try_heartbeat(context, request).await.unwrap_or_else(|GroupError(code, error_message)| {
-        ShareGroupHeartbeatResponse {
-            error_code: code.code(),
-            error_message,
-            ..Default::default()
-        }
-    })
+    try_heartbeat(context, request).await.unwrap_or_else(GroupError::into)
 }
 
 async fn try_heartbeat(
     context: &RequestContext,
     request: ShareGroupHeartbeatRequest,
 ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
-    check_enabled(context)?;
+    check_enabled(context, GroupKind::Share)?;
     check_topics(context, request.subscribed_topic_names.iter().flatten())?;
     let group_id = request.group_id.clone();
     let command = ShareCommand::Heartbeat(request, client_identity(context));
@@ -74,32 +60,38 @@ async fn try_heartbeat(
     Ok(response)
 }
 
-/// Has the share coordinators initialize state, and reports to the group's coordinator.
-/// Fails if any partition could not be initialized.
+/// Initializes state at the share coordinators, and reports the outcome to the group's
+/// coordinator. Fails if any partition could not be initialized.
 pub(super) async fn initialize_state(
     context: &RequestContext,
     request: InitializeShareGroupStateRequest,
 ) -> Result<(), ErrorCode> {
     let group: Arc<str> = request.group_id.as_str().into();
-    let (mut partitions, mut calls) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut calls = Vec::new();
     for topic in &request.topics {
-        for it in &topic.partitions {
-            let (topic_id, partition) = (topic.topic_id, it.partition);
-            let operation = Operation::initialize(it);
-            partitions.push((topic_id, partition));
-            calls.push((ShareKey { group: Arc::clone(&group), topic_id, partition }, operation));
+        for requested in &topic.partitions {
+            let key = ShareKey {
+                group: Arc::clone(&group),
+                topic_id: topic.topic_id,
+                partition: requested.partition,
+            };
+            partitions.push((key.topic_id, key.partition));
+            calls.push((key, Operation::initialize(requested)));
         }
     }
     let results = share_states::call_all(&context.broker.shards, calls).await;
-    let confirmed = partitions.into_iter().zip(&results).filter(|(_, result)| result.is_ok());
-    let report = ShareCommand::Initialized(request, confirmed.map(|it| it.0).collect());
-    match call(context, &group, report).await? {
-        GroupResponse::ShareStateRecorded => results.into_iter().try_for_each(|it| it.map(drop)),
-        other => Err(GroupError::from(other).0),
-    }
+    let confirmed = partitions
+        .into_iter()
+        .zip(&results)
+        .filter_map(|(partition, result)| result.is_ok().then_some(partition))
+        .collect();
+    report(context, &group, ShareCommand::Initialized(request, confirmed)).await?;
+    results.into_iter().try_for_each(|result| result.map(drop))
 }
 
-/// Has the share coordinators delete state, and reports to the group's coordinator if all have.
+/// Deletes state at the share coordinators. Only a complete deletion is reported to the group's
+/// coordinator.
 pub(super) async fn delete_state(
     context: &RequestContext,
     request: DeleteShareGroupStateRequest,
@@ -107,20 +99,31 @@ pub(super) async fn delete_state(
     let group: Arc<str> = request.group_id.into();
     let mut calls = Vec::new();
     for topic in &request.topics {
-        let key = |partition| ShareKey {
-            group: Arc::clone(&group),
-            topic_id: topic.topic_id,
-            partition,
-        };
-        calls.extend(topic.partitions.iter().map(|it| (key(it.partition), Operation::Delete)));
+        for requested in &topic.partitions {
+            let key = ShareKey {
+                group: Arc::clone(&group),
+                topic_id: topic.topic_id,
+                partition: requested.partition,
+            };
+            calls.push((key, Operation::Delete));
+        }
     }
     for result in share_states::call_all(&context.broker.shards, calls).await {
         result?;
     }
-    let report = ShareCommand::Deleted(request.topics.iter().map(|it| it.topic_id).collect());
-    match call(context, &group, report).await? {
+    let topic_ids = request.topics.iter().map(|topic| topic.topic_id).collect();
+    report(context, &group, ShareCommand::Deleted(topic_ids)).await
+}
+
+/// Reports what the share coordinators have done, and waits until the group has recorded it.
+async fn report(
+    context: &RequestContext,
+    group_id: &str,
+    outcome: ShareCommand,
+) -> Result<(), ErrorCode> {
+    match call(context, group_id, outcome).await? {
         GroupResponse::ShareStateRecorded => Ok(()),
-        other => Err(GroupError::from(other).0),
+        other => Err(GroupError::from(other).code),
     }
 }
 
@@ -129,38 +132,20 @@ pub async fn describe(
     context: &RequestContext,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let mut groups = Vec::new();
-    for group_id in merging::names(request.group_ids) {
-        groups.push(match describe_group(context, &group_id).await {
-            Ok(mut group) => {
-                if request.include_authorized_operations {
-                    group.authorized_operations =
-                        context.access().authorized_operations(ResourceType::Group, &group_id);
-                }
-                group
-            }
-            Err(GroupError(code, error_message)) => DescribedGroup {
-                error_code: code.code(),
-                error_message,
-                group_id,
-                ..DescribedGroup::default()
-            },
-        });
-    }
+    let with_operations = request.include_authorized_operations;
+    let groups =
+        modern::describe(context, request.group_ids, with_operations, visible_group).await;
     ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() }
 }
 
-async fn describe_group(
+fn visible_group(
     context: &RequestContext,
-    group_id: &str,
+    response: GroupResponse,
 ) -> Result<DescribedGroup, GroupError> {
-    check_enabled(context)?;
-    check_group_id(group_id)?;
-    let group = match call(context, group_id, ShareCommand::Describe).await? {
-        GroupResponse::DescribeShareGroup(group) => group,
-        other => return Err(other.into()),
+    let GroupResponse::DescribeShareGroup(group) = response else {
+        return Err(response.into());
     };
-    let topics = group.members.iter().flat_map(|it| &it.assignment.topic_partitions);
-    check_visible(context, topics.map(|it| &it.topic_name))?;
+    let topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    check_visible(context, topics.map(|topic| &topic.topic_name))?;
     Ok(group)
 }

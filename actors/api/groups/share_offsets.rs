@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::GroupResponse;
-use coordinator::groups::ShareCommand;
+use coordinator::groups::{GroupKind, ShareCommand};
 use coordinator::shares::{Operation, ShareKey};
 use protocol::error_code::ErrorCode;
 use protocol::messages::alter_share_group_offsets_response::{
@@ -29,7 +29,8 @@ use raft::acl::Operation::Describe;
 use raft::acl::ResourceType;
 use uuid::Uuid;
 
-use super::share::{call, check_enabled, delete_state, initialize_state};
+use super::modern::check_enabled;
+use super::share::{call, delete_state, initialize_state};
 use super::{GroupError, check_group_id, is_from_mirror};
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
@@ -39,18 +40,44 @@ use crate::request::context::RequestContext;
 type RequestedTopic = requested::DescribeShareGroupOffsetsRequestTopic;
 type DeletedTopic = deleted::DeleteShareGroupOffsetsResponseTopic;
 
-/// A topic's id and its number of partitions; nil and 0 if it does not exist.
-fn find(context: &RequestContext, name: &str) -> (Uuid, i32) {
-    let image = context.broker.host.image();
-    image.topics.by_name(name).map(|it| (it.id.0, it.partition_count())).unwrap_or_default()
+/// A topic in the metadata. The default, with the nil id, stands for one that does not exist.
+#[derive(Clone, Copy, Default)]
+struct FoundTopic {
+    id: Uuid,
+    partition_count: i32,
 }
 
-/// Handles a DescribeShareGroupOffsets request. A group that is named again is left out.
+impl FoundTopic {
+    fn exists(self) -> bool {
+        self.partition_count > 0
+    }
+
+    fn has_partition(self, index: i32) -> bool {
+        (0..self.partition_count).contains(&index)
+    }
+}
+
+/// A share partition whose offsets must be looked up, and its position in the response.
+struct Lookup {
+    key: ShareKey,
+    topic_position: usize,
+    partition_position: usize,
+}
+
+fn find(context: &RequestContext, name: &str) -> FoundTopic {
+    match context.broker.host.image().topics.by_name(name) {
+        Some(topic) => FoundTopic { id: topic.id.0, partition_count: topic.partition_count() },
+        None => FoundTopic::default(),
+    }
+}
+
+/// Handles a DescribeShareGroupOffsets request. A group that is named twice is described once.
 pub async fn describe(
     context: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut seen = BTreeSet::new();
     for requested in request.groups {
         if !seen.insert(requested.group_id.clone()) {
             continue;
@@ -60,8 +87,9 @@ pub async fn describe(
             .await
         {
             Ok(topics) => group.topics = topics,
-            Err(GroupError(code, message)) => {
-                (group.error_code, group.error_message) = (code.code(), message)
+            Err(error) => {
+                group.error_code = error.code.code();
+                group.error_message = error.message;
             }
         }
         groups.push(group);
@@ -75,40 +103,37 @@ async fn describe_group(
     requested: Option<Vec<RequestedTopic>>,
     includes_origins: bool,
 ) -> Result<Vec<Topic>, GroupError> {
-    check_enabled(context)?;
+    check_enabled(context, GroupKind::Share)?;
     check_group_id(group_id)?;
     let access = context.access();
     let requested = match requested {
         Some(topics) => topics,
-        None => match call(context, group_id, ShareCommand::ListPartitions).await? {
-            GroupResponse::SharePartitions(mut topics) => {
-                topics.retain(|RequestedTopic { topic_name: name, .. }| {
-                    access.allows(Describe, ResourceType::Topic, name) && find(context, name).1 > 0
-                });
-                topics
-            }
-            GroupResponse::Refused(ErrorCode::GroupIdNotFound, _) => Vec::new(),
-            other => return Err(other.into()),
-        },
+        None => visible_partitions(context, group_id).await?,
     };
-    let (group, mut topics) = (Arc::from(group_id), Vec::new());
-    let (mut ids, mut calls, mut places) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let group = Arc::from(group_id);
+    let mut topics = Vec::new();
+    let mut lookups = Vec::new();
+    let mut seen = BTreeSet::new();
     for RequestedTopic { topic_name, partitions: indexes } in requested {
         let denial = access.check(Describe, ResourceType::Topic, &topic_name).err();
-        let (topic_id, size) =
-            if denial.is_some() { (Uuid::nil(), 0) } else { find(context, &topic_name) };
+        let found =
+            if denial.is_some() { FoundTopic::default() } else { find(context, &topic_name) };
+        let topic_id = found.id;
         let mut partitions = Vec::new();
         for partition in indexes {
             let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
             let code = match denial {
                 Some(denial) => denial.code(),
                 // As in Kafka, an unknown topic just has no offsets.
-                None if size == 0 => ErrorCode::None,
-                None if !(0..size).contains(&partition) => ErrorCode::UnknownTopicOrPartition,
-                None if !ids.insert(key.id()) => continue,
+                None if !found.exists() => ErrorCode::None,
+                None if !found.has_partition(partition) => ErrorCode::UnknownTopicOrPartition,
+                None if !seen.insert(key.id()) => continue,
                 None => {
-                    places.push((topics.len(), partitions.len(), key.id()));
-                    calls.push((key, Operation::Summarize));
+                    lookups.push(Lookup {
+                        key,
+                        topic_position: topics.len(),
+                        partition_position: partitions.len(),
+                    });
                     ErrorCode::None
                 }
             };
@@ -121,26 +146,60 @@ async fn describe_group(
         }
         topics.push(Topic { topic_name, topic_id, partitions });
     }
-    let (host, states) =
-        (&context.broker.host, share_states::call_all(&context.broker.shards, calls).await);
+    fill_in_offsets(context, &mut topics, &lookups, includes_origins).await;
+    Ok(topics)
+}
+
+/// The partitions in which a group may have offsets, in the topics that the caller may describe.
+async fn visible_partitions(
+    context: &RequestContext,
+    group_id: &str,
+) -> Result<Vec<RequestedTopic>, GroupError> {
+    let access = context.access();
+    match call(context, group_id, ShareCommand::ListPartitions).await? {
+        GroupResponse::SharePartitions(mut topics) => {
+            topics.retain(|topic| {
+                access.allows(Describe, ResourceType::Topic, &topic.topic_name)
+                    && find(context, &topic.topic_name).exists()
+            });
+            Ok(topics)
+        }
+        GroupResponse::Refused(ErrorCode::GroupIdNotFound, _) => Ok(Vec::new()),
+        other => Err(other.into()),
+    }
+}
+
+/// Gets the start offsets from the share coordinators, and computes each lag from the end offset
+/// at the partition's leader.
+async fn fill_in_offsets(
+    context: &RequestContext,
+    topics: &mut [Topic],
+    lookups: &[Lookup],
+    includes_origins: bool,
+) {
+    let host = &context.broker.host;
+    let calls = lookups.iter().map(|lookup| (lookup.key.clone(), Operation::Summarize)).collect();
+    let states = share_states::call_all(&context.broker.shards, calls).await;
+    let ids = lookups.iter().map(|lookup| lookup.key.id()).collect();
     let ends = leader_offsets::query(host, &host.image(), &ids, LATEST).await;
-    for ((topic, partition, id), state) in places.into_iter().zip(states) {
-        let it = &mut topics[topic].partitions[partition];
+    for (lookup, state) in lookups.iter().zip(states) {
+        let partition = &mut topics[lookup.topic_position].partitions[lookup.partition_position];
         match state {
             Ok(state) => {
-                (it.start_offset, it.leader_epoch) =
-                    (state.start_offset, state.leader_epoch.max(0));
+                partition.start_offset = state.start_offset;
+                partition.leader_epoch = state.leader_epoch.max(0);
                 let finished = state.start_offset.saturating_add(state.complete_count.into());
-                let end = ends.get(&id).filter(|_| state.start_offset >= 0);
-                it.lag = end.map_or(-1, |end| (end - finished).max(0));
+                partition.lag = match ends.get(&lookup.key.id()) {
+                    Some(end) if state.start_offset >= 0 => (end - finished).max(0),
+                    Some(_) | None => -1,
+                };
                 if includes_origins {
-                    it.origin = state.origin.encode();
+                    partition.origin = state.origin.encode();
                 }
             }
-            Err(code) => it.error_code = code.code(),
+            Err(code) => partition.error_code = code.code(),
         }
     }
-    Ok(topics)
 }
 
 /// Handles an AlterShareGroupOffsets request.
@@ -148,31 +207,34 @@ pub async fn alter(
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let mut response = AlterShareGroupOffsetsResponse::default();
     match try_alter(context, request).await {
-        Ok(topics) => response.responses = topics,
-        Err(GroupError(code, message)) => {
-            (response.error_code, response.error_message) = (code.code(), message)
-        }
+        Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err(error) => error.into(),
     }
-    response
 }
 
 async fn try_alter(
     context: &RequestContext,
     mut request: AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlteredTopic>, GroupError> {
-    check_enabled(context)?;
+    check_enabled(context, GroupKind::Share)?;
     check_group_id(&request.group_id)?;
-    let (group_id, mut topics, mut seen) = (request.group_id.clone(), Vec::new(), BTreeSet::new());
+    let group_id = request.group_id.clone();
+    let mut topics = Vec::new();
+    let mut seen = BTreeSet::new();
     for topic in &mut request.topics {
-        let ((topic_id, size), mut partitions) = (find(context, &topic.topic_name), Vec::new());
-        topic.partitions.retain(|it| {
-            let partition_index = it.partition_index;
-            let code = match (0..size).contains(&partition_index) {
-                false => ErrorCode::UnknownTopicOrPartition,
-                true if it.start_offset < 0 => ErrorCode::InvalidRequest,
-                true => ErrorCode::None,
+        let found = find(context, &topic.topic_name);
+        let topic_id = found.id;
+        let mut partitions = Vec::new();
+        // The response lists every partition, but the coordinator gets each valid one only once.
+        topic.partitions.retain(|requested| {
+            let partition_index = requested.partition_index;
+            let code = if !found.has_partition(partition_index) {
+                ErrorCode::UnknownTopicOrPartition
+            } else if requested.start_offset < 0 {
+                ErrorCode::InvalidRequest
+            } else {
+                ErrorCode::None
             };
             partitions.push(AlteredPartition {
                 partition_index,
@@ -200,35 +262,32 @@ pub async fn delete(
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let mut response = DeleteShareGroupOffsetsResponse::default();
     match try_delete(context, request).await {
-        Ok(topics) => response.responses = topics,
-        Err(GroupError(code, message)) => {
-            (response.error_code, response.error_message) = (code.code(), message)
-        }
+        Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err(error) => error.into(),
     }
-    response
 }
 
 async fn try_delete(
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, GroupError> {
-    check_enabled(context)?;
+    check_enabled(context, GroupKind::Share)?;
     check_group_id(&request.group_id)?;
-    let ids = request.topics.iter().map(|it| find(context, &it.topic_name).0).collect();
+    let ids = request.topics.iter().map(|topic| find(context, &topic.topic_name).id).collect();
     let deletion = match call(context, &request.group_id, ShareCommand::DeleteOffsets(ids)).await?
     {
         GroupResponse::DeleteShareState(deletion) => deletion,
         other => return Err(other.into()),
     };
-    let deleted = BTreeSet::from_iter(deletion.topics.iter().map(|it| it.topic_id));
+    let deleted = BTreeSet::from_iter(deletion.topics.iter().map(|topic| topic.topic_id));
     if !deleted.is_empty() {
         delete_state(context, deletion).await?;
     }
-    let topics = request.topics.into_iter().map(|it| {
-        let (topic_id, _) = find(context, &it.topic_name);
-        let mut topic = DeletedTopic { topic_name: it.topic_name, topic_id, ..Default::default() };
+    let topics = request.topics.into_iter().map(|requested| {
+        let topic_id = find(context, &requested.topic_name).id;
+        let mut topic =
+            DeletedTopic { topic_name: requested.topic_name, topic_id, ..Default::default() };
         if !deleted.contains(&topic_id) {
             topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
             topic.error_message =

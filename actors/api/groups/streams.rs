@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use coordinator::groups::StreamsHeartbeat;
+use coordinator::groups::{GroupKind, StreamsHeartbeat};
 use coordinator::{GroupCommand, GroupResponse};
 use mirror::names::name_fault;
 use protocol::api::ApiKey;
@@ -23,11 +23,9 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use raft::is_internal;
 
-use super::{
-    CALL_DEADLINE, GroupError, call_coordinator, call_for_member, check_topics, check_visible,
-    client_identity,
-};
-use crate::api::{admin, merging};
+use super::modern::{self, check_enabled, check_topics, check_visible};
+use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
+use crate::api::admin;
 use crate::request::context::RequestContext;
 
 /// How long a heartbeat waits for the controller to create topics. The next one tries again.
@@ -39,10 +37,13 @@ const MISSING_INTERNAL_TOPICS: i8 = 3;
 /// The status of a topology's description that was requested, but does not exist.
 const NOT_STORED: i8 = 1;
 
-fn check_enabled(context: &RequestContext) -> Result<(), ErrorCode> {
-    let host = &context.broker.host;
-    let is_enabled = host.config.groups.streams.is_enabled && host.image().streams_version() > 0;
-    if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
+/// Why an internal topic was not created. Members get the text as a part of their status.
+#[derive(Debug, thiserror::Error)]
+enum CreationError {
+    #[error("Unauthorized to CREATE on topics {topic}.")]
+    Unauthorized { topic: String },
+    #[error("Creation failed: {topic} ({reason}).")]
+    Refused { topic: String, reason: String },
 }
 
 /// Handles a StreamsGroupHeartbeat request.
@@ -50,22 +51,19 @@ pub async fn heartbeat(
     context: &RequestContext,
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
-    try_heartbeat(context, request).await.unwrap_or_else(|GroupError(code, error_message)| {
-        StreamsGroupHeartbeatResponse {
-            error_code: code.code(),
-            error_message,
-            ..Default::default()
-        }
-    })
+    try_heartbeat(context, request).await.unwrap_or_else(GroupError::into)
 }
 
 async fn try_heartbeat(
     context: &RequestContext,
     request: StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
-    check_enabled(context)?;
-    request.topology.iter().try_for_each(|it| check_topology(context, it))?;
-    let (group_id, client) = (request.group_id.clone(), client_identity(context));
+    check_enabled(context, GroupKind::Streams)?;
+    if let Some(topology) = &request.topology {
+        check_topology(context, topology)?;
+    }
+    let group_id = request.group_id.clone();
+    let client = client_identity(context);
     let heartbeat = StreamsHeartbeat { request, api_version: context.version, client };
     let command = GroupCommand::StreamsHeartbeat(Box::new(heartbeat));
     let (mut response, missing) =
@@ -73,55 +71,71 @@ async fn try_heartbeat(
             GroupResponse::StreamsHeartbeat(response, missing) => (response, missing),
             other => return Err(other.into()),
         };
-    let status =
-        response.status.iter_mut().flatten().find(|it| it.status_code == MISSING_INTERNAL_TOPICS);
+    let status = response
+        .status
+        .iter_mut()
+        .flatten()
+        .find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
     if let Some(status) = status
-        && let Some(failure) = create(context, missing).await
+        && let Err(failure) = create_internal_topics(context, missing).await
     {
         status.status_detail = format!("{}; {failure}", status.status_detail);
     }
     Ok(*response)
 }
 
+/// Checks the names of a topology's topics, and the caller's access to them.
 fn check_topology(context: &RequestContext, topology: &Topology) -> Result<(), GroupError> {
-    let names = topology.subtopologies.iter().flat_map(|it| {
-        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-        it.source_topics
+    let names = topology.subtopologies.iter().flat_map(|subtopology| {
+        let internal = subtopology
+            .repartition_source_topics
             .iter()
-            .chain(&it.repartition_sink_topics)
-            .chain(internal.map(|it| &it.name))
+            .chain(&subtopology.state_changelog_topics);
+        subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics)
+            .chain(internal.map(|topic| &topic.name))
     });
-    if let Some(name) = names.clone().find(|it| is_internal(it) || name_fault(it).is_some()) {
+    if let Some(name) = names.clone().find(|name| is_internal(name) || name_fault(name).is_some())
+    {
         let fault = if is_internal(name) { "is internal to Kafka" } else { "is no valid name" };
         let message = format!("A topology cannot use the topic '{name}', which {fault}.");
-        return Err(GroupError(ErrorCode::StreamsInvalidTopology, Some(message)));
+        return Err(GroupError::new(ErrorCode::StreamsInvalidTopology, message));
     }
     Ok(check_topics(context, names)?)
 }
 
-/// Creates internal topics. Returns the first failure.
-async fn create(context: &RequestContext, topics: Vec<CreatableTopic>) -> Option<String> {
+/// Returns the first failure. A timeout is not a failure, because the next heartbeat tries again.
+async fn create_internal_topics(
+    context: &RequestContext,
+    topics: Vec<CreatableTopic>,
+) -> Result<(), CreationError> {
     let access = context.access();
     let is_denied =
         |name: &&str| access.check(Operation::Create, ResourceType::Topic, name).is_err();
     if !access.allows_on_cluster(Operation::Create)
-        && let Some(name) = topics.iter().map(|it| it.name.as_str()).find(is_denied)
+        && let Some(name) = topics.iter().map(|topic| topic.name.as_str()).find(is_denied)
     {
-        return Some(format!("Unauthorized to CREATE on topics {name}."));
+        return Err(CreationError::Unauthorized { topic: name.to_owned() });
     }
     // In the newest version, topics beyond the client's quota are refused.
     let creator =
         context.with_request(*ApiKey::CreateTopics.versions().end(), context.client_id.clone());
     let creation = admin::forward(&creator, CreateTopicsRequest { topics, ..Default::default() });
-    let response: CreateTopicsResponse =
-        tokio::time::timeout(CREATION_WAIT, creation).await.ok()?;
-    response.topics.into_iter().find_map(|topic| match ErrorCode::from_code(topic.error_code) {
-        ErrorCode::None | ErrorCode::TopicAlreadyExists => None,
-        code => {
-            let reason = topic.error_message.as_deref().unwrap_or(code.message());
-            Some(format!("Creation failed: {} ({reason}).", topic.name))
+    let Ok(CreateTopicsResponse { topics, .. }) =
+        tokio::time::timeout(CREATION_WAIT, creation).await
+    else {
+        return Ok(());
+    };
+    for topic in topics {
+        let code = ErrorCode::from_code(topic.error_code);
+        if !matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+            let reason = topic.error_message.unwrap_or_else(|| code.message().to_owned());
+            return Err(CreationError::Refused { topic: topic.name, reason });
         }
-    })
+    }
+    Ok(())
 }
 
 /// Handles a StreamsGroupDescribe request.
@@ -129,54 +143,38 @@ pub async fn describe(
     context: &RequestContext,
     request: StreamsGroupDescribeRequest,
 ) -> StreamsGroupDescribeResponse {
-    let mut groups = Vec::new();
-    for group_id in merging::names(request.group_ids) {
-        groups.push(match describe_group(context, &group_id).await {
-            Ok(mut group) => {
-                if request.include_authorized_operations {
-                    group.authorized_operations =
-                        context.access().authorized_operations(ResourceType::Group, &group_id);
-                }
-                if request.include_topology_description {
-                    group.topology_description_status = NOT_STORED;
-                }
-                group
-            }
-            Err(GroupError(code, error_message)) => DescribedGroup {
-                error_code: code.code(),
-                error_message,
-                group_id,
-                ..DescribedGroup::default()
-            },
-        });
+    let with_operations = request.include_authorized_operations;
+    let mut groups =
+        modern::describe(context, request.group_ids, with_operations, visible_group).await;
+    if request.include_topology_description {
+        for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+            group.topology_description_status = NOT_STORED;
+        }
     }
     StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() }
 }
 
-async fn describe_group(
+fn visible_group(
     context: &RequestContext,
-    group_id: &str,
+    response: GroupResponse,
 ) -> Result<DescribedGroup, GroupError> {
-    check_enabled(context)?;
-    let command = GroupCommand::DescribeStreamsGroup(group_id.to_owned());
-    let group = match call_for_member(context, group_id, command, CALL_DEADLINE).await? {
-        GroupResponse::DescribeStreamsGroup(group) => *group,
-        other => return Err(other.into()),
+    let GroupResponse::DescribeStreamsGroup(group) = response else {
+        return Err(response.into());
     };
-    for it in group.topology.iter().flat_map(|it| &it.subtopologies).flatten() {
-        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-        let named = it.source_topics.iter().chain(&it.repartition_sink_topics);
-        check_visible(context, named.chain(internal.map(|it| &it.name)))?;
+    for subtopology in group.topology.iter().flat_map(|topology| &topology.subtopologies).flatten()
+    {
+        let internal = subtopology
+            .repartition_source_topics
+            .iter()
+            .chain(&subtopology.state_changelog_topics);
+        let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+        check_visible(context, named.chain(internal.map(|topic| &topic.name)))?;
     }
-    Ok(group)
+    Ok(*group)
 }
 
 /// Handles a StreamsGroupTopologyDescriptionUpdate request, which no member is asked to send.
 pub fn update_description() -> StreamsGroupTopologyDescriptionUpdateResponse {
     let message = "The broker has no streams group topology description plugin configured.";
-    StreamsGroupTopologyDescriptionUpdateResponse {
-        error_code: ErrorCode::UnsupportedVersion.code(),
-        error_message: Some(message.to_owned()),
-        ..Default::default()
-    }
+    GroupError::new(ErrorCode::UnsupportedVersion, message).into()
 }

@@ -1,5 +1,6 @@
-//! Takes an admitted request to its share partitions, one after another since they share its
-//! limits. Waits while there are no records, and then until the results are stored.
+//! Passes an admitted ShareFetch to its share partitions. They are called one after another,
+//! because they share the request's limits. The response waits for records, and then until the
+//! share coordinators have stored the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{Injected, max_wait};
+use super::{Injected, RECORD_LIMIT, max_wait};
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::records::serving_replica::{AllowedReplicas, read_error_code, serving_replica};
 use crate::request::access::Denial;
@@ -32,12 +33,15 @@ use crate::shares::{Exchange, Exchanged, NO_STATE_ADVICE, ReadLimits, settings_o
 /// One partition of a request or of its session.
 #[derive(Default)]
 struct RequestedPartition {
+    /// Whether the request itself lists the partition.
     is_named: bool,
+    /// Whether the request acquires records from the partition.
     is_fetched: bool,
-    /// Until they are passed on.
+    /// The acknowledgements that the share partition has not received yet.
     acknowledgements: Vec<AcknowledgementBatch>,
     writes: Vec<PendingWrite>,
-    /// Unlike other errors it does not end the wait, because clients retry at once.
+    /// The group has no state here. Unlike other errors this does not end the wait for records,
+    /// because clients would retry it without a backoff.
     lacks_state: bool,
     data: PartitionData,
 }
@@ -49,7 +53,7 @@ struct PendingWrite {
     delivers: bool,
 }
 
-/// Acknowledges what the request says, and acquires records of the `fetched` partitions.
+/// Applies the request's acknowledgements, and acquires records from the `fetched` partitions.
 pub(super) async fn run(
     context: &RequestContext,
     Member { group, id: member }: &Member,
@@ -63,32 +67,38 @@ pub(super) async fn run(
     let mut limits = limits_of(context, &request);
     limits.bytes_max =
         limits.bytes_max.min(quota.as_ref().map_or(usize::MAX, FetchQuota::bytes_max));
-    let (deadline, turn) = (Instant::now() + max_wait(&request), request.share_session_epoch);
+    let deadline = Instant::now() + max_wait(&request);
+    let turn = usize::try_from(request.share_session_epoch).unwrap_or(0);
     let mut may_wait = !fetched.is_empty() && limits.bytes_max > 0;
-    let mut parts = parts_of(group, request, fetched, settings.allows_renewal);
+    let mut requested = requested_partitions(group, request, fetched, settings.allows_renewal);
     // The partitions take turns at being first.
-    let mut all = Vec::from_iter(0..parts.len());
-    all.rotate_left(usize::try_from(turn).unwrap_or(0) % parts.len().max(1));
-    let (mut due, mut changes) = (all.clone(), FuturesUnordered::new());
+    let mut all = Vec::from_iter(0..requested.len());
+    all.rotate_left(turn % requested.len().max(1));
+    let mut due = all.clone();
+    let mut changes = FuturesUnordered::new();
     loop {
         for index in due {
-            let (key, part) = &mut parts[index];
+            let (key, entry) = &mut requested[index];
             let fault = injected.get(&(key.topic_id, key.partition)).copied();
-            let changed = part.exchange(context, key, member, fault, &mut limits).await;
+            let changed = entry.exchange(context, key, member, fault, &mut limits).await;
             changes.extend(changed.map(|changed| changed.map(move |_| index)));
-            may_wait &= limits.is_first && part.data.error_code == 0;
+            // The first records or the first error end the wait.
+            may_wait &= limits.is_first && entry.data.error_code == 0;
         }
         if !may_wait {
             break;
         }
-        let next = async {
-            let Some(index) = changes.next().await else { return std::future::pending().await };
+        let next_changed = async {
+            let Some(index) = changes.next_changed().await else {
+                return std::future::pending().await;
+            };
             index
         };
-        due = match timeout_at(deadline, ended.run_until_cancelled(next)).await {
+        due = match timeout_at(deadline, ended.run_until_cancelled(next_changed)).await {
+            // The session has ended.
             Ok(None) => break,
             Ok(Some(index)) if Instant::now() < deadline => vec![index],
-            // Take what there is, however little.
+            // The time is up, so try all partitions once more without the minimum size.
             _ if limits.bytes_min > 1 => {
                 limits.bytes_min = 0;
                 all.clone()
@@ -98,14 +108,14 @@ pub(super) async fn run(
     }
     drop(changes);
     let mut bytes = 0;
-    for (_, part) in &mut parts {
-        part.await_writes().await;
-        bytes += part.data.records.as_ref().map_or(0, bytes::Bytes::len);
+    for (_, entry) in &mut requested {
+        entry.await_writes().await;
+        bytes += entry.data.records.as_ref().map_or(0, bytes::Bytes::len);
     }
     ShareFetchResponse {
         throttle_time_ms: quota.map_or(0, |quota| quota.spend(bytes)),
         acquisition_lock_timeout_ms: wire_millis(settings.lock_duration),
-        ..response(context, parts)
+        ..response(context, requested)
     }
 }
 
@@ -114,7 +124,7 @@ fn limits_of(context: &RequestContext, request: &ShareFetchRequest) -> ReadLimit
     ReadLimits {
         demand: Demand {
             records: request.max_records.into(),
-            is_strict: request.share_acquire_mode == 1,
+            is_strict: request.share_acquire_mode == RECORD_LIMIT,
             range_size: request.batch_size.into(),
         },
         bytes_min: size(request.min_bytes),
@@ -125,35 +135,27 @@ fn limits_of(context: &RequestContext, request: &ShareFetchRequest) -> ReadLimit
     }
 }
 
-fn parts_of(
+/// Merges the partitions of the session with those of the request, sorted by topic and index.
+fn requested_partitions(
     group: &Arc<str>,
     request: ShareFetchRequest,
     fetched: Vec<ShareKey>,
     allows_renewal: bool,
 ) -> Vec<(ShareKey, RequestedPartition)> {
-    let mut parts = BTreeMap::<_, RequestedPartition>::new();
+    let mut requested = BTreeMap::<_, RequestedPartition>::new();
     for key in fetched {
-        parts.entry((key.topic_id, key.partition)).or_default().is_fetched = true;
+        requested.entry((key.topic_id, key.partition)).or_default().is_fetched = true;
     }
     for FetchTopic { topic_id, partitions } in request.topics {
         for named in partitions {
-            let part = parts.entry((topic_id, named.partition_index)).or_default();
-            part.is_named = true;
-            part.acknowledgements.extend(named.acknowledgement_batches);
+            let entry = requested.entry((topic_id, named.partition_index)).or_default();
+            entry.is_named = true;
+            entry.acknowledgements.extend(named.acknowledgement_batches);
         }
     }
-    Vec::from_iter(parts.into_iter().map(|((topic_id, partition), mut part)| {
-        let renews = part.acknowledgements.iter().any(|it| it.acknowledge_types.contains(&RENEW));
-        if renews && !(allows_renewal && request.is_renew_ack) {
-            let (code, why) = match request.is_renew_ack {
-                true => (ErrorCode::InvalidRecordState, "share.renew.acknowledge.enable is off."),
-                false => (ErrorCode::InvalidRequest, "Set IsRenewAck to renew locks."),
-            };
-            part.data.acknowledge_error_code = code.code();
-            part.data.acknowledge_error_message = Some(why.to_owned());
-            part.acknowledgements.clear();
-        }
-        (ShareKey { group: Arc::clone(group), topic_id, partition }, part)
+    Vec::from_iter(requested.into_iter().map(|((topic_id, partition), mut entry)| {
+        entry.check_renewals(request.is_renew_ack, allows_renewal);
+        (ShareKey { group: Arc::clone(group), topic_id, partition }, entry)
     }))
 }
 
@@ -167,8 +169,32 @@ fn check(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
 }
 
 impl RequestedPartition {
-    /// Calls the share partition, and deducts what it delivers from `limits`. If that is nothing,
-    /// returns what to wait for.
+    /// Refuses all acknowledgements if one of them renews a lock and may not.
+    fn check_renewals(&mut self, is_renew_ack: bool, allows_renewal: bool) {
+        if !self.acknowledgements.iter().any(|batch| batch.acknowledge_types.contains(&RENEW)) {
+            return;
+        }
+        if !is_renew_ack {
+            self.refuse_acknowledgements(
+                ErrorCode::InvalidRequest,
+                "Set IsRenewAck to renew locks.",
+            );
+        } else if !allows_renewal {
+            self.refuse_acknowledgements(
+                ErrorCode::InvalidRecordState,
+                "share.renew.acknowledge.enable is off.",
+            );
+        }
+    }
+
+    fn refuse_acknowledgements(&mut self, code: ErrorCode, message: &str) {
+        self.data.acknowledge_error_code = code.code();
+        self.data.acknowledge_error_message = Some(message.to_owned());
+        self.acknowledgements.clear();
+    }
+
+    /// Calls the share partition, and deducts the acquired records from `limits`. If there are
+    /// none, returns a receiver that closes when another attempt is worthwhile.
     async fn exchange(
         &mut self,
         context: &RequestContext,
@@ -180,18 +206,19 @@ impl RequestedPartition {
         let acknowledges = !self.acknowledgements.is_empty();
         let has_room =
             limits.demand.records > 0 && limits.bytes_max > 0 && limits.account.room() > 0;
+        let is_first_attempt = self.data.records.is_none();
         let exchange = Exchange {
             member: Arc::clone(member),
-            is_new: self.is_named
-                && self.is_fetched
-                && !acknowledges
-                && self.data.records.is_none(),
+            // A client lists a partition without acknowledgements only to add it to its session.
+            is_first_fetch: self.is_named && self.is_fetched && !acknowledges && is_first_attempt,
             acknowledgements: std::mem::take(&mut self.acknowledgements),
             fetch: (self.is_fetched && has_room).then(|| limits.clone()),
         };
         let result = match fault.or_else(|| check(context, key).err()) {
             Some(code) => Err(code),
-            None if !acknowledges && !exchange.is_new && exchange.fetch.is_none() => return None,
+            None if !acknowledges && !exchange.is_first_fetch && exchange.fetch.is_none() => {
+                return None;
+            }
             None => context.broker.share_sessions.partitions.exchange(key, exchange).await,
         };
         let result = result.unwrap_or_else(|code| {
@@ -207,26 +234,23 @@ impl RequestedPartition {
         }
         self.lacks_state = result.lacks_state;
         let delivers = !result.acquired.is_empty();
-        self.writes.extend(result.stored.map(|stored| PendingWrite {
-            stored,
-            acknowledges,
-            delivers,
-        }));
-        for range in &result.acquired {
-            limits.demand.records -= range.last_offset - range.first_offset + 1;
-            (limits.is_first, limits.bytes_min) = (false, 0);
+        if let Some(stored) = result.stored {
+            self.writes.push(PendingWrite { stored, acknowledges, delivers });
         }
-        limits.bytes_max = limits.bytes_max.saturating_sub(result.records.len());
-        (self.data.records, self.data.acquired_records) = (Some(result.records), result.acquired);
+        limits.deduct(&result.acquired, result.records.len());
+        self.data.records = Some(result.records);
+        self.data.acquired_records = result.acquired;
         result.changed
     }
 
-    /// Without its write, an acknowledgement may or may not last, and no record is delivered.
+    /// Waits for the share coordinator. If a write fails, its records are withheld, and its
+    /// acknowledgements get an error because they may not have been stored.
     async fn await_writes(&mut self) {
         for PendingWrite { stored, acknowledges, delivers } in self.writes.drain(..) {
             let has_failed = stored.await.is_err();
             if has_failed && delivers {
-                (self.data.records, self.data.acquired_records) = (None, Vec::new());
+                self.data.records = None;
+                self.data.acquired_records.clear();
             }
             if has_failed && acknowledges {
                 self.data.acknowledge_error_code = ErrorCode::NotLeaderOrFollower.code();
@@ -237,10 +261,11 @@ impl RequestedPartition {
 
 fn response(
     context: &RequestContext,
-    parts: Vec<(ShareKey, RequestedPartition)>,
+    requested: Vec<(ShareKey, RequestedPartition)>,
 ) -> ShareFetchResponse {
-    let (mut responses, mut leaders) = (Vec::<ShareFetchableTopicResponse>::new(), Vec::new());
-    for (key, RequestedPartition { is_named, lacks_state, mut data, .. }) in parts {
+    let mut responses = Vec::<ShareFetchableTopicResponse>::new();
+    let mut leaders = Vec::new();
+    for (key, RequestedPartition { is_named, lacks_state, mut data, .. }) in requested {
         if lacks_state {
             data.error_code = ErrorCode::UnknownServerError.code();
             data.error_message = Some(NO_STATE_ADVICE.to_owned());
@@ -257,7 +282,8 @@ fn response(
             && context.may_name_leader(key.id().topic_id)
             && let Some(partition) = context.broker.host.image().topics.partition(key.id())
         {
-            let (leader_id, leader_epoch) = (partition.leader_id().0, partition.leader_epoch.0);
+            let leader_id = partition.leader_id().0;
+            let leader_epoch = partition.leader_epoch.0;
             data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
             leaders.push(leader_id);
         }

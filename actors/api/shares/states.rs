@@ -10,12 +10,14 @@ use protocol::messages;
 
 use crate::coordinators::{Shards, share_states};
 
-/// Defines a handler from the operation for a partition of the request, and the fields of its
-/// result. Brokers name one partition in each request, so several are simply run in turn.
+/// Defines a handler. The first closure turns a partition of the request into an operation. The
+/// second lists the fields of that partition's result, given the state after the operation.
+///
+/// Brokers name one partition in each request, so several are simply run in turn.
 macro_rules! handler {
     (
         $name:ident($request:ident) -> $response:ident,
-        |$it:ident| $operation:expr,
+        |$requested:ident| $operation:expr,
         |$state:ident| { $($field:ident: $value:expr),* }
     ) => {
         pub async fn $name(shards: &Shards, request: messages::$request) -> messages::$response {
@@ -27,8 +29,9 @@ macro_rules! handler {
             for (topic, results) in request.topics.iter().zip(&mut response.results) {
                 results.topic_id = topic.topic_id;
                 results.partitions.resize_with(topic.partitions.len(), Default::default);
-                for ($it, result) in topic.partitions.iter().zip(&mut results.partitions) {
-                    let (topic_id, partition) = (topic.topic_id, $it.partition);
+                for ($requested, result) in topic.partitions.iter().zip(&mut results.partitions) {
+                    let partition = $requested.partition;
+                    let topic_id = topic.topic_id;
                     let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
                     result.partition = partition;
                     if is_too_large {
@@ -48,15 +51,15 @@ macro_rules! handler {
 
 handler! {
     initialize(InitializeShareGroupStateRequest) -> InitializeShareGroupStateResponse,
-    |it| Operation::initialize(it),
+    |requested| Operation::initialize(requested),
     |_state| {}
 }
 
 handler! {
     read(ReadShareGroupStateRequest) -> ReadShareGroupStateResponse,
-    |it| Operation::Read {
-        leader_epoch: it.leader_epoch,
-        epoch_starts: it.epoch_starts.iter().map(|it| (it.epoch, it.start_offset)).collect(),
+    |requested| Operation::Read {
+        leader_epoch: requested.leader_epoch,
+        epoch_starts: requested.epoch_starts.clone(),
     },
     |state| {
         state_epoch: state.state_epoch,
@@ -67,12 +70,12 @@ handler! {
 
 handler! {
     write(WriteShareGroupStateRequest) -> WriteShareGroupStateResponse,
-    |it| Operation::Write(ShareState {
-        state_epoch: it.state_epoch,
-        leader_epoch: it.leader_epoch,
-        start_offset: it.start_offset,
-        complete_count: it.delivery_complete_count,
-        batches: state_batches!(it.state_batches => share_snapshot_value),
+    |requested| Operation::Write(ShareState {
+        state_epoch: requested.state_epoch,
+        leader_epoch: requested.leader_epoch,
+        start_offset: requested.start_offset,
+        complete_count: requested.delivery_complete_count,
+        batches: state_batches!(requested.state_batches => share_snapshot_value),
         ..ShareState::default()
     }),
     |_state| {}
@@ -80,13 +83,13 @@ handler! {
 
 handler! {
     delete(DeleteShareGroupStateRequest) -> DeleteShareGroupStateResponse,
-    |it| Operation::Delete,
+    |requested| Operation::Delete,
     |_state| {}
 }
 
 handler! {
     summarize(ReadShareGroupStateSummaryRequest) -> ReadShareGroupStateSummaryResponse,
-    |it| Operation::Summarize,
+    |requested| Operation::Summarize,
     |state| {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,

@@ -1,7 +1,10 @@
-//! Commits that an application repeats here after it has made them at a mirror's source, as Flink
-//! does when it restores a job. It takes PRODUCER_FENCED for "nothing left to do", so it gets that
-//! only if the transaction's output is known to be here. Also serves FindTransaction (key 1014,
-//! version 0), with which the coordinator asks the partitions' leaders.
+//! Handles commits that an application repeats here after it has made them at a mirror's source,
+//! as Flink does when it restores a job. Flink takes PRODUCER_FENCED to mean that the transaction
+//! is already committed, so it gets that error only if all of the transaction's records are known
+//! to be here.
+//!
+//! Also serves FindTransaction (key 1014, version 0), with which the coordinator queries the
+//! partitions' leaders. A *part* is what a transaction has written to one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,41 +31,42 @@ pub(super) async fn error_code(host: &Host, request: &EndTxnRequest) -> ErrorCod
     if image.has_issued(ProducerId(request.producer_id)) {
         return ErrorCode::InvalidProducerIdMapping;
     }
-    match search(host, &image, request).await {
-        Some(parts) if parts.is_empty() => ErrorCode::InvalidProducerIdMapping,
-        Some(parts) => match doubtful_topic(&image, &parts) {
-            None => ErrorCode::ProducerFenced,
-            Some(topic) => {
-                host.log_limits.copied_commits.admit(topic, host.clock.now(), || {
-                    tracing::warn!(
-                        producer_id = request.producer_id, %topic,
-                        "refusing a commit from a mirror's source, because this topic may lack \
-                         its records: see `heliograph guide applications`"
-                    );
-                });
-                ErrorCode::InvalidProducerIdMapping
-            }
-        },
-        None => ErrorCode::CoordinatorLoadInProgress,
+    let Some(parts) = search(host, &image, request).await else {
+        return ErrorCode::CoordinatorLoadInProgress;
+    };
+    if parts.is_empty() {
+        return ErrorCode::InvalidProducerIdMapping;
     }
+    let Some(topic) = doubtful_topic(&image, &parts) else {
+        return ErrorCode::ProducerFenced;
+    };
+    host.log_limits.copied_commits.admit(topic, host.clock.now(), || {
+        tracing::warn!(
+            producer_id = request.producer_id, %topic,
+            "refusing a commit from a mirror's source, because this topic may lack its records: \
+             see `heliograph guide applications`"
+        );
+    });
+    ErrorCode::InvalidProducerIdMapping
 }
 
-/// A topic in which a transaction with these parts may not be whole and committed.
+/// Finds a topic that may lack records of the transaction with these parts, or its commit marker.
 fn doubtful_topic<'a>(
     image: &'a MetadataImage,
     parts: &[TransactionPart],
 ) -> Option<&'a TopicName> {
     let mut sources = BTreeSet::new();
     for part in parts {
-        let partition = image.topics.partition(id(part.topic_id, part.partition));
-        match partition.and_then(|it| stop_of(it)).filter(|it| it.is_complete && part.is_committed)
-        {
-            Some(stop) => sources.insert(stop.source_cluster_id.as_deref()),
-            None => return image.topics.name_of(TopicId(part.topic_id)),
+        let partition = image.topics.partition(partition_id(part.topic_id, part.partition));
+        match partition.and_then(|partition| stop_of(partition)) {
+            Some(stop) if stop.is_complete && part.is_committed => {
+                sources.insert(stop.source_cluster_id.as_deref())
+            }
+            Some(_) | None => return image.topics.name_of(TopicId(part.topic_id)),
         };
     }
-    // The source's other topics may lack a whole part. One that was stopped before the commit was
-    // left behind on purpose, and one that is being copied has lost nothing.
+    // Other topics from the same source may lack a whole part. Two kinds of topic do not count:
+    // those that the operator stopped before the commit, and those that are still being copied.
     let committed_at = TimestampMs(parts.iter().map(|part| part.time_ms).min()?);
     let may_lack_a_part = |topic: &TopicImage, partition: &PartitionImage| match stop_of(partition)
     {
@@ -71,28 +75,29 @@ fn doubtful_topic<'a>(
                 && !stop.is_complete
                 && partition.history.stopped_at >= committed_at
         }
-        None => topic.mirror.as_ref().is_some_and(|it| {
-            it.desired != MirrorDesired::Active
-                && sources.contains(&image.mirrors.source_cluster_id(&it.mirror))
+        None => topic.mirror.as_ref().is_some_and(|mirrored| {
+            mirrored.desired != MirrorDesired::Active
+                && sources.contains(&image.mirrors.source_cluster_id(&mirrored.mirror))
         }),
     };
-    let mut topics = image.topics.iter();
-    let found =
-        topics.find(|topic| topic.partitions.values().any(|it| may_lack_a_part(topic, it)));
-    found.map(|topic| &topic.name)
+    image
+        .topics
+        .iter()
+        .find(|topic| topic.partitions.values().any(|partition| may_lack_a_part(topic, partition)))
+        .map(|topic| &topic.name)
 }
 
-/// Finds the transaction in the stopped partitions from the sources that were drained. `None`
-/// while a drained one is still stopping, or one has no leader that responds.
-async fn search(
-    host: &Host,
-    image: &MetadataImage,
-    request: &EndTxnRequest,
-) -> Option<Vec<TransactionPart>> {
+/// The partitions to search, by leader and topic.
+type PartitionsByLeader = BTreeMap<NodeId, BTreeMap<TopicId, Vec<i32>>>;
+
+/// The stopped partitions of all sources that were drained. Returns `None` while a drained
+/// partition is still stopping, or one of the partitions has no leader.
+fn searched_partitions(image: &MetadataImage) -> Option<PartitionsByLeader> {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
-    let complete = partitions.filter_map(|it| stop_of(it)).filter(|stop| stop.is_complete);
+    let complete =
+        partitions.filter_map(|partition| stop_of(partition)).filter(|stop| stop.is_complete);
     let drained: BTreeSet<_> = complete.map(|stop| &stop.source_cluster_id).collect();
-    let mut leaders: BTreeMap<NodeId, BTreeMap<TopicId, Vec<i32>>> = BTreeMap::new();
+    let mut leaders = PartitionsByLeader::new();
     for topic in image.topics.iter() {
         for (index, partition) in &topic.partitions {
             match stop_of(partition) {
@@ -100,27 +105,44 @@ async fn search(
                     let topics = leaders.entry(partition.leader?).or_default();
                     topics.entry(topic.id).or_default().push(index.0);
                 }
-                None if topic.mirror.as_ref().is_some_and(|it| it.is_drained) => return None,
+                None if topic.mirror.as_ref().is_some_and(|mirrored| mirrored.is_drained) => {
+                    return None;
+                }
                 Some(_) | None => {}
             }
         }
     }
-    let calls =
-        leaders.into_iter().map(|(leader, topics)| {
-            let topics = topics.into_iter();
-            let topics =
-                topics.map(|(id, partitions)| SearchedTopic { topic_id: id.0, partitions });
-            let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
-            let request =
-                FindTransactionRequest { producer_id, producer_epoch, topics: topics.collect() };
-            async move {
-                host.peers.link(leader, Plane::Data).call(request.into(), CALL_DEADLINE).await
-            }
+    Some(leaders)
+}
+
+/// Collects the transaction's parts from the leaders. Returns `None` if the result would be
+/// incomplete, so that the client has to retry.
+async fn search(
+    host: &Host,
+    image: &MetadataImage,
+    request: &EndTxnRequest,
+) -> Option<Vec<TransactionPart>> {
+    let mut calls = Vec::new();
+    for (leader, topics) in searched_partitions(image)? {
+        let request = FindTransactionRequest {
+            producer_id: request.producer_id,
+            producer_epoch: request.producer_epoch,
+            topics: topics
+                .into_iter()
+                .map(|(id, partitions)| SearchedTopic { topic_id: id.0, partitions })
+                .collect(),
+        };
+        calls.push(async move {
+            host.peers.link(leader, Plane::Data).call(request.into(), CALL_DEADLINE).await
         });
+    }
     let mut parts = Vec::new();
     for response in try_join_all(calls).await.ok()? {
-        let found = FindTransactionResponse::try_from(response).ok();
-        parts.extend(found.filter(|it| it.error_code == 0)?.parts);
+        let response = FindTransactionResponse::try_from(response).ok()?;
+        if response.error_code != 0 {
+            return None;
+        }
+        parts.extend(response.parts);
     }
     Some(parts)
 }
@@ -130,22 +152,26 @@ pub fn find_transaction(
     broker: &Broker,
     request: &FindTransactionRequest,
 ) -> FindTransactionResponse {
-    let (image, mut response) = (broker.host.image(), FindTransactionResponse::default());
+    let image = broker.host.image();
+    let mut response = FindTransactionResponse::default();
     for &SearchedTopic { topic_id, ref partitions } in &request.topics {
         for &partition in partitions {
-            let id = id(topic_id, partition);
+            let id = partition_id(topic_id, partition);
             let running = broker.partitions.get(&id);
             match serving_replica(running, &image, id, LeaderEpoch::NONE, AllowedReplicas::Leader)
             {
                 Ok(leader) => {
-                    let last = leader.view.last_transaction(ProducerId(request.producer_id));
-                    let last = last.filter(|it| it.producer_epoch.0 >= request.producer_epoch);
-                    response.parts.extend(last.map(|it| TransactionPart {
-                        topic_id,
-                        partition,
-                        is_committed: it.is_committed,
-                        time_ms: it.time.0,
-                    }));
+                    if let Some(last) =
+                        leader.view.last_transaction(ProducerId(request.producer_id))
+                        && last.producer_epoch.0 >= request.producer_epoch
+                    {
+                        response.parts.push(TransactionPart {
+                            topic_id,
+                            partition,
+                            is_committed: last.is_committed,
+                            time_ms: last.time.0,
+                        });
+                    }
                 }
                 Err(code) => response.error_code = code.code(),
             }
@@ -161,6 +187,6 @@ fn stop_of(partition: &PartitionImage) -> Option<&MirrorStop> {
     }
 }
 
-fn id(topic_id: uuid::Uuid, partition: i32) -> TopicIdPartition {
+fn partition_id(topic_id: uuid::Uuid, partition: i32) -> TopicIdPartition {
     TopicIdPartition { topic_id: TopicId(topic_id), partition: PartitionIndex(partition) }
 }

@@ -1,0 +1,143 @@
+//! What the handlers for consumer groups, share groups and streams groups have in common: whether
+//! the kind of group is enabled, the caller's access to topics, and the responses for errors.
+
+use coordinator::groups::{GroupKind, ShareCommand};
+use coordinator::{GroupCommand, GroupResponse};
+use protocol::error_code::ErrorCode;
+use protocol::messages;
+use raft::acl::{Operation, ResourceType};
+
+use super::{CALL_DEADLINE, GroupError, call_for_member};
+use crate::api::merging;
+use crate::request::context::RequestContext;
+
+/// Refuses a request for a kind of group that the broker's settings or a feature have disabled.
+pub(super) fn check_enabled(context: &RequestContext, kind: GroupKind) -> Result<(), ErrorCode> {
+    let config = &context.broker.host.config.groups;
+    let image = context.broker.host.image();
+    let is_enabled = match kind {
+        GroupKind::Consumer => config.consumer.is_enabled && image.group_version() > 0,
+        GroupKind::Share => image.share_version() > 0,
+        GroupKind::Streams => config.streams.is_enabled && image.streams_version() > 0,
+    };
+    if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
+}
+
+/// A member needs DESCRIBE on the topics that it names.
+pub(super) fn check_topics<'a>(
+    context: &RequestContext,
+    mut topics: impl Iterator<Item = &'a String>,
+) -> Result<(), ErrorCode> {
+    let access = context.access();
+    topics
+        .try_for_each(|topic| access.check(Operation::Describe, ResourceType::Topic, topic))
+        .map_err(|denial| denial.code())
+}
+
+/// A group is described only to those who may describe its topics.
+pub(super) fn check_visible<'a>(
+    context: &RequestContext,
+    mut topics: impl Iterator<Item = &'a String>,
+) -> Result<(), GroupError> {
+    let access = context.access();
+    if topics.all(|topic| access.allows(Operation::Describe, ResourceType::Topic, topic)) {
+        return Ok(());
+    }
+    let message = "The group reads topics that the client is not authorized to describe.";
+    Err(GroupError::new(ErrorCode::TopicAuthorizationFailed, message))
+}
+
+/// One group in the response to a describe request.
+pub(super) trait Description {
+    const KIND: GroupKind;
+
+    fn refused(group_id: String, error: GroupError) -> Self;
+
+    /// Adds the caller's rights on the group, unless the entry reports an error.
+    fn add_authorized_operations(&mut self, context: &RequestContext);
+}
+
+/// Describes each of the groups once. `extract` takes the description from the coordinator's
+/// response, and checks that the caller may see it.
+pub(super) async fn describe<D: Description>(
+    context: &RequestContext,
+    group_ids: Vec<String>,
+    include_authorized_operations: bool,
+    extract: fn(&RequestContext, GroupResponse) -> Result<D, GroupError>,
+) -> Vec<D> {
+    let mut groups = Vec::new();
+    for group_id in merging::names(group_ids) {
+        let mut group = request_description(context, D::KIND, &group_id)
+            .await
+            .and_then(|response| extract(context, response))
+            .unwrap_or_else(|error| D::refused(group_id, error));
+        if include_authorized_operations {
+            group.add_authorized_operations(context);
+        }
+        groups.push(group);
+    }
+    groups
+}
+
+async fn request_description(
+    context: &RequestContext,
+    kind: GroupKind,
+    id: &str,
+) -> Result<GroupResponse, GroupError> {
+    check_enabled(context, kind)?;
+    let group_id = id.to_owned();
+    let command = match kind {
+        GroupKind::Consumer => GroupCommand::DescribeConsumerGroup { group_id },
+        GroupKind::Share => GroupCommand::Share(group_id, ShareCommand::Describe),
+        GroupKind::Streams => GroupCommand::DescribeStreamsGroup(group_id),
+    };
+    Ok(call_for_member(context, id, command, CALL_DEADLINE).await?)
+}
+
+/// Implements [`Description`]. The generated types have the same fields, but no common trait.
+macro_rules! descriptions {
+    ($($kind:ident => $response:ident,)*) => {$(
+        impl Description for messages::$response::DescribedGroup {
+            const KIND: GroupKind = GroupKind::$kind;
+
+            fn refused(group_id: String, error: GroupError) -> Self {
+                let error_code = error.code.code();
+                Self { group_id, error_code, error_message: error.message, ..Self::default() }
+            }
+
+            fn add_authorized_operations(&mut self, context: &RequestContext) {
+                if self.error_code == 0 {
+                    let access = context.access();
+                    self.authorized_operations =
+                        access.authorized_operations(ResourceType::Group, &self.group_id);
+                }
+            }
+        }
+    )*};
+}
+
+descriptions! {
+    Consumer => consumer_group_describe_response,
+    Share => share_group_describe_response,
+    Streams => streams_group_describe_response,
+}
+
+/// Converts a [`GroupError`] into each response that has a code and a message at its top.
+macro_rules! error_responses {
+    ($($response:ident,)*) => {$(
+        impl From<GroupError> for messages::$response {
+            fn from(GroupError { code, message }: GroupError) -> Self {
+                Self { error_code: code.code(), error_message: message, ..Self::default() }
+            }
+        }
+    )*};
+}
+
+error_responses! {
+    ConsumerGroupHeartbeatResponse,
+    ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatResponse,
+    StreamsGroupTopologyDescriptionUpdateResponse,
+    AlterShareGroupOffsetsResponse,
+    DeleteShareGroupOffsetsResponse,
+}
