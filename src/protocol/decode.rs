@@ -9,11 +9,12 @@ use uuid::Uuid;
 use crate::error::Error;
 use crate::reader::Reader;
 
+/// The result of decoding a field in place.
 pub type Decoded = Result<(), Box<Error>>;
 
-/// The type of a field.
+/// A type that the fields of messages can have.
 pub trait Decode {
-    /// Overwrites a default value with the next one of the input.
+    /// Replaces `self`, which must have its default value, with the next value in the input.
     fn read(&mut self, input: &mut Reader, version: i16, flexible: bool) -> Decoded;
 }
 
@@ -64,9 +65,14 @@ impl<T: Decode + Default> Decode for Option<Vec<T>> {
     }
 }
 
+/// Reads the length of a list that must not be null.
 #[inline(never)]
-fn required_count(input: &mut Reader, flexible: bool, bytes: usize) -> Result<usize, Box<Error>> {
-    Ok(input.count(flexible, bytes)?.ok_or(Error::Null { length: -1 })?)
+fn required_count(
+    input: &mut Reader,
+    flexible: bool,
+    element_bytes: usize,
+) -> Result<usize, Box<Error>> {
+    Ok(input.count(flexible, element_bytes)?.ok_or(Error::Null { length: -1 })?)
 }
 
 fn read_elements<T: Decode + Default>(

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 /// A message, or a part of one.
 pub trait Inspect {
-    /// Its outermost level.
+    /// The value, whose fields or entries can be inspected in turn.
     fn inspect(&self) -> Value<'_>;
 }
 
@@ -20,9 +20,9 @@ pub enum Value<'a> {
     Float(f64),
     Id(Uuid),
     Text(&'a str),
-    /// Their content is not exposed: they are records or credentials.
+    /// A byte string. Its content is not exposed, because it holds records or credentials.
     Bytes,
-    /// The length, and the entry at an index.
+    /// A list's length, and a function that returns the entry at an index.
     List(usize, Box<dyn 'a + Fn(usize) -> &'a dyn Inspect>),
     Struct(Vec<Field<'a>>),
 }
@@ -64,7 +64,8 @@ impl<T: Inspect> Inspect for Vec<T> {
     }
 }
 
-/// The names are one string, and this is not inlined, to keep the code for each struct small.
+/// Pairs a struct's values with their space-separated `names`. One string and one call keep the
+/// generated code for each struct small.
 #[inline(never)]
 fn fields<'a>(names: &'static str, values: &[&'a dyn Inspect]) -> Value<'a> {
     Value::Struct(names.split(' ').zip(values.iter().copied()).collect())

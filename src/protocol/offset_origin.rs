@@ -28,8 +28,9 @@ pub struct OffsetOrigin {
     pub author: OffsetAuthor,
     /// The last offset that the mirror stored; -1 if it never did.
     pub copied_offset: i64,
-    /// The time of the stop that preceded the last commit or copy during mirroring; `NONE` without
-    /// one. If the partition has had a later stop, the offset predates the mirror's last start.
+    /// When the partition had last been stopped, as of the last copy or commit during mirroring;
+    /// `NONE` if it never had. If the partition's latest stop is later than this, the offset
+    /// predates the mirror's last start.
     pub stopped_at: TimestampMs,
 }
 
@@ -81,17 +82,18 @@ impl OffsetOrigin {
 
     /// Reads the tagged field. Anything but a complete origin is the default.
     #[must_use]
-    pub fn decode(mut bytes: &[u8]) -> Self {
-        let mut read = || {
-            let code = bytes.try_get_u8().ok()?;
-            let authors = [OffsetAuthor::Client, OffsetAuthor::MovedClient, OffsetAuthor::Mirror];
-            Some(Self {
-                author: authors.into_iter().find(|author| *author as u8 == code)?,
-                copied_offset: bytes.try_get_i64().ok()?,
-                stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
-            })
-        };
-        read().unwrap_or_default()
+    pub fn decode(bytes: &[u8]) -> Self {
+        Self::try_decode(bytes).unwrap_or_default()
+    }
+
+    fn try_decode(mut bytes: &[u8]) -> Option<Self> {
+        let code = bytes.try_get_u8().ok()?;
+        let authors = [OffsetAuthor::Client, OffsetAuthor::MovedClient, OffsetAuthor::Mirror];
+        Some(Self {
+            author: authors.into_iter().find(|author| *author as u8 == code)?,
+            copied_offset: bytes.try_get_i64().ok()?,
+            stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
+        })
     }
 }
 

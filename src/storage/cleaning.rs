@@ -5,7 +5,7 @@ use protocol::ids::{Offset, TimestampMs};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::log_id::LogId;
 
-/// How a log loses records.
+/// The two ways to remove old records from a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CleaningKind {
     /// Deletes the segments that are past their retention.
@@ -14,18 +14,18 @@ pub enum CleaningKind {
     Compaction,
 }
 
-/// See [`LogDir::clean`](crate::LogDir::clean).
+/// The arguments of [`LogDir::clean`](crate::LogDir::clean).
 #[derive(Debug, Clone)]
 pub struct Cleaning {
-    /// The log.
+    /// The log to clean.
     pub id: LogId,
-    /// What to run.
+    /// Whether to run retention or compaction.
     pub kind: CleaningKind,
-    /// The records below must be committed first.
+    /// All records below this offset must be committed before the log is cleaned.
     pub end: Offset,
     /// The log must have received these settings first.
     pub config: LogConfig,
-    /// The wall time.
+    /// The wall-clock time against which the age of records is measured.
     pub now: TimestampMs,
     /// The directory's settings, as for a tick.
     pub cleanup: CleanupConfig,

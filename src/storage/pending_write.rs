@@ -1,4 +1,5 @@
-//! A write of staged batches, which another thread than the writer may run. Never publishes them.
+//! A write of staged batches that may run on another thread than the writer's. Only the writer
+//! makes the batches visible to readers.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

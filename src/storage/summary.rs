@@ -22,6 +22,7 @@
 
 use std::path::Path;
 
+use bytes::Buf;
 use protocol::batch::{BatchHeader, crc32c};
 use protocol::ids::{Offset, TimestampMs};
 
@@ -44,7 +45,8 @@ pub(crate) struct Summary {
 /// Identifies the contents of a segment's index files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexChecksums {
-    /// A start reads only the end of the time index, and retention relies on it.
+    /// The last timestamp of the time index. Retention relies on it, and a start reads too little
+    /// of that index to verify its checksum.
     pub(crate) max_timestamp: TimestampMs,
     pub(crate) offsets: u32,
     pub(crate) times: u32,
@@ -102,9 +104,15 @@ impl Extent {
         self.gaps != NO_GAPS
     }
 
+    /// Whether both end at the same offset, with a batch at the same position.
+    pub(crate) fn ends_like(&self, other: &Self) -> bool {
+        let last_position = |extent: &Self| extent.last_batch.map(|last| last.position);
+        self.next_offset == other.next_offset && last_position(self) == last_position(other)
+    }
+
     /// Whether both describe the same batches, perhaps at different offsets.
     fn has_batches_of(&self, other: &Self) -> bool {
-        (self.bytes, self.last_batch) == (other.bytes, other.last_batch)
+        self.bytes == other.bytes && self.last_batch == other.last_batch
     }
 
     /// Whether both can describe the same batches at the same offsets.
@@ -143,22 +151,36 @@ impl Summary {
         if crc32c(content) != u32::from_be_bytes(*crc) {
             return None;
         }
-        let fields: [[u8; 8]; FIELDS] = content.as_chunks::<8>().0.try_into().ok()?;
-        let [bytes, next_offset, gaps, position, crc, max_timestamp, offsets, times, aborted] =
-            fields.map(i64::from_be_bytes);
-        let [gaps, crc, offsets, times, aborted] =
-            [gaps, crc, offsets, times, aborted].map(|field| u32::try_from(field).ok());
-        let last_batch = crc.map(|crc| BatchIdentity { position: position.cast_unsigned(), crc });
-        let max_timestamp = TimestampMs(max_timestamp);
-        let indexes = match (offsets, times, aborted) {
-            (Some(offsets), Some(times), Some(aborted)) => {
-                Some(IndexChecksums { max_timestamp, offsets, times, aborted })
-            }
-            _ => None,
+        if content.len() / size_of::<i64>() != FIELDS {
+            return None;
+        }
+        let mut fields = content;
+        let extent = Extent {
+            bytes: fields.get_u64(),
+            next_offset: Offset(fields.get_i64()),
+            gaps: read_checksum(&mut fields),
+            last_batch: read_last_batch(&mut fields),
         };
-        let (bytes, next_offset) = (bytes.cast_unsigned(), Offset(next_offset));
-        Some(Self { extent: Extent { bytes, next_offset, gaps, last_batch }, indexes })
+        Some(Self { extent, indexes: read_index_checksums(&mut fields) })
     }
+}
+
+/// Returns `None` for [`UNKNOWN`].
+fn read_checksum(fields: &mut &[u8]) -> Option<u32> {
+    u32::try_from(fields.get_i64()).ok()
+}
+
+fn read_last_batch(fields: &mut &[u8]) -> Option<BatchIdentity> {
+    Some(BatchIdentity { position: fields.get_u64(), crc: read_checksum(fields)? })
+}
+
+fn read_index_checksums(fields: &mut &[u8]) -> Option<IndexChecksums> {
+    Some(IndexChecksums {
+        max_timestamp: TimestampMs(fields.get_i64()),
+        offsets: read_checksum(fields)?,
+        times: read_checksum(fields)?,
+        aborted: read_checksum(fields)?,
+    })
 }
 
 /// Checks that a segment's batches follow each other up to its end, with the gaps that its summary
@@ -186,7 +208,9 @@ impl Order {
     /// # Errors
     /// [`Error::CorruptBatch`] if its offset is damaged, or that of an earlier batch.
     pub(crate) fn check(&mut self, header: &BatchHeader, segment: &Segment) -> Result<(), Error> {
-        let (from, to, end) = (header.base_offset, header.next_offset(), self.end);
+        let from = header.base_offset;
+        let to = header.next_offset();
+        let end = self.end;
         let Extent { bytes: position, next_offset: expected, .. } = self.seen;
         if from < expected || to > end {
             return Err(segment.damaged(format!(

@@ -11,14 +11,16 @@ pub fn inspect(messages: &[Message], apis: &[Api<'_>]) -> String {
         line(&mut out, &format!("impl Inspect for crate::{name} {{ {function} }}"));
     };
     for message in messages {
-        for each in structs(message) {
-            let names = Vec::from_iter(each.fields.iter().map(|it| snake(&it.name))).join(" ");
-            let values = each.fields.iter().map(|it| format!("&self.{}", field_name(it)));
+        for definition in structs(message) {
+            let names =
+                Vec::from_iter(definition.fields.iter().map(|field| snake(&field.name))).join(" ");
+            let values =
+                definition.fields.iter().map(|field| format!("&self.{}", field_name(field)));
             let body = format!("fields({names:?}, &[{}])", Vec::from_iter(values).join(", "));
-            emit(&format!("messages::{}::{}", snake(&message.name), each.name), body);
+            emit(&format!("messages::{}::{}", snake(&message.name), definition.name), body);
         }
     }
-    let arms = apis.iter().map(|api| format!("Self::{}(it) => it.inspect(),", api.name));
+    let arms = apis.iter().map(|api| format!("Self::{}(message) => message.inspect(),", api.name));
     let body = format!("match self {{ {} }}", Vec::from_iter(arms).join("\n"));
     emit("api::Request", body.clone());
     emit("api::Response", body);

@@ -1,5 +1,6 @@
-//! Remembers whether batches of clients were retries of mirrored ones. To find that out, the
-//! writer of all logs reads and decompresses the copy, so no client may have it repeated at will.
+//! Caches whether a client's batch is a retry of a mirrored batch. The comparison makes the single
+//! writer thread read and decompress the mirrored batch, so a client must not be able to cause it
+//! again and again.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +9,25 @@ use protocol::ids::Offset;
 
 use crate::error::Error;
 
-/// How many different batches are compared with one copy; further ones count as new. Only its own
-/// producer has a reason to send one, and a producer with the same id in this cluster.
+/// How many different batches are compared with one mirrored batch. Further ones count as new.
+/// Only two producers have a reason to send such a batch: the original one, and one that has the
+/// same id in this cluster.
 const COMPARISONS_MAX: usize = 4;
 
-/// It has entries only for the last batches of mirrored producers.
+/// The cache of one log. It stays small, because only the last batches of mirrored producers are
+/// ever compared.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
-    /// The log's count of truncations. After another, an offset may hold a different batch.
+    /// How often the log had been truncated when the results were cached. After another
+    /// truncation, an offset may hold a different batch.
     truncations: u64,
-    /// By the offset of the copy, and the checksum of what was sent.
+    /// The results, by the offset of the mirrored batch and the checksum of the client's batch.
     results: BTreeMap<Offset, BTreeMap<u32, bool>>,
 }
 
 impl Comparisons {
-    /// The result of `compare` for the copy at `offset`, which is called only the first time.
+    /// Whether `sent` repeats the mirrored batch at `offset`. Calls `compare` unless the result is
+    /// cached.
     pub(super) fn is_retry(
         &mut self,
         truncations: u64,
@@ -30,7 +35,8 @@ impl Comparisons {
         sent: &RecordBatch,
         compare: impl FnOnce() -> Result<bool, Error>,
     ) -> Result<bool, Error> {
-        if std::mem::replace(&mut self.truncations, truncations) != truncations {
+        if self.truncations != truncations {
+            self.truncations = truncations;
             self.results.clear();
         }
         let checksum = match sent.header.timestamp_type() {
@@ -48,6 +54,8 @@ impl Comparisons {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use protocol::batch::BatchBuilder;
     use protocol::ids::TimestampMs;
 
@@ -55,21 +63,27 @@ mod tests {
 
     #[test]
     fn copy_is_read_a_few_times_at_most_until_the_log_is_truncated() {
-        let (mut comparisons, mut reads) = (Comparisons::default(), 0);
-        let mut send = |truncations, value: u8, now| {
+        let mut comparisons = Comparisons::default();
+        let reads = Cell::new(0);
+        let mut is_retry = |truncations, value: u8, now| {
             let mut batch = BatchBuilder::new();
             batch.append(TimestampMs(1), None, Some(&[value]), &[]);
             let batch = RecordBatch::parse(batch.build()).unwrap();
             let sent = batch.with_timestamps(TimestampType::LogAppendTime, TimestampMs(now));
             let compare = || {
-                reads += 1;
+                reads.set(reads.get() + 1);
                 Ok(value == 0)
             };
-            (comparisons.is_retry(truncations, Offset(7), &sent, compare).unwrap(), reads)
+            comparisons.is_retry(truncations, Offset(7), &sent, compare).unwrap()
         };
-        assert!((0..10).all(|now| send(0, 0, now) == (true, 1)));
-        assert!((1..10).all(|value| !send(0, value, 0).0));
-        assert_eq!(send(0, 0, 0), (true, COMPARISONS_MAX));
-        assert_eq!(send(1, 0, 0), (true, COMPARISONS_MAX + 1));
+        for now in 0..10 {
+            assert!(is_retry(0, 0, now));
+            assert_eq!(reads.get(), 1);
+        }
+        assert!((1..10).all(|value| !is_retry(0, value, 0)));
+        assert!(is_retry(0, 0, 0));
+        assert_eq!(reads.get(), COMPARISONS_MAX);
+        assert!(is_retry(1, 0, 0));
+        assert_eq!(reads.get(), COMPARISONS_MAX + 1);
     }
 }

@@ -1,5 +1,5 @@
-//! The clean stop of a log: completes the files beside its batches and makes everything durable,
-//! so that the next start has nothing to recover. Leaves an idle log alone.
+//! The clean stop of a log: writes its indexes, producer snapshot and epochs, and makes everything
+//! durable, so that the next start has nothing to recover. An idle log is not touched.
 
 use protocol::ids::Offset;
 
@@ -10,12 +10,14 @@ use crate::log_sync::{sync_epochs, sync_indexes};
 impl PartitionLog {
     /// Whether a clean stop has anything to do. A log without records can lose nothing.
     pub(crate) fn is_unfinished(&self) -> bool {
-        // The next start drops an epoch without a batch, unless all records are deleted.
+        // An epoch without a batch need not be written, because the next start would drop it. The
+        // exception is a log whose records have all been deleted.
         let lacks_epoch = !self.epochs_written && self.view.log_start() == self.next_offset;
         let must_sync_epochs = lacks_epoch || !self.epochs_durable;
         self.must_complete() || (must_sync_epochs && self.next_offset > Offset::ZERO)
     }
 
+    /// Whether the indexes and the producer snapshot may be out of date on disk.
     fn must_complete(&self) -> bool {
         self.changed
             || self.closed.is_some()
@@ -26,19 +28,21 @@ impl PartitionLog {
     /// Completes the files and syncs each of them.
     pub(crate) fn stop_cleanly(&mut self) -> Result<(), Error> {
         self.complete_files()?;
-        let synced = match self.must_complete() {
-            true => sync_indexes(&self.files, &self.active.segment).and_then(|()| self.sync_all()),
-            false => sync_epochs(&self.files, &self.dir),
+        let synced = if self.must_complete() {
+            sync_indexes(&self.files, &self.active.segment).and_then(|()| self.sync_all())
+        } else {
+            sync_epochs(&self.files, &self.dir)
         };
         self.end_stop(synced)
     }
 
     /// Writes what the next start needs. The caller syncs it, and then calls [`Self::end_stop`].
     pub(crate) fn complete_files(&mut self) -> Result<(), Error> {
-        // Also in a closed log: the next start must know if one of these syncs fails.
+        // Pending syncs run even in a closed log, because the next start must know if one fails.
         for segment in std::mem::take(&mut self.syncing).into_iter().chain(self.timed_sync.take())
         {
             let synced = segment.sync(&self.files);
+            // A failure closes the log, which `check_open` reports below.
             let _ = self.or_close(synced);
         }
         self.flush()?;

@@ -16,8 +16,11 @@ const FREE_BYTES_MAX: usize = 3 << 20;
 /// The pool of this process.
 pub(super) static BUFFERS: BufferPool = BufferPool::new();
 
-/// Unused buffers, the most recently used first: that may still be in the processor's cache.
-pub(super) struct BufferPool(Mutex<VecDeque<Vec<u8>>>);
+/// Keeps unused buffers. The most recently used one comes first, because it may still be in the
+/// processor's cache.
+pub(super) struct BufferPool {
+    free: Mutex<VecDeque<Vec<u8>>>,
+}
 
 /// Returns its buffer to the pool when it is dropped.
 struct PooledBuffer {
@@ -27,7 +30,7 @@ struct PooledBuffer {
 
 impl BufferPool {
     const fn new() -> BufferPool {
-        BufferPool(Mutex::new(VecDeque::new()))
+        BufferPool { free: Mutex::new(VecDeque::new()) }
     }
 
     /// Passes a buffer of `size` bytes to `read`, which returns how many it has filled. The rest
@@ -41,17 +44,19 @@ impl BufferPool {
         let mut buffer =
             if is_pooled { self.take(size.next_multiple_of(STEP_BYTES)) } else { vec![0; size] };
         let filled = read(&mut buffer[..size])?;
-        let mut bytes = match is_pooled {
-            true => Bytes::from_owner(PooledBuffer { pool: self, buffer }),
-            false => Bytes::from(buffer),
+        let mut bytes = if is_pooled {
+            Bytes::from_owner(PooledBuffer { pool: self, buffer })
+        } else {
+            Bytes::from(buffer)
         };
         bytes.truncate(filled);
         Ok(bytes)
     }
 
     fn take(&self, size: usize) -> Vec<u8> {
-        let mut free = self.0.lock();
-        let found = free.iter().position(|it| it.len() == size).and_then(|at| free.remove(at));
+        let mut free = self.free.lock();
+        let position = free.iter().position(|buffer| buffer.len() == size);
+        let found = position.and_then(|index| free.remove(index));
         drop(free);
         found.unwrap_or_else(|| vec![0; size])
     }
@@ -65,7 +70,7 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let mut free = self.pool.0.lock();
+        let mut free = self.pool.free.lock();
         free.push_front(std::mem::take(&mut self.buffer));
         let mut total = 0;
         free.retain(|buffer| {
@@ -79,30 +84,38 @@ impl Drop for PooledBuffer {
 mod tests {
     use super::*;
 
-    /// Fills `count` bytes with `byte`. Also returns what the buffer began with before.
-    fn fill(pool: &'static BufferPool, count: usize, byte: u8) -> (Bytes, u8) {
-        let mut before = 0;
+    struct Filled {
+        bytes: Bytes,
+        /// The buffer's first byte before it was filled; 0 in a new buffer.
+        previous_byte: u8,
+    }
+
+    /// Fills `count` bytes of a buffer with `byte`.
+    fn fill(pool: &'static BufferPool, count: usize, byte: u8) -> Filled {
+        let mut previous_byte = 0;
         let bytes = pool.fill(BUFFER_BYTES_MIN, |buffer| {
-            before = buffer[0];
+            previous_byte = buffer[0];
             buffer[..count].fill(byte);
             Ok::<_, ()>(count)
         });
-        (bytes.unwrap(), before)
+        Filled { bytes: bytes.unwrap(), previous_byte }
     }
 
     #[test]
     fn buffer_is_reused_after_its_last_slice_and_shows_no_earlier_bytes() {
         static POOL: BufferPool = BufferPool::new();
-        let slice = fill(&POOL, BUFFER_BYTES_MIN, 1).0.slice(..2);
-        assert_eq!(fill(&POOL, 2, 2).1, 0);
+        let slice = fill(&POOL, BUFFER_BYTES_MIN, 1).bytes.slice(..2);
+        assert_eq!(fill(&POOL, 2, 2).previous_byte, 0);
         drop(slice);
-        assert_eq!(fill(&POOL, 2, 3), (Bytes::from_static(&[3, 3]), 1));
+        let reused = fill(&POOL, 2, 3);
+        assert_eq!(reused.previous_byte, 1);
+        assert_eq!(reused.bytes[..], [3, 3]);
     }
 
     #[test]
     fn unused_buffers_are_bounded() {
         static POOL: BufferPool = BufferPool::new();
         drop(Vec::from_iter((0..100).map(|_| fill(&POOL, 1, 1))));
-        assert_eq!(POOL.0.lock().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
+        assert_eq!(POOL.free.lock().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
     }
 }

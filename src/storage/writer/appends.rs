@@ -1,9 +1,10 @@
-//! Stages appends and has them written: by the writer, or by the copy thread if a mirror is
-//! catching up. Local writes and replication then wait neither for those megabytes, nor for the
-//! pauses that the kernel imposes on a thread that writes faster than the disk.
+//! Stages appends and decides which thread writes them. The writer does so itself, except for the
+//! large appends of a mirror that is catching up, which go to the copy thread. Local writes and
+//! replication then wait neither for those megabytes, nor for the pauses that the kernel imposes
+//! on a thread that writes faster than the disk.
 //!
-//! Until its write has ended, such an append stays staged. Whatever needs it written first calls
-//! [`PartitionLog::flush`](crate::partition_log::PartitionLog::flush), as for any other.
+//! Such an append stays staged until its write has ended. Code that needs it on disk calls
+//! [`PartitionLog::flush`](crate::partition_log::PartitionLog::flush), as for any staged append.
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ impl Writer {
         };
         let was_staged = log.has_staged();
         log.stage(&append, reply);
+        // Only the first staged append of a log has to schedule a write.
         if was_staged || !log.has_staged() {
             return;
         }
@@ -35,6 +37,7 @@ impl Writer {
         }
     }
 
+    /// Completes the appends that the copy thread has written.
     pub(super) fn on_copied(&mut self, slot: usize, write: &Arc<PendingWrite>) {
         // The writer may have completed this write itself, and handed over another since.
         if self.copying.get(&slot).is_some_and(|latest| Arc::ptr_eq(latest, write)) {
@@ -46,12 +49,16 @@ impl Writer {
     /// Writes the staged appends of every log.
     pub(super) fn write_staged(&mut self) {
         self.write_dirty();
-        std::mem::take(&mut self.copying).into_keys().for_each(|slot| self.flush_log(slot));
+        for slot in std::mem::take(&mut self.copying).into_keys() {
+            self.flush_log(slot);
+        }
     }
 
     /// Writes the staged appends that the copy thread does not have.
     pub(super) fn write_dirty(&mut self) {
-        std::mem::take(&mut self.dirty).into_iter().for_each(|slot| self.flush_log(slot));
+        for slot in std::mem::take(&mut self.dirty) {
+            self.flush_log(slot);
+        }
     }
 
     fn flush_log(&mut self, slot: usize) {

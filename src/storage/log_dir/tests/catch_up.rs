@@ -1,4 +1,5 @@
-//! A mirror's large appends, which the copy thread writes: what overtakes them, and what must not.
+//! A mirror's large appends are written by the copy thread. These tests check which commands may
+//! overtake such an append, and which must wait for it.
 
 use std::sync::mpsc::Receiver;
 
@@ -14,25 +15,35 @@ fn large(origin: Origin, from: i64) -> Append {
     Append { origin, ..replica(batches.collect()) }
 }
 
-/// A log with a large append that the copy thread has not got to yet.
-fn copying() -> (Bench, Lease, Receiver<Job>, Replies) {
+/// A log with a large append that the copy thread has not written yet.
+struct Copying {
+    bench: Bench,
+    lease: Lease,
+    /// Background jobs, which run only when the test finishes them.
+    jobs: Receiver<Job>,
+    replies: Replies,
+}
+
+fn copying() -> Copying {
     let bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());
-    let (jobs, replies) = (hold_jobs(&bench), Replies::default());
+    let jobs = hold_jobs(&bench);
+    let replies = Replies::default();
     bench.dir.append(&lease, large(Origin::Mirror, 0), replies.note("copied"));
     bench.dir.run_pending();
     assert_eq!(lease.view.log_end(), Offset(0));
-    (bench, lease, jobs, replies)
+    Copying { bench, lease, jobs, replies }
 }
 
 #[test]
 fn local_writes_and_replication_overtake_a_mirrors_large_append() {
     let bench = Bench::new();
-    let [mirrored, local, followed] = [0, 1, 2].map(|at| {
-        call(&bench.dir, |reply| bench.dir.lease(partition(at), LogConfig::default(), reply))
+    let [mirrored, local, followed] = [0, 1, 2].map(|index| {
+        call(&bench.dir, |reply| bench.dir.lease(partition(index), LogConfig::default(), reply))
             .unwrap()
     });
-    let (jobs, replies) = (hold_jobs(&bench), Replies::default());
+    let jobs = hold_jobs(&bench);
+    let replies = Replies::default();
     bench.dir.append(&mirrored, large(Origin::Mirror, 0), replies.note("copied"));
     bench.dir.append(&mirrored, replica(batch_at(LARGE, 1, 0)), replies.note("same log"));
     bench.dir.append(&local, client(produced(1)), replies.note("produced"));
@@ -57,20 +68,20 @@ fn commands_to_the_same_log_complete_the_append_first() {
         |dir, _, replies| dir.delete(id(), replies.note("next")),
         |dir, _, replies| dir.close(false, replies.note("next")),
     ];
-    for (at, command) in commands.into_iter().enumerate() {
-        let (bench, lease, jobs, replies) = copying();
+    for (index, command) in commands.into_iter().enumerate() {
+        let Copying { bench, lease, jobs, replies } = copying();
         command(&bench.dir, &lease, &replies);
         bench.dir.run_pending();
-        assert_eq!(replies.take(), ["copied", "next"], "command {at}");
+        assert_eq!(replies.take(), ["copied", "next"], "command {index}");
         let writes = bench.disk.writes();
         finish(&bench, jobs.try_recv().unwrap());
-        assert_eq!(bench.disk.writes(), writes, "command {at}");
+        assert_eq!(bench.disk.writes(), writes, "command {index}");
     }
 }
 
 #[test]
 fn failed_write_on_the_copy_thread_closes_the_log() {
-    let (bench, lease, jobs, replies) = copying();
+    let Copying { bench, lease, jobs, replies } = copying();
     bench.disk.fail_write(1);
     finish_all(&bench, &jobs);
     assert_eq!(replies.take(), ["copied refused"]);
@@ -80,7 +91,9 @@ fn failed_write_on_the_copy_thread_closes_the_log() {
 #[test]
 fn log_that_closes_cancels_its_pending_write() {
     let bench = Bench::new();
-    let (lease, jobs, replies) = (bench.lease(), hold_jobs(&bench), Replies::default());
+    let lease = bench.lease();
+    let jobs = hold_jobs(&bench);
+    let replies = Replies::default();
     for base in [0, 10] {
         bench.append(&lease, replica(batch_at(base, 10, 0))).unwrap();
     }
@@ -105,16 +118,16 @@ fn large_append_across_segments_is_synced_before_its_reply_if_required() {
 }
 
 #[test]
-fn queued_write_leaves_the_disk_reserve_alone() {
-    let (bench, _lease, jobs, replies) = copying();
+fn queued_write_is_refused_if_only_the_disk_reserve_is_left() {
+    let Copying { bench, lease: _lease, jobs, replies } = copying();
     bench.disk.set_free_bytes(crate::reserve::RESERVE_BYTES);
     finish_all(&bench, &jobs);
     assert_eq!(replies.take(), ["copied refused"]);
 }
 
 #[test]
-fn sync_timer_and_late_outcome_leave_a_write_to_the_copy_thread() {
-    let (bench, lease, jobs, replies) = copying();
+fn queued_write_is_not_completed_by_the_sync_timer_or_an_earlier_job() {
+    let Copying { bench, lease, jobs, replies } = copying();
     bench.dir.settle(&lease, replies.note("settled"));
     bench.dir.append(&lease, large(Origin::Mirror, LARGE), replies.note("next"));
     bench.dir.sync_due(std::time::Duration::from_millis(10));

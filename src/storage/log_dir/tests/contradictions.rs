@@ -20,6 +20,9 @@ use crate::partition_log::Stop;
 use crate::read_view::ReadUpTo;
 
 const BATCHES: usize = 14;
+const SMALL_SEGMENT_BYTES: u32 = 600;
+/// This size gives a single segment, which is too small for index files.
+const LARGE_SEGMENT_BYTES: u32 = 4_000;
 /// The base offset, the length, the leader epoch and the magic byte.
 const UNPROTECTED_BYTES: usize = 17;
 
@@ -45,17 +48,16 @@ enum History {
 }
 
 fn scenarios() -> impl Iterator<Item = Scenario> {
-    // The larger size gives a single segment, which is too small for index files.
-    let logs = [(false, 600), (true, 600), (false, 4_000), (true, 4_000)];
-    logs.into_iter().flat_map(|(has_gaps, segment_bytes)| {
-        let history = History::OnlyAppends;
-        [Stop::Clean, Stop::Killed, Stop::Unclean].map(|stop| Scenario {
-            has_gaps,
-            segment_bytes,
-            stop,
-            history,
-        })
-    })
+    let mut scenarios = Vec::new();
+    for segment_bytes in [SMALL_SEGMENT_BYTES, LARGE_SEGMENT_BYTES] {
+        for has_gaps in [false, true] {
+            for stop in [Stop::Clean, Stop::Killed, Stop::Unclean] {
+                let history = History::OnlyAppends;
+                scenarios.push(Scenario { has_gaps, segment_bytes, stop, history });
+            }
+        }
+    }
+    scenarios.into_iter()
 }
 
 fn scenarios_with_histories() -> impl Iterator<Item = Scenario> {
@@ -68,7 +70,9 @@ fn scenarios_with_histories() -> impl Iterator<Item = Scenario> {
     scenarios()
         .flat_map(move |scenario| histories.map(|history| Scenario { history, ..scenario }))
         // A single segment is never compacted.
-        .filter(|scenario| scenario.history != History::Compacted || scenario.segment_bytes == 600)
+        .filter(|scenario| {
+            scenario.history != History::Compacted || scenario.segment_bytes == SMALL_SEGMENT_BYTES
+        })
 }
 
 fn timestamp(number: usize) -> i64 {
@@ -81,7 +85,8 @@ fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
     let mut next = 0;
     let build = |number: usize| {
         let producer_id = ProducerId(i64::try_from(number / 3).unwrap());
-        let (producer_epoch, timestamp) = (ProducerEpoch(0), timestamp(number));
+        let producer_epoch = ProducerEpoch(0);
+        let timestamp = timestamp(number);
         let bytes = match i32::try_from(number % 3).unwrap() {
             part if history == History::Compacted => {
                 let key = (number - usize::from(part == 2)).to_be_bytes();
@@ -102,7 +107,9 @@ fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
                 .transactional()
                 .build(),
         };
-        next += if has_gaps && [3, 4, 6, 7, 11, 12, 13].contains(&number) { 5 } else { 0 };
+        if has_gaps && [3, 4, 6, 7, 11, 12, 13].contains(&number) {
+            next += 5;
+        }
         let epoch = if number == BATCHES - 1 { 9 } else { i32::try_from(number / 4 * 2).unwrap() };
         let header = BatchHeader {
             base_offset: Offset(next),
@@ -115,30 +122,36 @@ fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
     (0..BATCHES).map(build).collect()
 }
 
-/// The results of a log's lookups, each with its question.
-type Results = Vec<(String, Result<String, Error>)>;
+/// One lookup in a log, with its result as text.
+struct Lookup {
+    description: String,
+    result: Result<String, Error>,
+}
 
-fn results(lease: &Lease, end: Offset) -> Results {
-    let (view, mode) = (&lease.view, ReadMode::MayBlock);
-    let mut results = Results::new();
+fn results(lease: &Lease, end: Offset) -> Vec<Lookup> {
+    let view = &lease.view;
+    let mode = ReadMode::MayBlock;
+    let mut results = Vec::new();
+    let mut add = |description: &str, result| {
+        results.push(Lookup { description: description.to_owned(), result })
+    };
     // Backwards, so that no read profits from the checks of the one before it.
     for offset in (view.log_start().0..end.0).rev() {
         let read = view.read(Offset(offset), 1, ReadUpTo::LogEnd, true, mode);
         let header = read.map(|read| format!("{:?}", BatchHeader::parse(&read.bytes)));
-        results.push((format!("the batch at {offset}"), header));
+        add(&format!("the batch at {offset}"), header);
     }
     for time in (0..BATCHES).map(timestamp).map(TimestampMs) {
         let found = view.offset_for_timestamp(time, ReadUpTo::LogEnd, mode);
-        results.push((format!("the offset at {time}"), found.map(|found| format!("{found:?}"))));
+        add(&format!("the offset at {time}"), found.map(|found| format!("{found:?}")));
         let retention = RetentionConfig { ms: 0, bytes: -1 };
         let start = view.start_after_retention(retention, time, end);
-        results.push((format!("the retention at {time}"), Ok(start.to_string())));
+        add(&format!("the retention at {time}"), Ok(start.to_string()));
     }
-    let mut add = |question: &str, result: String| results.push((question.to_owned(), Ok(result)));
-    add("the end", view.log_end().to_string());
-    add("the epochs", format!("{:?}", view.epochs_from(view.log_start())));
-    add("the aborts", format!("{:?}", view.aborted_transactions(view.log_start(), end)));
-    add("the open transactions", format!("{:?}", view.open_transactions()));
+    add("the end", Ok(view.log_end().to_string()));
+    add("the epochs", Ok(format!("{:?}", view.epochs_from(view.log_start()))));
+    add("the aborts", Ok(format!("{:?}", view.aborted_transactions(view.log_start(), end))));
+    add("the open transactions", Ok(format!("{:?}", view.open_transactions())));
     results
 }
 
@@ -151,7 +164,7 @@ struct Original {
     older: Vec<Files>,
     start: Offset,
     end: Offset,
-    results: Results,
+    results: Vec<Lookup>,
 }
 
 impl Scenario {
@@ -162,10 +175,10 @@ impl Scenario {
     /// Appends batches of another leader and truncates them. Returns the files in between.
     fn diverge(self, bench: &mut Bench, records: u8) -> Vec<Files> {
         let mut older = Vec::new();
-        let (end, epoch) = {
-            let lease = self.lease(bench);
-            (lease.view.log_end().0, lease.view.last_epoch().0 + 1)
-        };
+        let lease = self.lease(bench);
+        let end = lease.view.log_end().0;
+        let epoch = lease.view.last_epoch().0 + 1;
+        drop(lease);
         for number in 0..3 {
             let batch = batch_at(end + number * i64::from(records), records, epoch);
             bench.append(&self.lease(bench), replica(batch)).unwrap();
@@ -185,9 +198,11 @@ impl Scenario {
         assert!(read_all(&lease).len() < before);
     }
 
-    /// Without a clean stop, the checkpoints do not know of the last two batches.
+    /// Writes the log and stops it. Without a clean stop, the checkpoints lack the last two
+    /// batches.
     fn write(self) -> Original {
-        let (mut bench, batches) = (Bench::new(), batches(self));
+        let mut bench = Bench::new();
+        let batches = batches(self);
         let disk = Disk::Memory(bench.disk.clone());
         let mut older = Vec::new();
         for (number, bytes) in batches.iter().enumerate() {
@@ -210,7 +225,8 @@ impl Scenario {
             }
         }
         let lease = self.lease(&bench);
-        let (start, end) = (lease.view.log_start(), lease.view.log_end());
+        let start = lease.view.log_start();
+        let end = lease.view.log_end();
         let results = results(&lease, end);
         let batches = read_all(&lease).into_iter().map(|batch| batch.bytes).collect();
         call(&bench.dir, |reply| bench.dir.close(self.stop == Stop::Clean, reply)).unwrap();
@@ -225,7 +241,7 @@ impl Scenario {
 /// When the log noticed that it needs a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Noticed {
-    /// It needs none.
+    /// The log needs no repair.
     Never,
     /// The directory is refused, or the replica does not claim to be complete.
     InDirectory,
@@ -233,9 +249,18 @@ enum Noticed {
     AtRead,
 }
 
+/// How a log has failed the test.
+#[derive(Debug, PartialEq)]
+enum Failure {
+    Storage(Error),
+    WrongStart(Offset),
+    WrongResult { lookup: String, found: String, expected: String },
+    NotRepaired(Noticed),
+}
+
 impl Original {
-    /// Starts with other content in one file. An error describes a wrong result.
-    fn start_with(&self, path: &Path, content: &[u8]) -> Result<Noticed, String> {
+    /// Starts the log with other content in one file, compares its results, and repairs it.
+    fn start_with(&self, path: &Path, content: &[u8]) -> Result<Noticed, Failure> {
         let memory = MemoryDisk::new();
         let disk = Disk::Memory(memory.clone());
         let others = self.files.iter().map(|(path, bytes)| (path.as_path(), bytes.as_slice()));
@@ -248,7 +273,7 @@ impl Original {
             Err(Error::CorruptFile { path: named, .. }) if named == path => {
                 return Ok(Noticed::InDirectory);
             }
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(Failure::Storage(error)),
         };
         let is_complete = bench.dir.found_whole().count() == 1;
         let lease = self.scenario.lease(&bench);
@@ -277,33 +302,35 @@ impl Original {
             found.iter().map(|batch| &batch.bytes).eq(&self.batches)
         };
         if lease.view.loss().is_some() || !is_repaired {
-            return Err(format!("not repaired, after {noticed:?}"));
+            return Err(Failure::NotRepaired(noticed));
         }
         Ok(noticed)
     }
 
-    fn compare(&self, lease: &Lease) -> Result<Noticed, String> {
+    fn compare(&self, lease: &Lease) -> Result<Noticed, Failure> {
         if lease.view.log_start() != self.start {
-            return Err(format!("the log starts at {}", lease.view.log_start()));
+            return Err(Failure::WrongStart(lease.view.log_start()));
         }
         let mut noticed = Noticed::Never;
-        for ((question, found), (_, expected)) in
-            results(lease, self.end).iter().zip(&self.results)
-        {
-            match found {
-                Err(_) if lease.view.repair_start().is_some() => noticed = Noticed::AtRead,
-                _ if found == expected => {}
-                _ => return Err(format!("{question}: {found:?} instead of {expected:?}")),
+        for (found, expected) in results(lease, self.end).into_iter().zip(&self.results) {
+            if found.result.is_err() && lease.view.repair_start().is_some() {
+                noticed = Noticed::AtRead;
+            } else if found.result != expected.result {
+                return Err(Failure::WrongResult {
+                    lookup: found.description,
+                    found: format!("{:?}", found.result),
+                    expected: format!("{:?}", expected.result),
+                });
             }
         }
         Ok(noticed)
     }
 
     /// Copies what the log lacks, as a follower does.
-    fn copy_missing(&self, bench: &Bench, lease: &Lease) -> Result<(), String> {
+    fn copy_missing(&self, bench: &Bench, lease: &Lease) -> Result<(), Failure> {
         for bytes in &self.batches {
             if BatchHeader::parse(bytes).unwrap().next_offset() > lease.view.log_end() {
-                bench.append(lease, replica(bytes.clone())).map_err(|error| error.to_string())?;
+                bench.append(lease, replica(bytes.clone())).map_err(Failure::Storage)?;
             }
         }
         lease.view.clear_loss();
@@ -317,7 +344,8 @@ impl Original {
         if !is_segment(path) {
             return (0..bytes.len() * 8).collect();
         }
-        let (mut bits, mut position) = (Vec::new(), 0);
+        let mut bits = Vec::new();
+        let mut position = 0;
         for batch in batch::split(Bytes::from(bytes.clone())).map(Result::unwrap) {
             // Nobody reads a deleted batch.
             if batch.header.next_offset() > self.start {
@@ -328,7 +356,7 @@ impl Original {
         bits
     }
 
-    fn flip(&self, path: &Path, bit: usize) -> Result<Noticed, String> {
+    fn flip(&self, path: &Path, bit: usize) -> Result<Noticed, Failure> {
         let mut bytes = self.files[path].clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         self.start_with(path, &bytes)
@@ -420,7 +448,8 @@ fn older_copy_of_a_file_changes_no_result_silently() {
         copies.sort();
         copies.dedup();
         for (path, bytes) in copies {
-            // A kill leaves no record of what came after the last checkpoint, or of the start.
+            // After a kill, nothing records the appends since the last checkpoint, and no second
+            // file records the log start.
             let is_checkpointed = original.older.last().unwrap().get(path) == Some(bytes);
             let is_unknowable =
                 (is_segment(path) && is_checkpointed) || path.ends_with(LOG_START_FILE);
@@ -431,7 +460,8 @@ fn older_copy_of_a_file_changes_no_result_silently() {
             {
                 continue;
             }
-            // Then only the newest summary tells the gap before the last batch from damage.
+            // Without a clean stop, only the newest summary shows that the gap before the last
+            // batch is real.
             let is_needed = scenario.has_gaps
                 && !is_clean
                 && path.with_extension("log") == *original.last_segment();

@@ -1,11 +1,14 @@
-//! What a clean stop leaves out, and that a power cut afterwards loses nothing all the same.
+//! A clean stop skips unnecessary writes and syncs. A power cut afterwards must still lose
+//! nothing.
 
 use super::writer::partition;
 use super::*;
 use crate::writer::JOINT_SYNC_LOGS_MIN;
 
+/// Leases enough logs for a stop to sync them all at once.
 fn leases(bench: &Bench) -> impl Iterator<Item = Lease> {
-    let lease = |at| call(&bench.dir, |reply| bench.dir.lease(partition(at), small(), reply));
+    let lease =
+        |index| call(&bench.dir, |reply| bench.dir.lease(partition(index), small(), reply));
     (0..).take(JOINT_SYNC_LOGS_MIN).map(lease).map(Result::unwrap)
 }
 
@@ -75,7 +78,8 @@ fn segment_gets_index_files_once_it_has_outgrown_one_read() {
         let appended = bench.produce(&lease, records(count, time).build()).unwrap();
         bench.stop_and_cut_power();
         assert_eq!(bench.names().iter().any(|name| name.ends_with(".timeindex")), is_indexed);
-        let (view, time) = (bench.lease().view, TimestampMs(time));
+        let view = bench.lease().view;
+        let time = TimestampMs(time);
         let found = view.offset_for_timestamp(time, ReadUpTo::LogEnd, ReadMode::MayBlock);
         assert_eq!(found.unwrap().unwrap().offset, appended.first_offset);
     }

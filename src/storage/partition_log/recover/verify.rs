@@ -50,7 +50,8 @@ pub(super) enum RecordedGaps {
     Unknown,
     /// No gap was recorded.
     None,
-    /// Those of the batches that the summary describes, and none after them.
+    /// The summary records the gaps between the batches that it describes. There is no gap after
+    /// those batches.
     In(Summary),
 }
 
@@ -67,15 +68,14 @@ impl Walk<'_> {
         aborted: &[Option<AbortedTransactions>],
     ) -> Result<Option<Offset>, Error> {
         for (&base, aborted) in bases.iter().zip(aborted) {
-            let is_sound = match (aborted, self.summaries.get(&base)) {
-                (None, _) | (_, Some(None)) => false,
-                (Some(_), None) => true,
-                (Some(aborted), Some(Some(Summary { extent, indexes }))) => {
-                    indexes.is_some_and(|indexes| indexes.aborted == crc32c(&aborted.to_bytes()))
-                        && extent.bytes == self.size_of(base)?
-                }
+            let Some(aborted) = aborted else { return Ok(Some(base)) };
+            let Some(summary_file) = self.summaries.get(&base) else { continue };
+            let Some(Summary { extent, indexes: Some(checksums) }) = summary_file else {
+                return Ok(Some(base));
             };
-            if !is_sound {
+            if checksums.aborted != crc32c(&aborted.to_bytes())
+                || extent.bytes != self.size_of(base)?
+            {
                 return Ok(Some(base));
             }
         }
@@ -107,14 +107,15 @@ impl Walk<'_> {
             && BatchHeader::parse(&bytes[..filled]).is_ok_and(|header| header.crc == last.crc))
     }
 
-    /// The fault of a segment whose batches are all good, if it was sealed with a different end.
-    /// The next segment begins at `end`.
+    /// Checks a sealed segment whose batches are all intact. Returns the damage if the segment had
+    /// a different end when it was sealed. The next segment begins at `end`.
     pub(super) fn missing_end(
         &self,
         checked: &ActiveSegment,
         end: Offset,
     ) -> Result<Option<Error>, Error> {
-        let (segment, found) = (&checked.segment, checked.extent());
+        let segment = &checked.segment;
+        let found = checked.extent();
         if end == NO_END || segment.summary().is_some() {
             return Ok(None);
         }
@@ -123,9 +124,7 @@ impl Walk<'_> {
         Ok(match summary {
             // The indexes decide which of the two files is the older copy.
             Some(Summary { extent, indexes: checksums }) => {
-                let [recorded_end, found_end] = [extent, found]
-                    .map(|one| (one.next_offset, one.last_batch.map(|last| last.position)));
-                (checksums.is_some() && indexes.is_some() && recorded_end != found_end)
+                (checksums.is_some() && indexes.is_some() && !extent.ends_like(&found))
                     .then(|| summary::contradiction(segment))
             }
             // A sync of the sealed segment would have left its summary and its indexes.
@@ -141,8 +140,8 @@ impl Walk<'_> {
     /// be replaced.
     ///
     /// # Errors
-    /// [`Error::CorruptBatch`] if it has these batches at other offsets. It does not say which
-    /// batch has moved, so none of them can be kept.
+    /// [`Error::CorruptBatch`] if the summary records these batches at other offsets. It does not
+    /// show which batch has moved, so none of them can be kept.
     pub(super) fn check_summary(
         &self,
         checked: &ActiveSegment,
@@ -175,12 +174,14 @@ impl Walk<'_> {
         let Some(found) = scan.next()? else { return Ok(None) };
         self.check_follows(&found.header)?;
         if found.header.next_offset() > end || self.is_misplaced(scan, &found, end, gaps)? {
-            let (base_offset, expected) = (found.header.base_offset, self.next_offset);
+            let base_offset = found.header.base_offset;
+            let expected = self.next_offset;
             return Err(Error::invalid(format!(
                 "offset {base_offset} is damaged: expected {expected}"
             )));
         }
-        let (epoch, latest) = (found.header.leader_epoch, self.last_epoch);
+        let epoch = found.header.leader_epoch;
+        let latest = self.last_epoch;
         if epoch != LeaderEpoch::NONE && epoch < latest {
             // A truncation removed this segment, but a power cut brought it back.
             return Err(Error::invalid(format!("leader epoch {epoch} follows epoch {latest}")));
@@ -200,7 +201,8 @@ impl Walk<'_> {
     /// Checks that a batch begins at or above the end of the one before it.
     pub(super) fn check_follows(&self, header: &BatchHeader) -> Result<(), Error> {
         header.check_offsets().map_err(Error::corrupt)?;
-        let (base_offset, log_end) = (header.base_offset, self.next_offset);
+        let base_offset = header.base_offset;
+        let log_end = self.next_offset;
         if base_offset < log_end {
             return Err(Error::invalid(format!(
                 "offset {base_offset} is below the expected offset {log_end}"
@@ -212,9 +214,12 @@ impl Walk<'_> {
     /// Checks a batch's leader epoch against the epochs file.
     pub(super) fn check_epoch(&self, header: &BatchHeader) -> Result<(), Error> {
         let is_deleted = header.next_offset() <= self.log_start;
-        let epochs = self.recorded_epochs.as_ref().filter(|_| !is_deleted);
-        if epochs.is_some_and(|epochs| epochs.contradicts(header)) {
-            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+        if !is_deleted
+            && let Some(epochs) = &self.recorded_epochs
+            && epochs.contradicts(header)
+        {
+            let offset = header.base_offset;
+            let epoch = header.leader_epoch;
             return Err(Error::invalid(format!(
                 "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
             )));
@@ -261,7 +266,7 @@ impl Walk<'_> {
         let next_offset = found.header.next_offset();
         // This comes first: after a power cut, stale bytes may follow the last synced batch.
         let is_recorded_end = matches!(gaps, RecordedGaps::In(Summary { extent, .. })
-            if (extent.bytes, extent.next_offset) == (found.end(), next_offset));
+            if extent.bytes == found.end() && extent.next_offset == next_offset);
         if found.header.base_offset == self.next_offset || is_recorded_end {
             return Ok(false);
         }
