@@ -161,7 +161,8 @@ fn requested_partitions(
 
 /// Checks that the caller may read the partition, and that this node leads it.
 fn check(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
-    let (image, id) = (context.broker.host.image(), key.id());
+    let image = context.broker.host.image();
+    let id = key.id();
     let topic = image.topics.name_of(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     context.access().check_cached(Operation::Read, topic).map_err(Denial::code)?;
     let running = context.broker.partitions.get(&id);
