@@ -89,7 +89,7 @@ pub(super) async fn run(
             break;
         }
         let next_changed = async {
-            let Some(index) = changes.next_changed().await else {
+            let Some(index) = changes.next().await else {
                 return std::future::pending().await;
             };
             index
