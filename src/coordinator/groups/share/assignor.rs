@@ -20,8 +20,8 @@ pub(super) fn assign(partitions: &[Partition], previous: &[&Partitions]) -> Vec<
     // First, members keep their previous partitions as far as their quota allows.
     for (target, previous) in targets.iter_mut().zip(previous) {
         for (partition, vacant) in partitions.iter().zip(&mut vacancies) {
-            let has_room = target.len() < if spare > 0 { quota + 1 } else { quota };
-            if has_room && *vacant > 0 && previous.contains(partition) {
+            let limit = if spare > 0 { quota + 1 } else { quota };
+            if target.len() < limit && *vacant > 0 && previous.contains(partition) {
                 target.insert(*partition);
                 *vacant -= 1;
             }
