@@ -3,7 +3,8 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use tokio::task::JoinHandle;
 
 /// The progress of one step.
 #[derive(Debug)]
@@ -60,17 +61,38 @@ impl Progress {
     }
 }
 
+/// A spinner that appears on a terminal after a second, and is erased when it is dropped.
+pub struct Spinner {
+    bar: ProgressBar,
+    delay: JoinHandle<()>,
+}
+
+impl Spinner {
+    pub fn start(label: &str) -> Spinner {
+        let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
+        let bar = ProgressBar::hidden()
+            .with_style(style.expect("the template is valid"))
+            .with_message(label.to_owned());
+        let hidden = bar.clone();
+        let delay = tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            hidden.reset_elapsed();
+            hidden.set_draw_target(ProgressDrawTarget::stderr());
+            hidden.enable_steady_tick(Duration::from_millis(100));
+        });
+        Spinner { bar, delay }
+    }
+}
+
+impl Drop for Spinner {
+    fn drop(&mut self) {
+        self.delay.abort();
+        self.bar.finish_and_clear();
+    }
+}
+
 /// Shows a spinner on a terminal once `work` has taken a second.
 pub async fn with_spinner<T>(label: &str, work: impl Future<Output = T>) -> T {
-    let mut work = Box::pin(work);
-    if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
-        return result;
-    }
-    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
-    let spinner = ProgressBar::new_spinner()
-        .with_style(style.expect("the template is valid"))
-        .with_message(label.to_owned())
-        .with_finish(ProgressFinish::AndClear);
-    spinner.enable_steady_tick(Duration::from_millis(100));
-    work.await
+    let _spinner = Spinner::start(label);
+    Box::pin(work).await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::push_back;
+use super::push_back::command::ClusterName;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -161,7 +161,7 @@ pub struct Arguments {
     pub(super) shift_offsets: bool,
     /// Whose offsets --push-back keeps for groups that have committed on both clusters
     #[arg(long, value_name = "CLUSTER")]
-    pub(super) prefer_offsets: Option<push_back::Cluster>,
+    pub(super) prefer_offsets: Option<ClusterName>,
     /// Let --push-back go on without these topics, which have changed since the stop but are in no
     /// mirror or not in --topics; names, comma-separated
     #[arg(long, value_name = "LIST")]

@@ -4,12 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use client::mirrors::push_back;
 use client::mirrors::request::TopicSelector;
 use client::mirrors::stop::QUIET_PERIOD_MIN;
 use config::schema::split_list;
 
 use super::arguments::Arguments;
-use super::push_back;
+use super::push_back::command::{Command as PushBackCommand, QUIET_PERIOD};
 use crate::cluster;
 
 /// Printed when the tool is called without arguments.
@@ -67,9 +68,9 @@ pub enum Action {
     Check {
         mirror: String,
     },
-    PushBack(push_back::Options),
+    PushBack(PushBackCommand),
     /// Saves the records that only the source has.
-    Export(push_back::Options, PathBuf),
+    Export(PushBackCommand, PathBuf),
     List,
     Describe {
         mirror: Option<String>,
@@ -334,10 +335,10 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
                 .transpose()?,
         },
         ActionName::Delete => Action::Delete { mirror: mirror()? },
-        ActionName::PushBack => Action::PushBack(push_options(mirror()?, arguments)?),
+        ActionName::PushBack => Action::PushBack(push_back_command(mirror()?, arguments)?),
         ActionName::Export => {
             let file = arguments.export.clone().unwrap_or_default();
-            Action::Export(push_options(mirror()?, arguments)?, file)
+            Action::Export(push_back_command(mirror()?, arguments)?, file)
         }
         ActionName::List => Action::List,
         ActionName::Check => Action::Check { mirror: mirror()? },
@@ -361,25 +362,35 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
     })
 }
 
-fn push_options(mirror: String, arguments: &Arguments) -> Result<push_back::Options, UsageError> {
+fn push_back_command(
+    mirror: String,
+    arguments: &Arguments,
+) -> Result<PushBackCommand, UsageError> {
     let drain = push_back::Drain {
-        quiet_period: arguments.quiet_period.unwrap_or(push_back::QUIET_PERIOD),
+        quiet_period: arguments.quiet_period.unwrap_or(QUIET_PERIOD),
         timeout: arguments.timeout.unwrap_or(Duration::MAX),
     };
-    let servers = arguments.bootstrap_server.iter().map(|it| format!("--bootstrap-server {it}"));
-    let login =
-        arguments.command_config.iter().map(|it| format!(" --command-config {}", it.display()));
-    Ok(push_back::Options {
+    let config = mirror_config(arguments, "connecting to the source of")?;
+    let options = push_back::Options {
         mirror,
-        config: mirror_config(arguments, "connecting to the source of")?,
         topics: arguments.topics.as_ref().map(|_| topics(arguments, "selecting")).transpose()?,
-        export: arguments.export.clone(),
-        is_dry_run: arguments.dry_run,
         shifts_offsets: arguments.shift_offsets,
-        preferred_offsets: arguments.prefer_offsets,
+        preferred_offsets: arguments.prefer_offsets.map(Into::into),
         left_behind: arguments.leave_behind.as_deref().map(split_list).unwrap_or_default(),
         rate_mb: arguments.rate,
         drain: arguments.drain.then_some(drain),
+    };
+    let servers =
+        arguments.bootstrap_server.iter().map(|list| format!("--bootstrap-server {list}"));
+    let login = arguments
+        .command_config
+        .iter()
+        .map(|path| format!(" --command-config {}", path.display()));
+    Ok(PushBackCommand {
+        options,
+        config,
+        export: arguments.export.clone(),
+        is_dry_run: arguments.dry_run,
         connection: servers.chain(login).collect(),
     })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::PartitionRow;
+use client::mirrors::source::OtherCluster;
 use client::settings::ClientSettings;
 use client::topic::Topic;
 use config::MirrorConfig;
@@ -56,4 +57,11 @@ pub(super) fn check_same_topic(source: &Topic, here: &Topic, row: &PartitionRow)
         bail!("the source has another topic of this name (id {theirs}, here {ours})");
     }
     Ok(())
+}
+
+/// Says that the properties in `config` lead to the wrong cluster.
+pub(super) fn other_cluster_text(other: &OtherCluster, config: &Path) -> String {
+    let OtherCluster { mirror, found, expected } = other;
+    let config = config.display();
+    format!("{config} leads to cluster {found}, but the source of mirror {mirror} is {expected}")
 }

@@ -1,17 +1,33 @@
 //! Decides which offset is committed at the source for a group in one partition. No I/O.
 //!
-//! The offset is inside the source's log, because a consumer resets any other, by default to the
-//! end. And it passes no record that the source holds and the group has not read, except exported
-//! ones.
+//! The offset lies inside the source's log, because a consumer resets any other offset, by default
+//! to the end. It skips no record that the source holds and the group has not read, except for
+//! records that were exported.
 
 use super::checkpoint::Checkpoint;
-use super::translate::Translation;
+
+/// The offset at the source that matches a group's position here.
+#[derive(Clone, Copy, Debug)]
+pub struct Translation {
+    pub offset: i64,
+    /// False if the group may read some records again, because those around its next one have been
+    /// compacted or deleted here since they were pushed.
+    pub is_exact: bool,
+    /// The source has deleted at most this many pushed records that the group has yet to read.
+    pub deleted: i64,
+}
+
+impl Translation {
+    pub fn exact(offset: i64) -> Translation {
+        Translation { offset, is_exact: true, deleted: 0 }
+    }
+}
 
 /// Where the two logs of a partition begin.
 #[derive(Clone, Copy, Debug)]
 pub struct LogStarts {
     pub source: i64,
-    /// This cluster's at the failover; -1 for a partition that was added later.
+    /// Where this cluster's log began at the failover; -1 for a partition that was added later.
     pub copy: i64,
 }
 
@@ -21,7 +37,8 @@ pub struct Placement {
     pub offset: i64,
     /// At most this many records that it has yet to read have been deleted at the source.
     pub unavailable: i64,
-    /// The later offset that matches its position here, if it has to stay behind that.
+    /// If the group must first read older records at the source, the later offset that matches its
+    /// position here.
     pub held_back_from: Option<i64>,
     /// Whether it resumes in front of records that only the source has.
     pub reads_exported: bool,
@@ -37,19 +54,20 @@ pub fn place(
     theirs: Option<i64>,
 ) -> Placement {
     let translated = translation.offset.max(starts.source);
-    // The group may not have had these records here, because the copy lacked them.
+    // The group may not have read the records below this offset here: the copy lacked them.
     let lacking_end = starts.copy.min(checkpoint.start).min(translated);
     let first_unread = theirs.map(|offset| offset.max(starts.source));
     let held_at = first_unread.filter(|offset| *offset < lacking_end);
     let offset = held_at.unwrap_or(translated);
     let deleted = (starts.source.min(checkpoint.tail()) - translation.offset).max(0);
     let first_unread_export = first_unread.unwrap_or(starts.source).max(checkpoint.start);
+    let has_unread_exports = first_unread_export < checkpoint.exported_end;
     Placement {
         offset,
         unavailable: translation.deleted + deleted,
         held_back_from: held_at.map(|_| translated),
         reads_exported: offset < checkpoint.exported_end,
-        skips_exported: (first_unread_export + 1..=offset).contains(&checkpoint.exported_end),
+        skips_exported: has_unread_exports && offset >= checkpoint.exported_end,
     }
 }
 

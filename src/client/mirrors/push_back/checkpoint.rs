@@ -14,30 +14,24 @@ use serde::{Deserialize, Serialize};
 
 use super::known_offsets::KnownOffsets;
 
-/// Fillers that a log with gaps may take, and how many more each record allows.
+/// The number of fillers that [`Fillers::Limited`] allows in any case.
 const FILLERS_FREE: i64 = 10_000;
+/// The number of further fillers that it allows for each pushed record.
 const FILLERS_PER_RECORD: i64 = 4;
 /// Sequences wrap around at this number.
-const SEQUENCES: i64 = 1 << 31;
+pub const SEQUENCES: i64 = 1 << 31;
 
 /// Why records get other offsets at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Shift {
+    /// The source has records or markers of its own at those offsets.
     Occupied,
+    /// The login at the source may not write the markers that serve as fillers.
     NoRight,
+    /// Compaction or retention has left gaps that are too large to fill.
     LargeGaps,
+    /// The operator has chosen to write no fillers.
     Requested,
-}
-
-impl Shift {
-    pub fn reason(self) -> &'static str {
-        match self {
-            Shift::Occupied => "the source has records or markers of its own at those offsets",
-            Shift::NoRight => "filling unused offsets needs the right ClusterAction at the source",
-            Shift::LargeGaps => "compaction or retention has left gaps too large to fill",
-            Shift::Requested => "--shift-offsets was given",
-        }
-    }
 }
 
 /// Whether offsets without a visible record get an abort marker at the source.
@@ -50,7 +44,7 @@ pub enum Fillers {
 }
 
 /// A point up to which the push was seen in the source's log. If the source loses its tail and
-/// writes again, it does so in a later leader epoch, and this one ends earlier.
+/// writes again, it does so in a later leader epoch, so `source_epoch` then ends earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     /// The offset here.
@@ -60,14 +54,21 @@ pub struct Verified {
     pub source_epoch: i32,
 }
 
+/// The producer ids with which a partition is written at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerIds {
+    pub records: i64,
+    pub fillers: i64,
+}
+
 /// The progress of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The run that has stored it.
     pub run: i64,
-    /// The producer ids of the records and of the fillers.
-    pub producer_ids: Option<(i64, i64)>,
-    /// The offset at which the two logs part.
+    /// `None` until the checkpoint is first stored.
+    pub producer_ids: Option<ProducerIds>,
+    /// The offset at which the two logs diverge.
     pub start: i64,
     /// The first offset here that has not been pushed.
     pub next: i64,
@@ -90,14 +91,15 @@ pub struct Checkpoint {
     pub exported_end: i64,
     pub verified: Option<Verified>,
     pub known_offsets: KnownOffsets,
-    /// The offsets of the records that may be on their way, as half-open ranges.
+    /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
+    /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.
     pub planned: VecDeque<(i64, i64)>,
-    /// Whether fillers for the end of the log may be on their way.
+    /// Whether fillers for the end of the log may be in flight.
     pub is_filling_end: bool,
 }
 
 impl Checkpoint {
-    /// For logs that part at `start`, where the source's goes on to `origin`.
+    /// The first checkpoint of logs that diverge at `start`. The source's log ends at `origin`.
     pub fn new(start: i64, origin: i64) -> Checkpoint {
         Checkpoint {
             start,
@@ -127,7 +129,8 @@ impl Checkpoint {
         Sequence(i32::try_from(self.records % SEQUENCES).expect("the remainder has 31 bits"))
     }
 
-    /// Announces the next records. Later ones of an earlier plan stay: they may be on their way.
+    /// Announces the offsets of the next records. Higher offsets that were announced earlier stay
+    /// in the plan, because their records may still be in flight.
     pub fn plan(&mut self, offsets: impl IntoIterator<Item = i64>) {
         let earlier = std::mem::take(&mut self.planned);
         for offset in offsets {
@@ -141,16 +144,17 @@ impl Checkpoint {
         self.planned.extend(later.map(|(start, end)| (start.max(covered), end)));
     }
 
-    /// The number of fillers that give a record its `offset` at the source. If none can, offsets
-    /// shift from here on.
+    /// The number of fillers that give a record its `offset` at the source. If fillers cannot do
+    /// that, the result is 0, and offsets shift from here on.
     pub fn fillers_before(&mut self, offset: i64, fillers: Fillers) -> i64 {
-        let (gap, total) = (offset - self.source_end, offset - self.origin - self.records);
+        let gap = offset - self.source_end;
+        let fillers_total = offset - self.origin - self.records;
+        let fillers_max = FILLERS_FREE + FILLERS_PER_RECORD * self.records;
         self.shift = self.shift.or(match fillers {
             _ if gap < 0 => Some(Shift::Occupied),
             _ if gap == 0 => None,
             Fillers::Always => None,
-            Fillers::Limited => (total > FILLERS_FREE + FILLERS_PER_RECORD * self.records)
-                .then_some(Shift::LargeGaps),
+            Fillers::Limited => (fillers_total > fillers_max).then_some(Shift::LargeGaps),
             Fillers::Never(shift) => Some(shift),
         });
         if self.shift.is_some() { 0 } else { gap }
@@ -158,10 +162,10 @@ impl Checkpoint {
 
     /// Whether a batch at the source has the producer id of the pushed records.
     pub fn is_pushed(&self, batch: &BatchHeader) -> bool {
-        self.producer_ids.is_some_and(|(records, _)| records == batch.producer_id.0)
+        self.producer_ids.is_some_and(|ids| ids.records == batch.producer_id.0)
     }
 
-    /// Advances past a batch at the source. False, without a change, if it was not planned.
+    /// Advances past a batch at the source if it was planned, and returns whether it was.
     pub fn confirm(&mut self, batch: &BatchHeader) -> bool {
         // This includes the records of earlier batches that the source has already cleaned up.
         let count = records_between(self.records, batch.last_sequence()) + 1;
@@ -176,24 +180,37 @@ impl Checkpoint {
     /// Notes that `count` planned records have arrived, the last ones in a batch from `base` to
     /// below `end`.
     pub fn advance(&mut self, count: i64, base: i64, end: i64) {
-        let (mut left, mut contiguous_from) = (count, self.next);
-        while left > 0
-            && let Some((first, range_end)) = self.planned.pop_front()
-        {
-            contiguous_from = if first == self.next { contiguous_from } else { first };
-            self.next = range_end.min(first + left);
-            left -= self.next - first;
-            if self.next < range_end {
-                self.planned.push_front((self.next, range_end));
-            }
-        }
-        (self.records, self.after_last, self.source_end) = (self.records + count, end, end);
+        let contiguous_from = self.take_planned(count);
+        self.records += count;
+        self.after_last = end;
+        self.source_end = end;
         self.after_last_here = self.next;
+        // The batch has the same offsets here if it has the same end, and spans no gap.
         if self.shift.is_none() && self.next == end && contiguous_from <= base {
-            (self.equal_end, self.equal_records) = (end, self.records);
+            self.equal_end = end;
+            self.equal_records = self.records;
         } else {
             self.shift.get_or_insert(Shift::Occupied);
         }
+    }
+
+    /// Moves `next` past `count` planned records. Returns the offset from which they have no gap.
+    fn take_planned(&mut self, count: i64) -> i64 {
+        let mut remaining = count;
+        let mut contiguous_from = self.next;
+        while remaining > 0
+            && let Some((start, end)) = self.planned.pop_front()
+        {
+            if start != self.next {
+                contiguous_from = start;
+            }
+            self.next = end.min(start + remaining);
+            remaining -= self.next - start;
+            if self.next < end {
+                self.planned.push_front((self.next, end));
+            }
+        }
+        contiguous_from
     }
 
     /// Where a group with this committed offset resumes at the source; `None` if that has to be
@@ -203,10 +220,11 @@ impl Checkpoint {
             Some(offset)
         } else if offset < self.equal_end {
             Some(offset.max(self.origin))
-        } else {
+        } else if offset >= self.after_last_here || self.records == self.equal_records {
             // Between the tail and the source's end there are only markers.
-            (offset >= self.after_last_here || self.records == self.equal_records)
-                .then(|| offset.min(self.source_end).max(self.tail()))
+            Some(offset.min(self.source_end).max(self.tail()))
+        } else {
+            None
         }
     }
 
@@ -236,7 +254,8 @@ mod tests {
 
     fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
         let mut checkpoint = Checkpoint::new(10, origin);
-        (checkpoint.producer_ids, checkpoint.source_end) = (Some((7, 8)), origin);
+        checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 8 });
+        checkpoint.source_end = origin;
         checkpoint.plan(offsets.iter().copied());
         checkpoint
     }

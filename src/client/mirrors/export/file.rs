@@ -1,23 +1,23 @@
-//! Writes the `--export` file: one record per line, as JSON. The file appears under its name only
+//! Writes an export file: one record per line, as JSON. The file appears under its name only
 //! once it is complete and on disk, and never replaces an existing one.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use protocol::record::{Record, RecordHeader};
 use serde::{Serialize, Serializer};
 use tempfile::NamedTempFile;
 
+use super::sink::{Sink, SinkError};
+
 /// Records on their way into a file.
 #[derive(Debug)]
 pub struct ExportFile {
     path: PathBuf,
     writer: BufWriter<NamedTempFile>,
-    records: u64,
 }
 
 #[derive(Serialize)]
@@ -52,27 +52,28 @@ impl Serialize for Base64<'_> {
 }
 
 impl ExportFile {
-    /// Begins a file, which has another name until it is complete.
-    pub fn create(path: &Path) -> Result<ExportFile> {
+    /// Begins a file, which has a temporary name until it is complete.
+    pub fn create(path: &Path) -> Result<Box<dyn Sink>, SinkError> {
         if path.symlink_metadata().is_ok() {
-            bail!("{} exists: choose another file", path.display());
+            return Err(SinkError::Exists(path.to_owned()));
         }
         ExportFile::create_or_confirm(path)
     }
 
     /// For a command that may be repeated: the file may exist, if it has exactly these records.
-    pub fn create_or_confirm(path: &Path) -> Result<ExportFile> {
-        let name = path.file_name().with_context(|| format!("{} is no file", path.display()))?;
+    pub fn create_or_confirm(path: &Path) -> Result<Box<dyn Sink>, SinkError> {
+        let name = path.file_name().ok_or_else(|| SinkError::NoFileName(path.to_owned()))?;
         let partial = tempfile::Builder::new()
             .prefix(&format!("{}.", name.to_string_lossy()))
             .suffix(".partial")
             .tempfile_in(directory(path))
-            .with_context(|| format!("cannot create {}", path.display()))?;
-        Ok(ExportFile { path: path.to_owned(), writer: BufWriter::new(partial), records: 0 })
+            .map_err(|cause| SinkError::Create { path: path.to_owned(), cause })?;
+        Ok(Box::new(ExportFile { path: path.to_owned(), writer: BufWriter::new(partial) }))
     }
+}
 
-    /// Adds a record.
-    pub fn write(&mut self, topic: &str, partition: i32, record: &Record) -> Result<()> {
+impl Sink for ExportFile {
+    fn write(&mut self, topic: &str, partition: i32, record: &Record) -> Result<(), SinkError> {
         let line = Line {
             topic,
             partition,
@@ -84,34 +85,25 @@ impl ExportFile {
         };
         let written = serde_json::to_writer(&mut self.writer, &line).map_err(Into::into);
         let written = written.and_then(|()| self.writer.write_all(b"\n"));
-        self.records += 1;
-        written.with_context(|| format!("cannot write to {}", self.path.display()))
-    }
-
-    /// How many records were added.
-    pub fn records(&self) -> u64 {
-        self.records
+        written.map_err(|cause| SinkError::Write { path: self.path.clone(), cause })
     }
 
     /// Gives the file its name once every byte is on disk.
-    pub fn finish(self) -> Result<()> {
-        let path = self.path;
-        let context = || format!("cannot write {}", path.display());
-        let partial = self.writer.into_inner().map_err(|error| error.into_error());
-        let partial = partial.with_context(context)?;
+    fn finish(self: Box<Self>) -> Result<(), SinkError> {
+        let ExportFile { path, writer } = *self;
+        let failed = |cause| SinkError::Finish { path: path.clone(), cause };
+        let partial = writer.into_inner().map_err(|error| failed(error.into_error()))?;
         if let Ok(existing) = File::open(&path) {
-            let is_equal = partial.reopen().and_then(|new| has_same_lines(new, existing));
-            if !is_equal.with_context(context)? {
-                bail!("{} exists, and has other records: choose another file", path.display());
+            let new = partial.reopen().map_err(failed)?;
+            if !has_same_lines(new, existing).map_err(failed)? {
+                return Err(SinkError::HasOtherRecords(path));
             }
             return Ok(());
         }
-        partial.as_file().sync_all().with_context(context)?;
-        partial.persist_noclobber(&path).map_err(|error| error.error).with_context(context)?;
+        partial.as_file().sync_all().map_err(failed)?;
+        partial.persist_noclobber(&path).map_err(|error| failed(error.error))?;
         // The name is durable once the directory is synced.
-        File::open(directory(&path))
-            .and_then(|directory| directory.sync_all())
-            .with_context(context)
+        File::open(directory(&path)).and_then(|directory| directory.sync_all()).map_err(failed)
     }
 }
 
@@ -176,7 +168,7 @@ mod tests {
         let path = directory.path().join("saved.jsonl");
         let late = ExportFile::create(&path).unwrap();
         std::fs::write(&path, "mine").unwrap();
-        assert!(ExportFile::create(&path).unwrap_err().to_string().contains("exists"));
+        assert!(ExportFile::create(&path).err().unwrap().to_string().contains("exists"));
         assert!(late.finish().is_err());
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "mine");
         assert_eq!(

@@ -3,14 +3,14 @@
 
 use std::ops::Range;
 
-use anyhow::Result;
-use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
 use protocol::ids::{ProducerEpoch, ProducerId};
 use protocol::record::{Record, Records};
 
 use super::checkpoint::Checkpoint;
+use super::error::Result;
+use crate::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 
 /// Limits of a chunk: its uncompressed bytes, and the gaps that its checkpoint has to list.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -33,7 +33,7 @@ impl LocalRecord {
     /// Bytes of its key, value and headers.
     pub fn content_bytes(&self) -> usize {
         let Record { key, value, headers, .. } = &self.record;
-        let headers = headers.iter().flat_map(|it| it.value.iter().chain([&it.key]));
+        let headers = headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
         key.iter().chain(value).chain(headers).map(bytes::Bytes::len).sum()
     }
 
@@ -46,7 +46,13 @@ impl LocalRecord {
 pub struct Chunks {
     reader: PartitionReader,
     offsets: Range<i64>,
-    batch: Option<(Records, Compression)>,
+    batch: Option<OpenBatch>,
+}
+
+/// The records of a fetched batch that are not in a chunk yet.
+struct OpenBatch {
+    records: Records,
+    compression: Compression,
 }
 
 impl Chunks {
@@ -60,26 +66,34 @@ impl Chunks {
         Chunks { reader: self.reader.with_slot(slot), ..self }
     }
 
-    /// `None` at the end.
+    /// The next chunk, which is never empty; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<LocalRecord>>> {
-        let (mut chunk, mut bytes, mut gaps) = (Vec::<LocalRecord>::new(), 0, 0);
+        let mut chunk: Vec<LocalRecord> = Vec::new();
+        let mut bytes = 0;
+        let mut gaps = 0;
         while bytes < CHUNK_BYTES && gaps < CHUNK_GAPS {
-            let next = self.batch.as_mut().and_then(|(it, codec)| Some((it.next()?, *codec)));
-            let Some((record, compression)) = next else {
+            let Some(record) = self.next_in_batch()? else {
                 let Some(batch) = self.reader.next().await? else { break };
                 batch.verify_crc()?;
-                self.batch = Some((batch.records()?, batch.header.compression()?));
+                let records = batch.records()?;
+                self.batch = Some(OpenBatch { records, compression: batch.header.compression()? });
                 continue;
             };
-            let next = LocalRecord { record: record?, compression };
-            if self.offsets.contains(&next.offset()) {
-                bytes += next.encoded_bytes_max();
-                gaps +=
-                    usize::from(chunk.last().is_some_and(|it| it.offset() + 1 < next.offset()));
-                chunk.push(next);
+            if self.offsets.contains(&record.offset()) {
+                bytes += record.encoded_bytes_max();
+                if chunk.last().is_some_and(|last| last.offset() + 1 < record.offset()) {
+                    gaps += 1;
+                }
+                chunk.push(record);
             }
         }
         Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    fn next_in_batch(&mut self) -> Result<Option<LocalRecord>> {
+        let Some(batch) = &mut self.batch else { return Ok(None) };
+        let record = batch.records.next().transpose()?;
+        Ok(record.map(|record| LocalRecord { record, compression: batch.compression }))
     }
 }
 
@@ -100,12 +114,13 @@ pub fn next_batch<'a>(
 
 /// Encodes the records that follow the checkpoint. They are compressed if any of them was.
 pub fn encode(records: &[LocalRecord], producer_id: i64, checkpoint: &Checkpoint) -> RecordBatch {
-    let compression = records.iter().map(|it| it.compression).find(|it| *it != Compression::None);
+    let compressed = records.iter().find(|record| record.compression != Compression::None);
     let mut batch = BatchBuilder::new()
-        .compression(compression.unwrap_or(Compression::None))
+        .compression(compressed.map_or(Compression::None, |record| record.compression))
         .producer(ProducerId(producer_id), ProducerEpoch(0), checkpoint.sequence());
-    for LocalRecord { record: it, .. } in records {
-        batch.append(it.timestamp, it.key.as_deref(), it.value.as_deref(), &it.headers);
+    for LocalRecord { record, .. } in records {
+        let Record { timestamp, key, value, headers, .. } = record;
+        batch.append(*timestamp, key.as_deref(), value.as_deref(), headers);
     }
     batch.build_batch()
 }

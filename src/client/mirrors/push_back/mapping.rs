@@ -1,8 +1,8 @@
 //! Maps positions here to positions at the source, for applications that store their own. No I/O.
 //!
-//! The mapping has three ranges at most, however many transactions there were. So it counts back
-//! from the last pushed record as if every offset had a record. Where some had none, an
-//! application reads records again, but it never skips one.
+//! The mapping has three ranges at most, however many transactions there were. To stay that small,
+//! it counts back from the last pushed record as if every offset had a record. If some offsets had
+//! none, an application reads records again, but it never skips one.
 
 use super::checkpoint::Checkpoint;
 
@@ -17,7 +17,8 @@ pub struct MappedRange {
 }
 
 impl MappedRange {
-    fn to_one(first: i64, last: i64, position: i64) -> MappedRange {
+    /// A range whose positions all become the same one.
+    fn collapsed(first: i64, last: i64, position: i64) -> MappedRange {
         MappedRange { first, last, source_first: position, source_last: position }
     }
 }
@@ -34,14 +35,14 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     let counted = if after_last - source_first == shifted { shifted } else { 0 };
     let first_counted = after_last_here - counted;
     let ranges = [
-        MappedRange::to_one(equal_end, first_counted - 1, source_first),
+        MappedRange::collapsed(equal_end, first_counted - 1, source_first),
         MappedRange {
             first: first_counted,
             last: after_last_here - 1,
             source_first,
             source_last: after_last - 1,
         },
-        MappedRange::to_one(after_last_here, checkpoint.next, checkpoint.source_end),
+        MappedRange::collapsed(after_last_here, checkpoint.next, checkpoint.source_end),
     ];
     ranges.into_iter().filter(|range| range.first <= range.last).collect()
 }
@@ -50,7 +51,7 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
 mod tests {
     use super::*;
 
-    /// The logs part at offset 10. Each pair is a record's offset here and at the source.
+    /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
     fn pushed(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
         let mut checkpoint = Checkpoint { source_end: origin, ..Checkpoint::new(10, origin) };
         for &(here, there) in records {

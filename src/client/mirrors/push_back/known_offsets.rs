@@ -9,26 +9,35 @@ use std::collections::BTreeSet;
 use protocol::offset_origin::OffsetOrigin;
 use serde::{Deserialize, Serialize};
 
-/// Keeps a checkpoint small. A later run asks about the groups that did not fit.
-const MOVED_MAX: usize = 500;
+use super::options::Cluster;
+use crate::producer::partitioner::murmur2;
 
-/// A value of `--prefer-offsets`.
-#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cluster {
-    Standby,
-    Source,
-}
+/// Keeps a checkpoint small. For groups that did not fit, a later run needs the operator's choice.
+const MOVED_MAX: usize = 500;
 
 /// What earlier runs have found out about the groups' offsets in one partition of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownOffsets {
-    /// Offsets above the first number, up to the second, follow records that the source had lost
-    /// before anything was pushed. Other records take their place.
-    lost: Option<(i64, i64)>,
+    lost: Option<LostOffsets>,
     /// Hashes of the groups and offsets that runs have committed there.
-    moved: BTreeSet<i32>,
+    moved: BTreeSet<u32>,
     /// Whether a run may have committed offsets that `moved` lacks.
     is_moving: bool,
+}
+
+/// Committed offsets that follow records which the source had lost before anything was pushed.
+/// They are meaningless, because other records take the place of the lost ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct LostOffsets {
+    /// The offsets up to and including this one are not affected.
+    intact_end: i64,
+    highest: i64,
+}
+
+impl LostOffsets {
+    fn contains(self, offset: i64) -> bool {
+        self.intact_end < offset && offset <= self.highest
+    }
 }
 
 /// A group's offsets in one partition.
@@ -40,16 +49,17 @@ pub struct Position<'a> {
     pub at_source: i64,
 }
 
-fn hash(group: &str, offset: i64) -> i32 {
-    coordinator::partition_for(&format!("{group}:{offset}"), i32::MAX).0
+/// Runs on other machines compare these hashes, so the function must not depend on the process.
+fn hash(group: &str, offset: i64) -> u32 {
+    murmur2(format!("{group}:{offset}").as_bytes())
 }
 
 impl KnownOffsets {
     /// Notes an offset that the source had before the first push, when its log was intact only
     /// up to `intact_end`.
     pub fn note_first_seen(&mut self, offset: i64, intact_end: i64) {
-        if offset > self.lost.map_or(intact_end, |(_, highest)| highest) {
-            self.lost = Some((intact_end, offset));
+        if offset > self.lost.map_or(intact_end, |lost| lost.highest) {
+            self.lost = Some(LostOffsets { intact_end, highest: offset });
         }
     }
 
@@ -58,7 +68,7 @@ impl KnownOffsets {
         self.is_moving = true;
     }
 
-    /// Notes the groups and offsets that it has committed.
+    /// Notes the groups and offsets that the run has committed.
     pub fn end_move<'a>(&mut self, moved: impl Iterator<Item = (&'a str, i64)>) {
         let moved = moved.map(|(group, offset)| hash(group, offset));
         // A group that could not be moved this time still has the offset of an earlier run.
@@ -69,14 +79,15 @@ impl KnownOffsets {
     /// The cluster whose offset counts; `None` if the operator has to choose.
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
         let &Position { group, is_share, here, origin, at_source } = position;
-        let is_lost = self.lost.is_some_and(|(end, last)| end < at_source && at_source <= last);
+        let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
         if is_lost || self.moved.contains(&hash(group, at_source)) {
             return Some(Cluster::Standby);
         }
         if origin.is_copy() {
             return Some(Cluster::Source);
         }
-        // Kafka reports a start offset that lacks the last acknowledgement, which the copy has.
+        // A share group's copy can be ahead: it includes the last acknowledgement, which the start
+        // offset that Kafka reports does not.
         let is_unchanged =
             at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
         if is_unchanged || at_source == here {

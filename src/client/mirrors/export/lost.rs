@@ -1,16 +1,20 @@
-//! Finds the records that applications lose with the end of a log: those from the truncation point
-//! on that are not aborted, and those below it whose transaction had not ended there, since the
-//! source has aborted them. An open transaction counts, because its commit may be acknowledged
-//! already.
+//! Finds the records that applications lose when a log is truncated:
+//!
+//! - the records from the truncation point on, unless they are aborted;
+//! - earlier records whose transaction had not ended at that point, since the other cluster has
+//!   aborted them.
+//!
+//! An open transaction counts as lost, because its commit may have been acknowledged already.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use anyhow::Result;
-use client::topic::{Isolation, PartitionReader, Topic};
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{ProducerId, Sequence};
+
+use super::error::Result;
+use crate::topic::{Isolation, PartitionReader, Topic};
 
 /// Offsets in the first step back to the start of a transaction. Each further step is twice as
 /// long.
@@ -29,7 +33,8 @@ pub struct LostRecords {
 }
 
 impl LostRecords {
-    /// Reads the markers of the offsets `truncation`, and back to where their transactions begin.
+    /// Reads the offsets that `truncation` removes, and then reads backwards until it has seen the
+    /// beginning of their transactions. Reports each offset that it reaches to `on_offset`.
     pub async fn find(
         topic: &Topic,
         partition: i32,
@@ -39,7 +44,8 @@ impl LostRecords {
         let log_start = topic.start(partition).await?;
         let first_open = topic.end(partition, Isolation::Committed).await?;
         let mut unread = truncation.start.min(first_open).max(log_start)..truncation.end;
-        let (mut lost, mut step) = (LostRecords::new(truncation), FIRST_STEP);
+        let mut lost = LostRecords::new(truncation);
+        let mut step = FIRST_STEP;
         loop {
             let start = unread.start;
             let mut reader =
@@ -58,8 +64,12 @@ impl LostRecords {
     }
 
     fn new(truncation: Range<i64>) -> LostRecords {
-        let (markers, first_batches) = (BTreeMap::new(), BTreeMap::new());
-        LostRecords { truncation: truncation.start, range: truncation, markers, first_batches }
+        LostRecords {
+            truncation: truncation.start,
+            range: truncation,
+            markers: BTreeMap::new(),
+            first_batches: BTreeMap::new(),
+        }
     }
 
     fn add(&mut self, batch: &RecordBatch) -> Result<()> {
@@ -84,7 +94,8 @@ impl LostRecords {
     /// Whether a lost transaction may have records below the range. Sequence numbers begin at 0.
     fn may_begin_earlier(&self) -> bool {
         let mut first_batches = self.first_batches.values();
-        first_batches.any(|it| it.base_sequence != Sequence(0) && self.is_lost_transaction(it))
+        first_batches
+            .any(|batch| batch.base_sequence != Sequence(0) && self.is_lost_transaction(batch))
     }
 
     /// The offset and type of the marker that ends a batch's transaction.
@@ -110,7 +121,7 @@ impl LostRecords {
         }
     }
 
-    /// Whether a batch in the range has records that consumers of committed ones get.
+    /// Whether a batch in the range has records that a `read_committed` consumer receives.
     pub fn is_committed(&self, batch: &BatchHeader) -> bool {
         let commits =
             || self.marker_of(batch).is_some_and(|(_, end)| end == TransactionEnd::Commit);
@@ -165,14 +176,20 @@ mod tests {
             ended(2, TransactionEnd::Abort),
             written(0, 1),
         ];
-        let log = log.into_iter().zip(0..).map(|(it, at)| it.at(Offset(at), LeaderEpoch(0)));
-        let (log, mut lost) = (Vec::from_iter(log), LostRecords::new(6..10));
+        let log = log
+            .into_iter()
+            .zip(0..)
+            .map(|(batch, offset)| batch.at(Offset(offset), LeaderEpoch(0)));
+        let log = Vec::from_iter(log);
+        let mut lost = LostRecords::new(6..10);
         for (part, may_begin_earlier) in [(6..10, true), (2..6, true), (1..2, false)] {
             log[part].iter().for_each(|batch| lost.add(batch).unwrap());
             assert_eq!(lost.may_begin_earlier(), may_begin_earlier);
         }
-        let saved = log.iter().map(|it| &it.header).filter(|it| lost.first_in(it).is_some());
-        let saved = Vec::from_iter(saved.map(|it| (it.base_offset.0, lost.is_open(it))));
+        let saved =
+            log.iter().map(|batch| &batch.header).filter(|header| lost.first_in(header).is_some());
+        let saved =
+            Vec::from_iter(saved.map(|header| (header.base_offset.0, lost.is_open(header))));
         assert_eq!(saved, [(2, false), (4, true), (9, false)]);
     }
 }

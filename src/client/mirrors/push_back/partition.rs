@@ -1,0 +1,127 @@
+//! What a run knows about one partition. No I/O.
+
+use std::rc::Rc;
+
+use mirror::push_back::PushPhase;
+use protocol::ids::TopicPartition;
+use protocol::messages::describe_mirrors_response::FailoverPoint;
+use tokio::time::Instant;
+
+use super::checkpoint::{Checkpoint, Fillers};
+use super::error::Result;
+use super::meter::Meter;
+use super::records::LocalRecord;
+use super::topic_pair::TopicPair;
+use crate::mirrors::rows::PartitionRow;
+
+/// What this run has done in a partition, or would do.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    pub records: usize,
+    /// The size of the records' keys, values and headers.
+    pub bytes: usize,
+    pub fillers: i64,
+    /// Records that only the source has.
+    pub only_at_source: u64,
+    /// Committed records whose commit marker the source has lost.
+    pub stranded: u64,
+    /// Offsets that were deleted here before they could be pushed.
+    pub expired: i64,
+}
+
+/// A stopped partition on both clusters.
+pub struct Partition {
+    pub id: TopicPartition,
+    pub topic: Rc<TopicPair>,
+    /// The leader epoch of the last mirrored batch.
+    pub last_mirrored_epoch: i32,
+    /// The offset after the last mirrored batch.
+    pub mirrored_end: i64,
+    pub failover: FailoverPoint,
+    pub checkpoint: Checkpoint,
+    /// The version of the stored checkpoint; 0 if there is none.
+    pub version: i32,
+    pub phase: PushPhase,
+    /// When this run last stored the checkpoint.
+    pub saved_at: Instant,
+    pub totals: Totals,
+}
+
+impl Partition {
+    pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> Partition {
+        Partition {
+            id: TopicPartition::new(&row.topic, row.partition),
+            topic,
+            last_mirrored_epoch: row.last_mirror_epoch,
+            mirrored_end: row.last_mirrored_offset + 1,
+            failover: row.failover.clone(),
+            checkpoint: Checkpoint::default(),
+            version: 0,
+            phase: PushPhase::Writable,
+            saved_at: Instant::now(),
+            totals: Totals::default(),
+        }
+    }
+
+    pub fn index(&self) -> i32 {
+        self.id.partition.0
+    }
+
+    /// Whether any run has stored a checkpoint for it.
+    pub fn is_stored(&self) -> bool {
+        self.version > 0
+    }
+
+    /// Whether the source had this partition when the run began.
+    pub fn existed_at_source(&self) -> bool {
+        self.topic.source.listed_partitions().contains(&self.index())
+    }
+
+    pub fn source_lost_mirrored_records(&self) -> bool {
+        self.checkpoint.start < self.mirrored_end
+    }
+
+    pub fn records_to_export(&self) -> u64 {
+        self.totals.only_at_source + self.totals.stranded
+    }
+
+    /// The number of offsets below `end` that have not been pushed.
+    pub fn backlog(&self, end: i64) -> i64 {
+        (end - self.checkpoint.next).max(0)
+    }
+
+    /// Whether anything below `end` has yet to be pushed, or to be verified at the source.
+    pub fn is_due(&self, end: i64) -> bool {
+        let Checkpoint { verified, next, .. } = self.checkpoint;
+        self.backlog(end) > 0 || verified.is_none_or(|verified| verified.end < next)
+    }
+
+    /// The number of fillers that the source needs below `offset`. If they cannot be written,
+    /// the result is 0, and the checkpoint notes that offsets shift.
+    pub fn fillers_before(&mut self, offset: i64) -> i64 {
+        let fillers = match self.topic.fillers {
+            Fillers::Always if self.totals.expired > 0 => Fillers::Limited,
+            fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
+        };
+        self.checkpoint.fillers_before(offset, fillers)
+    }
+
+    /// Advances past a batch that was appended where the checkpoint expected it.
+    pub fn advance_past(&mut self, batch: &[LocalRecord], meter: &Meter<'_>) -> Result<()> {
+        let Checkpoint { next: previous_next, source_end, .. } = self.checkpoint;
+        let count = i64::try_from(batch.len())?;
+        self.checkpoint.advance(count, source_end, source_end + count);
+        let bytes = batch.iter().map(LocalRecord::content_bytes).sum();
+        meter.add(self.checkpoint.next - previous_next, bytes);
+        self.totals.records += batch.len();
+        self.totals.bytes += bytes;
+        Ok(())
+    }
+
+    /// Advances to `end`, below which no committed record is left.
+    pub fn skip_to(&mut self, end: i64, meter: &Meter<'_>) {
+        meter.add(self.backlog(end), 0);
+        self.checkpoint.next = self.checkpoint.next.max(end);
+        self.checkpoint.planned.clear();
+    }
+}

@@ -1,0 +1,163 @@
+//! Compares the two clusters before anything is pushed, and changes neither of them.
+
+use std::time::Duration;
+
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use super::checkpoint::Checkpoint;
+use super::concurrency::concurrently;
+use super::error::{Error, Result};
+use super::event::{Event, Stage};
+use super::log_offsets::log_offsets;
+use super::partition::Partition;
+use super::refusal::{Refusal, Right, StayingTopics};
+use super::survey::SourceScan;
+use super::{PushBack, survey, topics};
+use crate::admin::offsets::{OffsetSpec, Offsets};
+use crate::admin::topics::{ALTER, WRITE};
+use crate::mirrors::export::sink::Discard;
+use crate::topic::Isolation;
+
+/// Polling interval while a transaction is open at the source.
+const TRANSACTION_PAUSE: Duration = Duration::from_millis(500);
+
+/// What a run has to export, where it then begins to push, and what stands in its way.
+pub struct Plan {
+    /// The offsets up to which the source's logs were read.
+    pub source_ends: Offsets,
+    pub records_to_export: u64,
+    /// A partition of the source in which a transaction is still open.
+    pub open_transaction: Option<TopicPartition>,
+    missing_rights: Vec<Refusal>,
+    staying_topics: Option<StayingTopics>,
+    /// For each partition in order, its checkpoint once the records are exported.
+    checkpoints: Vec<Checkpoint>,
+}
+
+impl Plan {
+    /// The reasons why the plan may not be executed.
+    pub fn refusals(&self, can_export: bool) -> Vec<Refusal> {
+        let mut refusals = self.missing_rights.clone();
+        refusals.extend(self.staying_topics.clone().map(Refusal::TopicsStayBehind));
+        refusals.extend(self.open_transaction.clone().map(Refusal::OpenTransaction));
+        if self.records_to_export > 0 && !can_export {
+            refusals.push(Refusal::UnsavedRecords(self.records_to_export));
+        }
+        refusals
+    }
+
+    /// Advances the checkpoints in memory. They must not be stored before the export is complete.
+    pub fn apply_to(self, partitions: &mut [Partition]) {
+        for (partition, checkpoint) in partitions.iter_mut().zip(self.checkpoints) {
+            partition.checkpoint = checkpoint;
+        }
+    }
+}
+
+/// Where the source's logs end.
+pub struct SourceEnds {
+    /// A partition that the source does not have yet ends at 0.
+    pub offsets: Offsets,
+    /// A partition in which a transaction is still open.
+    pub open_transaction: Option<TopicPartition>,
+}
+
+impl PushBack<'_> {
+    /// Makes the plan, after waiting up to `patience` for the source's transactions to end.
+    pub(super) async fn plan(&mut self, patience: Duration) -> Result<Plan> {
+        let ends = Box::pin(self.source_ends(patience)).await?;
+        Box::pin(self.create_checkpoints(&ends.offsets)).await?;
+        let checkpoints = Box::pin(self.survey_all(&ends.offsets)).await?;
+        let missing_rights = Box::pin(self.missing_rights()).await?;
+        let staying_topics = Box::pin(self.staying_topics()).await?;
+        Ok(Plan {
+            source_ends: ends.offsets,
+            records_to_export: self.partitions.iter().map(Partition::records_to_export).sum(),
+            open_transaction: ends.open_transaction,
+            missing_rights,
+            staying_topics,
+            checkpoints,
+        })
+    }
+
+    /// Queries the source's ends until no transaction is open there, or `patience` has passed.
+    pub(super) async fn source_ends(&self, patience: Duration) -> Result<SourceEnds> {
+        let ids = self.ids_at_source();
+        let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
+        let began = Instant::now();
+        let mut has_reported = false;
+        loop {
+            let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
+            let stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
+            let open_transaction = ids.iter().find(|id| stable[id] < offsets[id]);
+            let Some(awaited) = open_transaction.filter(|_| began.elapsed() < patience) else {
+                for partition in &self.partitions {
+                    offsets.entry(partition.id.clone()).or_insert(0);
+                }
+                return Ok(SourceEnds { offsets, open_transaction: open_transaction.cloned() });
+            };
+            if !has_reported {
+                self.events.send(Event::WaitingForTransaction(awaited));
+                has_reported = true;
+            }
+            tokio::time::sleep(TRANSACTION_PAUSE).await;
+        }
+    }
+
+    /// Gives each partition without a stored checkpoint one that starts where its logs diverge.
+    pub(super) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
+        let new = self.partitions.iter_mut().filter(|partition| !partition.is_stored());
+        let searches = new.map(async |partition| {
+            let source_end = source_ends[&partition.id];
+            let start = survey::common_end(partition, source_end).await;
+            let start = start.map_err(|error| error.in_partition(&partition.id))?;
+            partition.checkpoint = Checkpoint::new(start, source_end);
+            Ok(())
+        });
+        concurrently(searches).await?;
+        Ok(())
+    }
+
+    async fn survey_all(&mut self, source_ends: &Offsets) -> Result<Vec<Checkpoint>> {
+        let _stage = self.events.begin(Stage::ReadingSource);
+        let surveys = self.partitions.iter_mut().map(|partition| {
+            let source_end = source_ends[&partition.id];
+            survey_partition(partition, source_end)
+        });
+        concurrently(surveys).await
+    }
+
+    /// Checks the rights whose lack would otherwise show only in the middle of the run.
+    async fn missing_rights(&self) -> Result<Vec<Refusal>> {
+        let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
+        let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+        let mut refusals = Vec::new();
+        let mut refuse = |right, names: Vec<String>| {
+            if !names.is_empty() {
+                refusals.push(Refusal::MissingRight { right, names });
+            }
+        };
+        refuse(Right::WriteTopics, self.source.denied_topics(&self.topic_names, WRITE).await?);
+        refuse(Right::AlterTopics, self.source.denied_topics(&grown, ALTER).await?);
+        refuse(Right::ReadGroups, self.denied_groups().await?);
+        Ok(refusals)
+    }
+}
+
+/// Counts a partition's records to export, and returns its checkpoint for after the export.
+async fn survey_partition(partition: &mut Partition, source_end: i64) -> Result<Checkpoint> {
+    let scan = survey::scan_source(partition, source_end).await;
+    let SourceScan { mut checkpoint, foreign_records } =
+        scan.map_err(|error| error.in_partition(&partition.id))?;
+    // An interrupted run has not verified its last batches.
+    if partition.checkpoint.records > 0 {
+        survey::verify(partition).await.map_err(|error| error.in_partition(&partition.id))?;
+    }
+    partition.totals.stranded = survey::scan_stranded(partition, &mut Discard).await?;
+    partition.totals.only_at_source = foreign_records;
+    if foreign_records > 0 {
+        checkpoint.exported_end = source_end;
+    }
+    Ok(checkpoint)
+}

@@ -1,0 +1,139 @@
+//! Plans the writes that push one partition. A run executes the steps, and a dry run counts them.
+//!
+//! The steps are planned one at a time, because a log does not fit into memory, and because each
+//! step depends on where the source has put the previous one.
+
+use super::error::Result;
+use super::meter::Meter;
+use super::partition::Partition;
+use super::records::{self, Chunks, LocalRecord};
+use crate::topic::ReadSlot;
+
+/// Fillers in one request.
+const FILLERS_MAX: i64 = 1_000;
+/// With more offsets than this, a partition will probably need a read slot.
+const FEW_OFFSETS: i64 = 2_000;
+
+/// The next thing to do in a partition.
+pub enum Step<'a> {
+    /// Store the checkpoint, which announces the writes that follow.
+    SaveCheckpoint,
+    /// Append this many fillers at the source.
+    Fill(i64),
+    /// Append these records at the source, as one batch.
+    Write(&'a [LocalRecord]),
+    /// Advance to this offset, below which no committed record is left.
+    SkipTo(i64),
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Records,
+    AfterRecords,
+    FillingEnd { target: i64 },
+}
+
+/// The steps that push the committed records below an offset.
+pub struct Steps {
+    state: State,
+    end: i64,
+    chunks: Chunks,
+    /// The records that the checkpoint has announced last.
+    chunk: Vec<LocalRecord>,
+}
+
+impl Steps {
+    /// Begins at the partition's checkpoint, or at the start of its log if that is later.
+    pub async fn open(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Result<Steps> {
+        if partition.backlog(end) > FEW_OFFSETS {
+            // Wait for the slot first, because the log's start may move during this wait.
+            slot.acquire().await;
+        }
+        let log_start = partition.topic.here.start(partition.index()).await?;
+        partition.totals.expired += partition.backlog(log_start);
+        partition.checkpoint.next = partition.checkpoint.next.max(log_start);
+        let offsets = partition.checkpoint.next..end;
+        let chunks =
+            Chunks::new(&partition.topic.here, partition.index(), offsets).with_slot(slot);
+        Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
+    }
+
+    /// The next step, or `None` after the last. The caller must have advanced the partition's
+    /// checkpoint past the previous step.
+    pub async fn next(&mut self, partition: &mut Partition) -> Result<Option<Step<'_>>> {
+        let step = match self.state {
+            State::Records => return self.next_for_records(partition).await.map(Some),
+            State::AfterRecords => self.begin_filling_end(partition),
+            State::FillingEnd { target } => fill_towards(partition, target),
+        };
+        partition.checkpoint.is_filling_end = step.is_some();
+        Ok(step)
+    }
+
+    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<Step<'_>> {
+        let next_offset = partition.checkpoint.next;
+        let pushed = self.chunk.partition_point(|record| record.offset() < next_offset);
+        if pushed == self.chunk.len() {
+            return self.read_chunk(partition).await;
+        }
+        let rest = &self.chunk[pushed..];
+        if let Some(fill) = fill_towards(partition, rest[0].offset()) {
+            return Ok(fill);
+        }
+        let bytes_max = partition.topic.batch_bytes_max;
+        Ok(Step::Write(records::next_batch(rest, &partition.checkpoint, bytes_max)))
+    }
+
+    async fn read_chunk(&mut self, partition: &mut Partition) -> Result<Step<'static>> {
+        // Free the previous chunk first, so that only one is in memory.
+        self.chunk = Vec::new();
+        let Some(chunk) = self.chunks.next().await? else {
+            self.state = State::AfterRecords;
+            return Ok(Step::SkipTo(self.end));
+        };
+        for local in &chunk {
+            partition.topic.check_acceptable(&local.record)?;
+        }
+        partition.checkpoint.plan(chunk.iter().map(LocalRecord::offset));
+        self.chunk = chunk;
+        Ok(Step::SaveCheckpoint)
+    }
+
+    /// The source gets the same end as this log, so that an application that has stored this end
+    /// as its position reads the source's next record. A partition that only the stop has written
+    /// to stays as it was at the source.
+    fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<Step<'static>> {
+        let next = partition.checkpoint.next;
+        let was_written = next > partition.failover.log_end_offset;
+        let target = if was_written { next } else { next.min(partition.mirrored_end) };
+        if target > partition.checkpoint.source_end && partition.fillers_before(target) > 0 {
+            self.state = State::FillingEnd { target };
+            return Some(Step::SaveCheckpoint);
+        }
+        None
+    }
+}
+
+/// The next of the fillers that are due below `offset`, if any are.
+fn fill_towards(partition: &mut Partition, offset: i64) -> Option<Step<'static>> {
+    let count = partition.fillers_before(offset).min(FILLERS_MAX);
+    (count > 0).then_some(Step::Fill(count))
+}
+
+/// Advances the partition in memory to `end`, as if every step had succeeded.
+pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
+    let slot = partition.topic.here.read_slot();
+    let mut steps = Steps::open(partition, end, &slot).await?;
+    while let Some(step) = steps.next(partition).await? {
+        match step {
+            Step::SaveCheckpoint => {}
+            Step::Fill(count) => {
+                partition.checkpoint.source_end += count;
+                partition.totals.fillers += count;
+            }
+            Step::Write(batch) => partition.advance_past(batch, meter)?,
+            Step::SkipTo(offset) => partition.skip_to(offset, meter),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! Finds where the two logs of a partition diverge, and what the source has beyond that point.
+//! Nothing here writes to either cluster.
+
+use protocol::batch::BatchHeader;
+
+use super::checkpoint::{Checkpoint, Verified};
+use super::error::{Error, Result};
+use super::partition::Partition;
+use crate::mirrors::export::lost::LostRecords;
+use crate::mirrors::export::sink::{Discard, Sink};
+use crate::mirrors::export::tail::Tail;
+use crate::topic::{Isolation, PartitionReader};
+
+/// What the source's log holds beyond a checkpoint.
+pub struct SourceScan {
+    /// The checkpoint, advanced past the pushed batches that were found.
+    pub checkpoint: Checkpoint,
+    /// The number of records from other writers.
+    pub foreign_records: u64,
+}
+
+/// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
+/// After a power cut or an unclean election, it may have lost the last of those records.
+pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
+    let topic = &partition.topic;
+    let index = partition.index();
+    let mut epoch = partition.last_mirrored_epoch;
+    let mut end = partition.mirrored_end.min(source_end);
+    while epoch >= 0 && end > 0 {
+        let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
+            // Retention deletes the epochs together with their records.
+            if topic.source.start(index).await? >= end {
+                break;
+            }
+            return Err(Error::UnknownEpoch(epoch));
+        };
+        end = end.min(their_end);
+        if their_epoch >= epoch {
+            break;
+        }
+        // The source lacks this epoch, so continue with the latest one that both may have.
+        epoch = their_epoch;
+        if let Some((our_epoch, our_end)) = topic.here.epoch_end(index, their_epoch).await? {
+            epoch = epoch.min(our_epoch);
+            end = end.min(our_end);
+        }
+    }
+    Ok(end)
+}
+
+/// Reads the source's log from the checkpoint to `end`.
+pub async fn scan_source(partition: &Partition, end: i64) -> Result<SourceScan> {
+    let tail = source_tail(partition, end).await?;
+    scan_tail(partition, tail, &mut Discard).await
+}
+
+/// Opens the source's log from the checkpoint to `end`.
+pub async fn source_tail(partition: &Partition, end: i64) -> Result<Tail<'_>> {
+    if end < partition.checkpoint.source_end || !has_verified_records(partition).await? {
+        return Err(Error::SourceLostRecords);
+    }
+    let offsets = partition.checkpoint.first_unconfirmed()..end;
+    Ok(Tail::open(&partition.topic.source, partition.index(), offsets).await?)
+}
+
+/// Reads a tail from [`source_tail`], and writes the records of other writers to `sink`.
+pub async fn scan_tail(
+    partition: &Partition,
+    tail: Tail<'_>,
+    sink: &mut dyn Sink,
+) -> Result<SourceScan> {
+    let mut checkpoint = partition.checkpoint.clone();
+    let source_end = tail.end();
+    let foreign_records = tail.save(|_, batch| !checkpoint.confirm(batch), sink).await?;
+    checkpoint.source_end = source_end;
+    Ok(SourceScan { checkpoint, foreign_records })
+}
+
+/// Whether the source still has the records that were verified, unless retention has deleted them.
+async fn has_verified_records(partition: &Partition) -> Result<bool> {
+    let source = &partition.topic.source;
+    let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
+    let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
+    Ok(match source.epoch_end(partition.index(), source_epoch).await? {
+        Some((epoch, end)) if epoch == source_epoch => end >= source_end,
+        _ => source.start(partition.index()).await? >= source_end,
+    })
+}
+
+/// Finds the last pushed record in the source's log, and fails if another one is in its place.
+pub async fn verify(partition: &Partition) -> Result<Verified> {
+    let source = &partition.topic.source;
+    let checkpoint = &partition.checkpoint;
+    let source_end = if checkpoint.records > 0 { checkpoint.after_last } else { 0 };
+    let log_start = source.start(partition.index()).await?;
+    let last = (source_end - 1).max(log_start)..source_end;
+    let reader = PartitionReader::new(source, partition.index(), last, Isolation::Uncommitted);
+    let header = reader.with_fetch_bytes(1).next().await?.map(|batch| batch.header);
+    if header.is_some_and(|header| !checkpoint.is_pushed(&header)) {
+        return Err(Error::SourceLostRecords);
+    }
+    let source_epoch = header.map_or(-1, |header| header.leader_epoch.0);
+    Ok(Verified { end: checkpoint.next, source_end, source_epoch })
+}
+
+/// Writes the stranded records to `sink`, and counts them. These are committed records below the
+/// first pushed offset whose commit marker the source has lost. The source has aborted them, and
+/// pushing them now would break the order.
+pub async fn scan_stranded(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
+    // The run that stored the first checkpoint has exported them.
+    if partition.is_stored() {
+        return Ok(0);
+    }
+    let start = partition.checkpoint.start;
+    let is_stranded = |lost: &LostRecords, batch: &BatchHeader| {
+        batch.next_offset().0 <= start && lost.is_committed(batch)
+    };
+    let lost_at_source = start..partition.mirrored_end;
+    let tail = Tail::open(&partition.topic.here, partition.index(), lost_at_source).await?;
+    Ok(tail.save(is_stranded, sink).await?)
+}

@@ -1,0 +1,131 @@
+//! Selects the stopped topics of a mirror, and opens them on both clusters.
+
+use std::rc::Rc;
+
+use mirror::MirroringState;
+use protocol::ids::{TimestampMs, TopicPartition};
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+
+use super::checkpoint::{Fillers, Shift};
+use super::concurrency::concurrently;
+use super::error::{Error, Result, SelectionError};
+use super::options::Options;
+use super::partition::Partition;
+use super::topic_pair::{Side, TopicPair};
+use crate::admin::Admin;
+use crate::mirrors::rows::PartitionRow;
+use crate::mirrors::selection::{Scope, Selection, select};
+use crate::mirrors::source::check_same_topic;
+use crate::topic::Topic;
+
+/// The rows of the selected topics, sorted. By default, all stopped topics are selected.
+pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
+    if let Some(topics) = &options.topics {
+        let Selection { names, failures } = select(topics, Scope::All, &rows)?;
+        if let Some(failure) = failures.into_iter().next() {
+            return Err(SelectionError::Pattern(Box::new(failure)).into());
+        }
+        let is_unknown = |name: &&String| !rows.iter().any(|row| row.topic == **name);
+        if let Some(topic) = names.iter().find(is_unknown) {
+            return Err(SelectionError::NotInMirror { topic: topic.clone() }.into());
+        }
+        rows.retain(|row| names.binary_search(&row.topic).is_ok());
+    } else {
+        rows.retain(PartitionRow::has_left_source);
+    }
+    if rows.is_empty() {
+        return Err(SelectionError::NoStoppedTopics.into());
+    }
+    if let Some(row) = rows.iter().find(|row| !row.is(MirroringState::Stopped)) {
+        let partition = TopicPartition::new(&row.topic, row.partition);
+        return Err(SelectionError::NotStopped { partition, state: row.state.clone() }.into());
+    }
+    rows.sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
+    Ok(rows)
+}
+
+/// Opens the partitions of these sorted rows.
+pub async fn open(
+    here: &Admin,
+    source: &Admin,
+    rows: &[PartitionRow],
+    options: &Options,
+    now: TimestampMs,
+) -> Result<Vec<Partition>> {
+    let rows_by_topic = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
+    let first_rows = Vec::from_iter(rows_by_topic.iter().map(|rows| &rows[0]));
+    let topics = open_pairs(here, source, &first_rows, now).await?;
+    let shift = why_no_fillers(options, &topics).await?;
+    let mut partitions = Vec::new();
+    for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
+        if let Some(shift) = shift {
+            topic.fillers = Fillers::Never(shift);
+        }
+        let topic = Rc::new(topic);
+        partitions.extend(rows.iter().map(|row| Partition::new(row, Rc::clone(&topic))));
+    }
+    Ok(partitions)
+}
+
+/// Opens the topic of each row on both clusters.
+async fn open_pairs(
+    here: &Admin,
+    source: &Admin,
+    rows: &[&PartitionRow],
+    now: TimestampMs,
+) -> Result<Vec<TopicPair>> {
+    let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
+    let mut our_settings = here.topic_settings(&names).await?;
+    let mut their_settings = source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
+    let (our_topics, their_topics) = tokio::join!(
+        Box::pin(Topic::open_all(here.client(), &names)),
+        Box::pin(Topic::open_all(source.client(), &names))
+    );
+    let mut pairs = Vec::new();
+    for ((ours, theirs), row) in our_topics.into_iter().zip(their_topics).zip(rows) {
+        let name = &row.topic;
+        let unusable =
+            |cause| Error::UnusableTopic { topic: name.clone(), cause: Box::new(cause) };
+        let ours = ours?;
+        let theirs = theirs.map_err(Error::at_source).map_err(unusable)?;
+        check_same_topic(&theirs, &ours, row).map_err(Error::OtherTopic).map_err(unusable)?;
+        pairs.push(TopicPair::new(
+            Side { topic: ours, settings: our_settings.remove(name).unwrap_or_default() },
+            Side { topic: theirs, settings: their_settings.remove(name).unwrap_or_default() },
+            now,
+        ));
+    }
+    Ok(pairs)
+}
+
+/// Returns `None` if the run may write fillers.
+async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Option<Shift>> {
+    if options.shifts_offsets {
+        return Ok(Some(Shift::Requested));
+    }
+    // The right applies to the whole cluster, so any topic can test it.
+    let Some(topic) = topics.first() else { return Ok(None) };
+    Ok(if topic.source.may_write_markers().await? { None } else { Some(Shift::NoRight) })
+}
+
+/// The topics of sorted partitions, each once.
+pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
+    partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &*partitions[0].topic)
+}
+
+/// Adds the partitions at the source that were added here, and waits for their leaders.
+pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
+    let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
+        let name = topic.name();
+        let count = i32::try_from(topic.partitions_here())?;
+        let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
+        for result in source.grow_topics(vec![grown]).await? {
+            result.map_err(Error::AddPartitions)?;
+        }
+        Topic::find(source.client(), name, count).await?;
+        topic.source.refresh().await;
+        Ok(())
+    });
+    concurrently(additions).await?;
+    Ok(())
+}

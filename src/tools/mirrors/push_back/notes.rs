@@ -1,0 +1,180 @@
+//! The notes and warnings below the summary of a push-back.
+
+use std::collections::BTreeMap;
+
+use client::mirrors::push_back::{
+    BlockedGroups, Group, PartitionReport, Report, TopicReport, Warning,
+};
+use client::text::plural;
+
+use super::reasons::{blocked_groups_text, open_transaction_advice, shift_reason, short_list};
+
+/// All notes, in the order in which they are printed.
+pub fn all(report: &Report) -> Vec<String> {
+    let Report { partitions, topics, groups, warnings, .. } = report;
+    let mut notes = Vec::new();
+    for (remark, names) in by_remark(partitions, partition_remarks, |partition| &partition.id) {
+        notes.push(format!("{}: {remark}", short_list(names)));
+    }
+    for (remark, names) in by_remark(topics, topic_remarks, |topic| &topic.name) {
+        notes.push(format!("{}: {remark}", short_list(names)));
+    }
+    for (remark, names) in by_remark(groups, group_remarks, |group| &group.id) {
+        notes.push(format!("These groups {remark}: {}.", short_list(names)));
+    }
+    notes.extend(groups.iter().filter_map(unavailable_note));
+    notes.extend(groups.iter().filter_map(held_back_note));
+    notes.extend(groups.iter().filter_map(set_back_note));
+    for blocked in BlockedGroups::among(groups) {
+        notes.push(format!("Not moved are the {}.", blocked_groups_text(&blocked)));
+    }
+    notes.extend(warnings.iter().map(warning_text));
+    notes
+}
+
+/// For each remark, the names of the items to which it applies.
+fn by_remark<Item, Name>(
+    items: &[Item],
+    remarks: fn(&Item) -> Vec<String>,
+    name: fn(&Item) -> &Name,
+) -> BTreeMap<String, Vec<&Name>> {
+    let mut names: BTreeMap<String, Vec<&Name>> = BTreeMap::new();
+    for item in items {
+        for remark in remarks(item) {
+            names.entry(remark).or_default().push(name(item));
+        }
+    }
+    names
+}
+
+fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
+    let totals = &partition.totals;
+    let mut remarks = Vec::new();
+    let mut remark = |text: &str| remarks.push(text.to_owned());
+    if let Some(reason) = partition.shift.map(shift_reason) {
+        remark(&format!(
+            "offsets shift, because {reason}. Those of groups are translated, but not those that \
+             applications store elsewhere."
+        ));
+    }
+    if totals.only_at_source > 0 {
+        remark(
+            "the records that only the source has stay there, but groups will not read them, \
+             unless they have yet to read earlier ones.",
+        );
+    }
+    if partition.source_lost_mirrored_records && totals.records > 0 {
+        remark("the source has lost records that were mirrored. They are pushed too.");
+    }
+    if totals.stranded > 0 {
+        remark(
+            "the source has lost the end of a committed transaction. Its earlier records stay \
+             invisible there, so --export saves them too.",
+        );
+    }
+    if totals.only_at_source > 0 && partition.is_compacted {
+        remark(
+            "an application that restores its state from this compacted topic does read the \
+             source's own records, and keeps those whose key was not written again.",
+        );
+    }
+    if totals.expired > 0 {
+        remark("some offsets were deleted here before they were pushed.");
+    }
+    remarks
+}
+
+fn topic_remarks(topic: &TopicReport) -> Vec<String> {
+    let mut remarks = Vec::new();
+    let mut remark = |text: &str| remarks.push(text.to_owned());
+    if !topic.different_settings.is_empty() {
+        let keys = topic.different_settings.join(", ");
+        remark(&format!("the source has other values for {keys}, which apply there."));
+    }
+    if topic.has_append_time {
+        remark("records get new timestamps at the source (LogAppendTime).");
+    }
+    if topic.partitions_here > topic.partitions_at_source {
+        remark("the partitions that were added here are added at the source.");
+    }
+    if topic.partitions_here < topic.partitions_at_source {
+        remark("the source has more partitions, which are left as they are.");
+    }
+    remarks
+}
+
+/// Each remark completes "These groups".
+fn group_remarks(group: &Group) -> Vec<String> {
+    let mut remarks = Vec::new();
+    let mut remark = |text: &str| remarks.push(text.to_owned());
+    if group.is_inexact {
+        remark("may read records again, because some were removed here");
+    }
+    if group.placements.values().any(|placement| placement.reads_exported) {
+        remark("are behind, and so will also read exported records");
+    }
+    if group.placements.values().any(|placement| placement.skips_exported) {
+        remark("resume after the exported records, and will not read them");
+    }
+    if !group.left_alone.is_empty() {
+        remark(
+            "keep the source's offsets where they have not committed here, or as \
+             --prefer-offsets says",
+        );
+    }
+    remarks
+}
+
+fn unavailable_note(group: &Group) -> Option<String> {
+    let affected = group.placements.iter().filter(|(_, placement)| placement.unavailable > 0);
+    let count: i64 = group.placements.values().map(|placement| placement.unavailable).sum();
+    (count > 0).then(|| {
+        format!(
+            "Warning: group {} cannot get up to {} that it has not read, because the source has \
+             deleted them. It resumes at the source's oldest record in {}. If this cluster still \
+             has them, read them here before you run --start.",
+            group.id,
+            plural(count, "record"),
+            short_list(affected.map(|(id, _)| id))
+        )
+    })
+}
+
+fn held_back_note(group: &Group) -> Option<String> {
+    let placements = group.placements.iter();
+    let offsets: Vec<_> = placements
+        .filter(|(_, placement)| placement.held_back_from.is_some())
+        .map(|(id, placement)| format!("{id}: {}", placement.offset))
+        .collect();
+    (!offsets.is_empty()).then(|| {
+        format!(
+            "Warning: group {} is not moved forward ({}), because the source still has older \
+             records that the group had not read there, and that this cluster lacked at the \
+             stop. After those, it will read again what it has read here.",
+            group.id,
+            offsets.join(", ")
+        )
+    })
+}
+
+fn set_back_note(group: &Group) -> Option<String> {
+    let offsets = group.replaced.iter().map(|(id, commit)| format!("{id}: {}", commit.offset));
+    let offsets = Vec::from_iter(offsets).join(", ");
+    (!offsets.is_empty()).then(|| {
+        format!("Group {} was further at the source ({offsets}), and has been set back.", group.id)
+    })
+}
+
+fn warning_text(warning: &Warning) -> String {
+    match warning {
+        Warning::UnmirroredTopics(topics) => {
+            format!("These topics are in no mirror, and stay here: {}.", short_list(topics))
+        }
+        Warning::TombstonesNotKept(topics) => format!(
+            "Warning: mirror.keep.tombstones is not set. Keys that were deleted here longer ago \
+             than delete.retention.ms may still exist at the source, in {}.",
+            short_list(topics)
+        ),
+        Warning::OpenTransaction(partition) => open_transaction_advice(partition),
+    }
+}

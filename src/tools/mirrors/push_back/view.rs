@@ -1,0 +1,117 @@
+//! Shows the events of a push-back on standard error.
+
+use std::time::{Duration, Instant};
+
+use client::mirrors::push_back::{self, Activity, Event, Stage};
+use client::text::printable;
+
+use super::reasons::{activity_text, open_transaction};
+use crate::layout::fit;
+use crate::progress::{Progress, Spinner};
+use crate::terminal_width;
+
+/// Interval between lines of progress.
+const LINE_PERIOD: Duration = Duration::from_secs(5);
+/// A pass that takes less time than this shows no progress.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Minimum interval between two lists of what the drain waits for.
+const NOTICE_PERIOD: Duration = Duration::from_secs(5);
+
+/// What is on the screen.
+pub struct View {
+    spinner: Option<Spinner>,
+    pass: Option<Pass>,
+    /// The last list of what the drain waits for.
+    waiting_for: Vec<String>,
+    last_drain_notice: Instant,
+}
+
+/// A pass over the partitions.
+struct Pass {
+    label: &'static str,
+    began: Instant,
+    bar: Option<Progress>,
+}
+
+impl View {
+    pub fn new() -> View {
+        View {
+            spinner: None,
+            pass: None,
+            waiting_for: Vec::new(),
+            last_drain_notice: Instant::now(),
+        }
+    }
+
+    pub fn show(&mut self, event: Event<'_>) {
+        match event {
+            Event::Began(stage) => self.begin_stage(stage),
+            Event::Ended(_) => self.end_stage(),
+            Event::Progress(progress) => {
+                let push_back::Progress { offsets_done, offsets_total, bytes } = progress;
+                let megabytes = bytes / 1_000_000;
+                let text = format!("{offsets_done} of {offsets_total} offsets, {megabytes} MB");
+                self.show_progress(progress, &text);
+            }
+            Event::Retrying { progress, partition, cause } => {
+                let text = format!("retrying {partition}: {cause}");
+                self.show_progress(progress, &printable(&text));
+            }
+            Event::WaitingForTransaction(partition) => {
+                let open = open_transaction(partition);
+                say(&format!("{open} Waiting for its end or its timeout."));
+            }
+            Event::Draining => {
+                say("Draining. Stop this cluster's producers and consumers, or cancel with \
+                     Ctrl-C.");
+                self.last_drain_notice = Instant::now();
+            }
+            Event::DrainWaiting(activities) => self.show_activities(activities),
+            Event::MakingReadOnly => {
+                say("Making the topics read-only. If this run fails, --stop undoes that.");
+            }
+        }
+    }
+
+    fn begin_stage(&mut self, stage: Stage) {
+        let pass = |label| Pass { label, began: Instant::now(), bar: None };
+        match stage {
+            Stage::ReadingSource => self.spinner = Some(Spinner::start("Reading the source")),
+            Stage::Exporting => self.spinner = Some(Spinner::start("Exporting")),
+            Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
+            Stage::Counting => self.pass = Some(pass("counted")),
+            Stage::Pushing => self.pass = Some(pass("pushed")),
+        }
+    }
+
+    fn end_stage(&mut self) {
+        self.spinner = None;
+        if let Some(Pass { bar: Some(bar), .. }) = self.pass.take() {
+            bar.finish();
+        }
+    }
+
+    fn show_progress(&mut self, progress: push_back::Progress, text: &str) {
+        if let Some(pass) = &mut self.pass
+            && pass.began.elapsed() >= SILENCE
+        {
+            let new_bar = || Progress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"));
+            let bar = pass.bar.get_or_insert_with(new_bar);
+            bar.show(progress.offsets_done, progress.offsets_total, text);
+        }
+    }
+
+    fn show_activities(&mut self, activities: &[Activity]) {
+        let texts = Vec::from_iter(activities.iter().map(activity_text));
+        if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
+            say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
+            self.waiting_for = texts;
+            self.last_drain_notice = Instant::now();
+        }
+    }
+}
+
+/// Prints a notice, wrapped to the terminal's width.
+pub fn say(text: &str) {
+    eprint!("{}", fit(text, terminal_width()));
+}
