@@ -378,18 +378,17 @@ apis! {
         // mirroring unless it lists both keys.
         ListMirrors, Clients, InHandler(ClusterMirror, Describe): mirrors::list(&context);
         DescribeMirrors, Clients, InHandler(ClusterMirror, Describe):
-            mirrors::describe_or_check(&context, request).await;
+            mirrors::descriptions::standard(&context, request).await;
         CreateMirror, MirrorAdmins, Mirror(Create), also_needs(mirror_rights::create):
             mirrors::create(&context, request).await;
         DeleteMirror, MirrorAdmins, Mirror(Alter), also_needs(mirror_rights::delete):
             mirrors::delete(&context, request).await;
         StartMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::start):
-            mirrors::start::start(&context, request).await.summarized();
+        also_needs(mirror_rights::standard_start):
+            mirrors::start::standard(&context, request).await.summarized();
         StopMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::stop), audit_if(mirrors::phases::changes_phase):
-            mirrors::stop(&context, request).await.summarized();
-
+        also_needs(mirror_rights::standard_stop):
+            mirrors::stop::standard(&context, request).await.summarized();
         PauseMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_rights::nothing):
             mirrors::pause::pause(&context, request).await.summarized();
@@ -397,15 +396,50 @@ apis! {
         also_needs(mirror_rights::nothing):
             mirrors::pause::resume(&context, request).await.summarized();
 
+        // Our own operations on mirrors.
+        DescribeMirrorDetails, Clients, InHandler(ClusterMirror, Describe):
+            mirrors::descriptions::details(&context, request).await;
+        CheckMirror, Clients, Mirror(Describe):
+            mirrors::readiness::check(&context, request).await;
+        // The checks that belong to a start or a stop need ALTER instead.
+        CheckMirrorSource, Clients, InHandler(ClusterMirror, Describe):
+            mirrors::source_check::check(&context, request).await;
+        // It reads logs, which is too much work for everybody who may describe.
+        CountStopRemovals, Clients, Mirror(Alter),
+        also_needs(mirror_rights::nothing), audit_if(audit::only_denials):
+            mirrors::stop_check::count(&context.broker, request).await;
+        StartMirroring, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::start):
+            mirrors::start::start(&context, request).await.summarized();
+        PreviewMirrorStart, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::preview_start), audit_if(audit::only_denials):
+            mirrors::start::preview(&context, &request).await.summarized();
+        StopMirroring, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::stop):
+            mirrors::stop::stop(&context, request).await.summarized();
+        PreviewMirrorStop, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::preview_stop), audit_if(audit::only_denials):
+            mirrors::stop::preview(&context, request).await.summarized();
+        LeaseMirrorDrain, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::lease_drain), audit_if(mirrors::drain_lease::is_change):
+            mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
+        UpdatePushBack, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::nothing), audit_if(mirrors::push_back::changes_phase):
+            mirrors::push_back::update(&context, request).await;
+
+        ScanMirrorLogs, Brokers, Cluster(ClusterAction):
+            mirrors::stop_check::scan(&context.broker, request).await;
+        DescribeBootstrapPort, Brokers, Cluster(ClusterAction):
+            mirrors::bootstrap_ports::here(&context.broker, &request).await;
         FindTransaction, Brokers, Cluster(ClusterAction):
             copied_commits::find_transaction(&context.broker, &request);
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
-        PreviewMirrorStart, Brokers, Cluster(ClusterAction):
+        PreviewTruncations, Brokers, Cluster(ClusterAction):
             mirrors::start::truncations::here(&context, &request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
-        LeaseMirrorDrain, Brokers, Cluster(ClusterAction):
+        ApplyDrainLease, Brokers, Cluster(ClusterAction):
             mirrors::drain_lease::here(&context.broker.host, &request).await;
         AwaitTopics, Brokers, Cluster(ClusterAction):
             await_topics(&context.broker, &request).await;
@@ -564,12 +598,18 @@ mod tests {
     #[tokio::test]
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
-        let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors];
+        let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors, ApiKey::DescribeMirrorDetails];
         let changes = [
             ApiKey::CreateMirror,
             ApiKey::DeleteMirror,
             ApiKey::StartMirrorTopics,
             ApiKey::StopMirrorTopics,
+            ApiKey::StartMirroring,
+            ApiKey::PreviewMirrorStart,
+            ApiKey::StopMirroring,
+            ApiKey::PreviewMirrorStop,
+            ApiKey::LeaseMirrorDrain,
+            ApiKey::UpdatePushBack,
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {
@@ -582,7 +622,7 @@ mod tests {
             // Over the inter-broker listener, brokers may still retry or preview a start.
             let is_shared = listener == ListenerPurpose::InterBroker;
             assert_eq!(serves(&confined, ApiKey::RetryMirrorTopics), is_shared);
-            assert_eq!(serves(&confined, ApiKey::PreviewMirrorStart), is_shared);
+            assert_eq!(serves(&confined, ApiKey::PreviewTruncations), is_shared);
         }
     }
 }

@@ -89,6 +89,11 @@ pub(super) fn is_dry_run(request: &Request) -> bool {
     matches!(get(&fields, "validate_only"), Value::Bool(true))
 }
 
+/// The `audit_if` of an API that needs an administrator's rights, but changes nothing.
+pub(super) fn only_denials<R>(_: &RequestContext, _: &R) -> bool {
+    false
+}
+
 fn get<'a>(fields: &[Field<'a>], name: &str) -> Value<'a> {
     fields.iter().find(|field| field.0 == name).map_or(Value::Null, |field| field.1.inspect())
 }

@@ -26,12 +26,14 @@ use crate::request::session::Session;
 
 /// The client APIs that brokers call on each other for their mirrors and metrics. For those
 /// calls, CLUSTER_ACTION is enough.
-const USED_BY_BROKERS: [ApiKey; 6] = [
+const USED_BY_BROKERS: [ApiKey; 8] = [
     ApiKey::OffsetCommit,
     ApiKey::OffsetFetch,
     ApiKey::AlterShareGroupOffsets,
     ApiKey::DescribeShareGroupOffsets,
-    ApiKey::DescribeMirrors,
+    ApiKey::DescribeMirrorDetails,
+    ApiKey::CheckMirror,
+    ApiKey::CheckMirrorSource,
     ApiKey::ListOffsets,
 ];
 
@@ -113,10 +115,8 @@ impl Rule {
 
     /// Whether it admits changes of a mirror or its settings.
     pub(super) const fn can_change_mirror(self) -> bool {
-        matches!(
-            self,
-            Rule::Mirror(_) | Rule::MirrorAndTopics(..) | Rule::Resources(Operation::AlterConfigs)
-        )
+        self.administers()
+            && matches!(self, Rule::Mirror(_) | Rule::MirrorAndTopics(..) | Rule::Resources(_))
     }
 
     /// The operation that each item needs, if there is one.

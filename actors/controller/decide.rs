@@ -96,7 +96,8 @@ impl IncomingRequest {
     pub fn topic_ids(&self) -> usize {
         1 + match &self.request {
             Request::CreateTopics(request) => request.topics.len(),
-            Request::StartMirrorTopics(request) => request.topics.len(),
+            Request::StartMirroring(request) => request.topics.len(),
+            Request::PreviewMirrorStart(request) => request.topics.len(),
             _ => 0,
         }
     }
@@ -232,17 +233,23 @@ fn decide_request(
         Decidable::DeleteMirror(request) => {
             to_response(whole, image.decide_delete_mirror(request))
         }
-        Decidable::StartMirrorTopics(request) => {
+        Decidable::StartMirroring(request) => {
             let configs = topic_configs(&forward.topic_configs);
-            let args = StartArgs {
-                replication_factor: configured_factor(&inputs.config, forward),
-                topic_ids: &inputs.topic_ids,
-                configs: &configs,
-                seed: inputs.seed,
-            };
+            let args = start_args(inputs, forward, &configs);
             to_response(whole, image.decide_start_as(authority, request, args))
         }
-        Decidable::StopMirrorTopics(request) => {
+        Decidable::PreviewMirrorStart(request) => {
+            let configs = topic_configs(&forward.topic_configs);
+            let args = start_args(inputs, forward, &configs);
+            to_response(whole, image.preview_mirror_start(request, args).map(Decision::unchanged))
+        }
+        Decidable::PreviewMirrorStop(request) => {
+            to_response(whole, image.preview_mirror_stop(request).map(Decision::unchanged))
+        }
+        Decidable::UpdatePushBack(request) => {
+            to_response(whole, image.decide_update_push_back(request))
+        }
+        Decidable::StopMirroring(request) => {
             to_response(whole, image.decide_stop_mirror_topics(request))
         }
         Decidable::PauseMirrorTopics(request) => {
@@ -308,6 +315,19 @@ fn to_response<R: Into<Response>>(
     match decided {
         Ok(decision) => decision.map(Into::into),
         Err(error) => Decision::unchanged(request.refused_whole(error.code(), &error.to_string())),
+    }
+}
+
+fn start_args<'a>(
+    inputs: &'a Inputs,
+    forward: &ForwardRequest,
+    configs: &'a BTreeMap<TopicName, ExplicitSettings>,
+) -> StartArgs<'a> {
+    StartArgs {
+        replication_factor: configured_factor(&inputs.config, forward),
+        topic_ids: &inputs.topic_ids,
+        configs,
+        seed: inputs.seed,
     }
 }
 

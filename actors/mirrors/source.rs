@@ -24,9 +24,9 @@ use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use protocol::messages::{
-    DescribeMirrorsResponse, FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse,
-    ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
+    DescribeMirrorDetailsResponse, FetchRequest, FetchResponse, ListMirrorsRequest,
+    ListMirrorsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use storage::epochs::EpochStart;
 
@@ -269,7 +269,8 @@ async fn query_mirrors(
         return Ok(SourceMirrors::default());
     }
     let described = client.describe_mirrors(mirror_names, deadline).await?;
-    SourceMirrors::new(&DescribeMirrorsResponse::try_from(described)?).map_err(CallError::Source)
+    SourceMirrors::new(&DescribeMirrorDetailsResponse::try_from(described)?)
+        .map_err(CallError::Source)
 }
 
 /// Where an epoch ends in the log of the partition's leader; `None` if that has no epoch this old.

@@ -14,8 +14,8 @@ use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{
     SourcePartitionStatus, SourceStatus, UnmirroredTopic,
 };
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

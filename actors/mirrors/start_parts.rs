@@ -1,6 +1,6 @@
 //! Limits the size of the starts that operators and discovery send to the controller.
 
-use protocol::messages::StartMirrorTopicsRequest;
+use protocol::messages::StartMirroringRequest;
 use raft::{MetadataImage, NEW_PARTITIONS_MAX};
 
 /// Maximum topics per request to the controller.
@@ -10,9 +10,9 @@ const TOPICS_MAX: usize = 1_000;
 /// their turn in between. A topic too large even for that starts with fewer partitions; its mirror
 /// adds the rest, as it does for partitions added at the source.
 pub fn parts(
-    mut request: StartMirrorTopicsRequest,
+    mut request: StartMirroringRequest,
     image: &MetadataImage,
-) -> Vec<StartMirrorTopicsRequest> {
+) -> Vec<StartMirroringRequest> {
     let topics = std::mem::take(&mut request.topics);
     let mut parts = Vec::new();
     let (mut part, mut partitions) = (request.clone(), 0);
@@ -40,8 +40,8 @@ mod tests {
 
     use super::*;
 
-    fn request() -> StartMirrorTopicsRequest {
-        StartMirrorTopicsRequest { include_patterns: vec!["t.*".to_owned()], ..Default::default() }
+    fn request() -> StartMirroringRequest {
+        StartMirroringRequest { include_patterns: vec!["t.*".to_owned()], ..Default::default() }
     }
 
     #[test]
@@ -53,7 +53,7 @@ mod tests {
         };
         let sizes = [6_000, 4_000, 1, 50_000, 7].into_iter().chain([1; 1_500]).zip(0..);
         let topics = sizes.map(|(size, n)| topic(size, format!("t{n}"))).collect();
-        let request = StartMirrorTopicsRequest { topics, ..request() };
+        let request = StartMirroringRequest { topics, ..request() };
         let parts = parts(request, &MetadataImage::default());
         let shapes = parts.iter().map(|part| {
             assert_eq!(part.include_patterns, ["t.*"]);

@@ -14,14 +14,14 @@ use protocol::ids::{NodeId, PartitionIndex, TimestampMs, TopicIdPartition};
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreateTopicsRequest, CreateTopicsResponse, DescribeMirrorsRequest, DescribeMirrorsResponse,
-    ListMirrorsRequest, ListMirrorsResponse, ProduceRequest, ProduceResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    CreateTopicsRequest, CreateTopicsResponse, DescribeMirrorDetailsRequest,
+    DescribeMirrorDetailsResponse, ListMirrorsRequest, ListMirrorsResponse, ProduceRequest,
+    ProduceResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
 use storage::{ReadMode, ReadUpTo};
@@ -214,9 +214,8 @@ async fn stop_topic(destination: &DevCluster, name: &str) {
 type Described = BTreeMap<(String, i32), DescribedMirrorPartition>;
 
 async fn describe(destination: &DevCluster) -> Described {
-    let response: DescribeMirrorsResponse =
-        send(destination, DescribeMirrorsRequest { whole_cluster: true, ..Default::default() })
-            .await;
+    let response: DescribeMirrorDetailsResponse =
+        send(destination, DescribeMirrorDetailsRequest::default()).await;
     let mut rows = Described::new();
     for mirror in response.mirrors {
         assert_eq!(mirror.error_code, 0);
@@ -352,12 +351,11 @@ async fn a_cluster_is_not_its_own_source() {
     let mut cluster = start("own-source", 1, LinkMode::Local, dir.path()).await;
     let refused = create_mirror(&cluster, &cluster.bootstrap()).await;
     assert_eq!(refused.error_code, 40, "{:?}", refused.error_message);
-    let request = DescribeMirrorsRequest {
+    let request = DescribeMirrorDetailsRequest {
         mirror_names: vec![MIRROR.to_owned()],
-        whole_cluster: true,
         ..Default::default()
     };
-    let described: DescribeMirrorsResponse = send(&cluster, request).await;
+    let described: DescribeMirrorDetailsResponse = send(&cluster, request).await;
     assert_eq!(described.mirrors[0].error_code, 137);
     let started = start_topics(&cluster, &["a"], &[]).await;
     assert_eq!(started.error_code, 137);

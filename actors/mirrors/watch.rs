@@ -11,14 +11,15 @@ use std::time::Duration;
 use mirror::protection::{Protection, ProtectionState};
 use mirror::push_back::PushPhase;
 use mirror::readiness::Readiness;
-use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::api::{Request, Response};
+use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::{
-    DescribeMirrorsRequest, DescribeMirrorsResponse, RecordMirrorStatusRequest,
+    CheckMirrorRequest, CheckMirrorSourceRequest, CheckMirrorSourceResponse,
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, RecordMirrorStatusRequest,
 };
 use tokio::time::{Instant, sleep, timeout};
 
 use super::shared::MirrorShared;
-use super::sync::expect;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
 
@@ -90,8 +91,14 @@ impl Watcher {
 
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
-        let described = self.describe(DescribeMirrorsRequest::default()).await?.mirrors.pop()?;
-        let protection: Protection = serde_json::from_slice(&described.protection).ok()?;
+        let request = DescribeMirrorDetailsRequest {
+            mirror_names: vec![self.shared.name.to_string()],
+            only_protection: true,
+            ..DescribeMirrorDetailsRequest::default()
+        };
+        let mut response: DescribeMirrorDetailsResponse = self.call(request.into()).await?;
+        let described = response.mirrors.pop()?;
+        let protection = Protection::from_wire(described.protection?)?;
         let ends = std::mem::take(&mut self.source_ends);
         if protection.state == ProtectionState::FailedOver
             && self.is_source_usable()
@@ -116,9 +123,9 @@ impl Watcher {
     }
 
     async fn check(&self) -> Option<Readiness> {
-        let options =
-            DescribeMirrorsRequest { check_timeout_ms: SOURCE_TIMEOUT_MS, ..Default::default() };
-        serde_json::from_slice(&self.describe(options).await?.mirrors.pop()?.readiness).ok()
+        let mirror_name = self.shared.name.to_string();
+        let request = CheckMirrorRequest { mirror_name, timeout_ms: SOURCE_TIMEOUT_MS };
+        Readiness::from_wire(self.call(request.into()).await?)
     }
 
     async fn query_ends(&self) -> Option<BTreeMap<(String, i32), i64>> {
@@ -128,21 +135,19 @@ impl Watcher {
             except_mirrored_back: true,
             ..SourceCheck::default()
         };
-        let request = DescribeMirrorsRequest { source_check, ..Default::default() };
-        let partitions = self.describe(request).await?.source.partitions.into_iter();
+        let mirror_name = self.shared.name.to_string();
+        let request = CheckMirrorSourceRequest { mirror_name, is_relayed: false, source_check };
+        let response: CheckMirrorSourceResponse = self.call(request.into()).await?;
+        let partitions = response.source.partitions.into_iter();
         let known = partitions.filter(|it| it.high_watermark >= 0);
         Some(known.map(|it| ((it.topic_name, it.partition_index), it.high_watermark)).collect())
     }
 
     /// Sends this broker the request that a tool would.
-    async fn describe(&self, options: DescribeMirrorsRequest) -> Option<DescribeMirrorsResponse> {
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![self.shared.name.to_string()],
-            whole_cluster: true,
-            only_protection: true,
-            ..options
-        };
-        let (host, me) = (&self.host, self.host.node_id());
-        expect(leader_client::call(host, me, request.into(), DEADLINE, |_| true).await).ok()
+    async fn call<R: TryFrom<Response>>(&self, request: Request) -> Option<R> {
+        let host = &self.host;
+        let response =
+            leader_client::call(host, host.node_id(), request, DEADLINE, |_| true).await;
+        R::try_from(response.ok()?).ok()
     }
 }

@@ -15,7 +15,7 @@ use mirror::forwarding::outcome::SourceAppend;
 use mirror::forwarding::{Context, Forwarding};
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::Offset;
-use protocol::messages::describe_mirrors_response::ForwardingStatus;
+use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 use raft::{MetadataImage, MirrorName, ResourceKind};
 use storage::ReadView;
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ impl PartitionState {
         }
     }
 
-    /// What DescribeMirrors shows.
+    /// What a description shows.
     pub(super) fn forwarding_status(&self) -> ForwardingStatus {
         let now = self.host.clock.now();
         let status = self.forwarding.as_ref().and_then(|runner| runner.machine.status(now));

@@ -32,7 +32,7 @@ use mirror::{
 };
 use protocol::backoff::Backoff;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
-use protocol::messages::describe_mirrors_response::{DelayedDeletion, ForwardingStatus};
+use protocol::messages::describe_mirror_details_response::{DelayedDeletion, ForwardingStatus};
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorName, MirrorRole};
 use storage::Lease;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
+use protocol::messages::describe_mirror_details_response::BrokerBootstrapPort;
 use raft::MirrorName;
 use tokio::sync::OnceCell;
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 
+use protocol::api::ApiKey;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
 /// Why a call failed.
@@ -32,6 +33,9 @@ pub enum Error {
     /// An error code as [`Topic`](crate::topic::Topic) words it, such as `PolicyViolation (44)`.
     #[error("{text}")]
     TopicRefused { code: ErrorCode, text: String },
+    /// The cluster implements KIP-1279, but not this operation of ours. Nothing was sent.
+    #[error("{} works only with Heliograph, which this cluster is not.", .0.name())]
+    NeedsHeliograph(ApiKey),
     /// The response lacks something, or holds something that cannot be decoded.
     #[error("{0}")]
     Malformed(String),

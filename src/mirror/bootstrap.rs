@@ -1,6 +1,6 @@
 //! Where a mirror's bootstrap port leads the clients that connect to it.
 
-/// The direction of a bootstrap port, numbered as in DescribeMirrors.
+/// The direction of a bootstrap port, numbered as in DescribeMirrorDetails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BootstrapTarget {
     /// Connections are relayed to the source.

@@ -29,7 +29,7 @@ struct Observation {
     at: TimestampMs,
 }
 
-/// One partition's offsets as DescribeMirrors returns them; −1 means unknown.
+/// One partition's offsets as a description returns them; −1 means unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lag {
     /// The source's high watermark.

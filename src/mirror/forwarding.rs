@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerId, TimestampMs};
-use protocol::messages::describe_mirrors_response::ForwardingStatus;
+use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
 use self::direct_writes::DirectWrites;
 use self::effects::{Effect, Failure, RetryReason};
@@ -206,7 +206,7 @@ impl<R> Forwarding<R> {
         !self.queues.is_empty()
     }
 
-    /// The counts and the last problem for DescribeMirrors; `None` once a stop is requested.
+    /// The counts and the last problem for a description; `None` once a stop is requested.
     #[must_use]
     pub fn status(&self, now: TimestampMs) -> Option<ForwardingStatus> {
         let sent = self.queues.values().flatten().filter(|pending| pending.is_sent());

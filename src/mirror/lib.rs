@@ -125,6 +125,7 @@ pub mod states;
 pub mod stored;
 pub mod truncation;
 pub mod watermarks;
+mod wire;
 
 pub use machine::{
     ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent,

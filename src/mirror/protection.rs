@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use serde::{Deserialize, Serialize};
 
 use crate::push_back::PushPhase;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use protocol::messages::describe_mirrors_response::MirrorSync;
+use protocol::messages::describe_mirror_details_response::MirrorSync;
 use serde::{Deserialize, Serialize};
 
 use crate::protection::{Cause, Protection, ProtectionState};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use serde::{Deserialize, Serialize};
 
 /// How long a producer counts as a direct writer after its last write.
@@ -90,7 +90,7 @@ impl fmt::Display for DirectWriter {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::describe_mirrors_response::{DirectProducer, ForwardingStatus};
+    use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
 
     use super::*;
 

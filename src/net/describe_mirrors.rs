@@ -1,15 +1,19 @@
 //! Describes the mirrors of a whole cluster. In KIP-1279 each broker reports only its own
-//! partitions, and the client joins the rows; a Heliograph broker does that on request.
+//! partitions, and the client joins the rows; DescribeMirrorDetails has one broker do that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use protocol::api::Response;
+use protocol::messages::describe_mirror_details_response as detailed;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::{
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, DescribeMirrorsRequest,
+    DescribeMirrorsResponse,
+};
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -20,8 +24,8 @@ use crate::versions::Dialect;
 type Rows = BTreeMap<String, BTreeMap<i32, DescribedMirrorPartition>>;
 
 impl Client {
-    /// One DescribeMirrors response with all partitions of the named mirrors, or of all mirrors if
-    /// none is named.
+    /// One DescribeMirrorDetails response with all partitions of the named mirrors, or of all
+    /// mirrors if none is named. For another implementation, it has only the fields of KIP-1279.
     ///
     /// # Errors
     /// The cluster has no mirroring, or a broker whose rows are needed did not respond.
@@ -32,19 +36,18 @@ impl Client {
     ) -> Result<Response, Error> {
         let until = Instant::now() + deadline;
         let left = || until.saturating_duration_since(Instant::now());
-        let whole_cluster = self.dialect(deadline).await? == Dialect::Heliograph;
-        let request = DescribeMirrorsRequest { mirror_names, whole_cluster, ..Default::default() };
-        if whole_cluster {
+        if self.dialect(deadline).await? == Dialect::Heliograph {
+            let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
             return self.call_any(request, left()).await;
         }
-        let request = &request;
+        let request = &DescribeMirrorsRequest { mirror_names, ..Default::default() };
         let brokers = self.refresh(left()).await?.brokers.into_keys();
         let responses = brokers.map(|broker| async move {
             let response = self.call(broker, request.clone(), left()).await?;
             DescribeMirrorsResponse::try_from(response)
                 .map_err(|source| Error::Protocol { peer: format!("broker {broker}"), source })
         });
-        Ok(join(try_join_all(responses).await?).into())
+        Ok(with_default_details(join(try_join_all(responses).await?)).into())
     }
 }
 
@@ -67,7 +70,6 @@ fn join(responses: Vec<DescribeMirrorsResponse>) -> DescribeMirrorsResponse {
         let topics = rows.into_iter().map(|(topic_name, partitions)| DescribedMirrorTopic {
             topic_name,
             partitions: partitions.into_values().collect(),
-            ..Default::default()
         });
         DescribedMirror { mirror_name, error_code, topics: topics.collect(), ..Default::default() }
     });
@@ -84,6 +86,35 @@ fn add_rows(rows: &mut Rows, topic: DescribedMirrorTopic) {
         if known.get(&row.partition_index).is_none_or(|other| progress(other) < progress(&row)) {
             known.insert(row.partition_index, row);
         }
+    }
+}
+
+fn with_default_details(response: DescribeMirrorsResponse) -> DescribeMirrorDetailsResponse {
+    let convert_row = |row: DescribedMirrorPartition| detailed::DescribedMirrorPartition {
+        partition_index: row.partition_index,
+        source_offset: row.source_offset,
+        destination_offset: row.destination_offset,
+        lag: row.lag,
+        state: row.state,
+        last_mirror_epoch: row.last_mirror_epoch,
+        ..Default::default()
+    };
+    let convert_topic = |topic: DescribedMirrorTopic| detailed::DescribedMirrorTopic {
+        topic_name: topic.topic_name,
+        partitions: topic.partitions.into_iter().map(convert_row).collect(),
+        ..Default::default()
+    };
+    let convert_mirror = |mirror: DescribedMirror| detailed::DescribedMirror {
+        error_code: mirror.error_code,
+        mirror_name: mirror.mirror_name,
+        topics: mirror.topics.into_iter().map(convert_topic).collect(),
+        ..Default::default()
+    };
+    DescribeMirrorDetailsResponse {
+        throttle_time_ms: response.throttle_time_ms,
+        error_code: response.error_code,
+        error_message: response.error_message,
+        mirrors: response.mirrors.into_iter().map(convert_mirror).collect(),
     }
 }
 

@@ -25,9 +25,9 @@ const UNUSED_KEYS: [i16; 2] = [97, 106];
 /// How much of cluster mirroring a peer understands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// KIP-1279 and our tagged fields.
+    /// KIP-1279 and our own operations on mirrors.
     Heliograph,
-    /// Revision 205 of KIP-1279. It skips our tagged fields without an error.
+    /// Revision 205 of KIP-1279.
     Kip1279,
     /// None of it, whatever keys it lists.
     #[default]
@@ -80,6 +80,9 @@ impl PeerVersions {
     /// The highest version that both sides support and mean the same by.
     pub fn pick(&self, key: ApiKey) -> Option<i16> {
         let (low, mut high) = *self.served.get(&key.as_i16())?;
+        if key.is_mirror_extension() && self.dialect != Dialect::Heliograph {
+            return None;
+        }
         if self.dialect == Dialect::Kafka {
             if key.is_mirroring() {
                 return None;
@@ -153,6 +156,12 @@ mod tests {
         assert_eq!(peer(&[(94, 0, 0)]).pick(ApiKey::CreateMirror), None);
         let mirrors = peer(&[(94, 0, 0), (98, 0, 0), (99, 0, 0)]);
         assert_eq!(mirrors.pick(ApiKey::CreateMirror), Some(0));
+    }
+
+    #[test]
+    fn another_implementation_that_lists_one_of_our_keys_is_not_sent_that_request() {
+        let key = ApiKey::PreviewMirrorStop;
+        assert_eq!(peer(&[(98, 0, 0), (99, 0, 0), (key.as_i16(), 0, 0)]).pick(key), None);
     }
 
     #[test]

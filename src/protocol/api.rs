@@ -1,8 +1,9 @@
 //! Kafka's API keys, the versions served, and enums of all requests and responses.
 //!
-//! Keys 94–96 and 98–105 belong to cluster mirroring (KIP-1279). Keys from 1000 are private to the
-//! cluster's nodes. Their versions are negotiated like all others, but ApiVersions lists them only
-//! for callers that give [`SOFTWARE_NAME`] as their name.
+//! Keys 94–96 and 98–105 belong to cluster mirroring (KIP-1279). Keys from 1000 are private to
+//! Heliograph: its nodes use those below 2000, and its tools the others. Their versions are
+//! negotiated like all others, but ApiVersions lists them only for callers that give
+//! [`SOFTWARE_NAME`] as their name.
 
 #![allow(clippy::too_many_lines, reason = "generated matches have one arm for each API")]
 
@@ -25,6 +26,9 @@ pub const SOFTWARE_NAME: &str = "heliograph";
 /// The first private key.
 const PRIVATE_KEY_FIRST: i16 = 1000;
 
+/// The keys of our own operations on mirrors.
+const MIRROR_EXTENSION_KEYS: RangeInclusive<i16> = 2000..=2099;
+
 impl ApiKey {
     /// The versions listed in an ApiVersions response. Produce is listed from 0, as in Kafka,
     /// because older librdkafka disables compression otherwise. It is served from 3; a lower
@@ -36,10 +40,15 @@ impl ApiKey {
 
     /// Whether this API belongs to cluster mirroring.
     pub fn is_mirroring(self) -> bool {
-        (94..=105).contains(&self.as_i16())
+        (94..=105).contains(&self.as_i16()) || self.is_mirror_extension()
     }
 
-    /// Whether only the cluster's own nodes use this API.
+    /// Whether it is an operation on mirrors that KIP-1279 does not have.
+    pub fn is_mirror_extension(self) -> bool {
+        MIRROR_EXTENSION_KEYS.contains(&self.as_i16())
+    }
+
+    /// Whether only Heliograph's own nodes and tools use this API.
     pub fn is_private(self) -> bool {
         self.as_i16() >= PRIVATE_KEY_FIRST
     }
@@ -129,9 +138,10 @@ mod tests {
     fn mirroring_and_private_api_keys_are_classified() {
         let mirroring: Vec<i16> =
             ApiKey::ALL.iter().filter(|key| key.is_mirroring()).map(|key| key.as_i16()).collect();
-        assert_eq!(mirroring, [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105]);
+        let of_the_kip = [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105];
+        assert_eq!(mirroring, Vec::from_iter(of_the_kip.into_iter().chain(2000..=2009)));
         let private = ApiKey::ALL.iter().filter(|key| key.is_private()).count();
-        assert_eq!(private, 19);
+        assert_eq!(private, 31);
     }
 
     #[test]

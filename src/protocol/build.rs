@@ -11,6 +11,8 @@ mod emit_fill;
 mod emit_inspect;
 #[path = "generator/emit_items.rs"]
 mod emit_items;
+#[path = "generator/imports.rs"]
+mod imports;
 #[path = "generator/marks.rs"]
 mod marks;
 #[path = "generator/schema.rs"]
@@ -32,6 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for file in files {
         messages.extend(schema::parse(&file.to_string_lossy(), &fs::read_to_string(&file)?)?);
     }
+    imports::resolve(&mut messages);
     let apis = schema::apis(&messages);
     apis.iter().try_for_each(marks::check)?;
     let out = PathBuf::from(env::var("OUT_DIR")?);

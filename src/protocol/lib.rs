@@ -18,6 +18,7 @@ pub mod ids;
 pub mod inspect;
 pub mod items;
 pub mod messages;
+mod mirror_commands;
 pub mod offset_origin;
 pub mod reader;
 pub mod record;

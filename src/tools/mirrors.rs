@@ -20,11 +20,11 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use client::mirrors::admin::{Description, MirrorAdmin};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::selection::Filter;
-use client::mirrors::{bootstrap, dialect, pause, problems, resume, start, syncs};
+use client::mirrors::{bootstrap, pause, problems, resume, start, syncs};
 use client::text::printable;
 
 pub use self::arguments::Arguments;
@@ -47,7 +47,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Ok(outcome) if arguments.json && !arguments.describe => report(&outcome.into_json()),
         Ok(outcome) => report(&outcome),
         Err(error) => {
-            let message = format!("{error:#}");
+            let message = explain(&error, arguments);
             eprintln!("Error while executing mirror command : {}", printable(&message));
             if arguments.json && !arguments.describe {
                 let json = Printout { failures: vec![message], ..Printout::default() }.into_json();
@@ -86,7 +86,6 @@ fn report(outcome: &Printout) -> ExitCode {
 async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     let settings = cluster::read_settings(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(settings.client(&plan.bootstrap.join(",")));
-    check_options(&admin, arguments).await?;
     let redirect_clients = arguments.redirect_clients;
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,
@@ -130,22 +129,23 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     }
 }
 
-/// Refuses options that other implementations of KIP-1279 cannot honour.
-async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()> {
-    let options = [
-        ("--from", arguments.from.is_some()),
-        ("--dry-run", arguments.dry_run),
-        ("--export", arguments.export.is_some()),
-        ("--push-back", arguments.push_back),
-        ("--drain", arguments.drain),
-        ("--redirect-clients", arguments.redirect_clients),
-    ];
-    if let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given)
-        && dialect::is_foreign(admin.client()).await?
-    {
-        bail!("{option} works only with Heliograph, which this cluster is not. Nothing changed.");
-    }
-    Ok(())
+/// The text of an error. If the cluster lacks one of our operations, it names the option that
+/// needed it, which means more to an operator than the name of an API.
+fn explain(error: &anyhow::Error, arguments: &Arguments) -> String {
+    let needs_heliograph = error
+        .chain()
+        .any(|cause| matches!(cause.downcast_ref(), Some(client::Error::NeedsHeliograph(_))));
+    let option = match arguments {
+        _ if !needs_heliograph => return format!("{error:#}"),
+        Arguments { from: Some(_), .. } => "--from",
+        Arguments { dry_run: true, .. } => "--dry-run",
+        Arguments { export: Some(_), .. } => "--export",
+        Arguments { push_back: true, .. } => "--push-back",
+        Arguments { drain: true, .. } => "--drain",
+        Arguments { redirect_clients: true, .. } => "--redirect-clients",
+        Arguments { .. } => "This command",
+    };
+    format!("{option} works only with Heliograph, which this cluster is not. Nothing changed.")
 }
 
 async fn start_topics(

@@ -15,7 +15,9 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
     CreateMirrorRequest, DeleteMirrorRequest, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    IncrementalAlterConfigsResponse, LeaseMirrorDrainRequest, PreviewMirrorStartRequest,
+    PreviewMirrorStopRequest, StartMirrorTopicsRequest, StartMirroringRequest,
+    StopMirrorTopicsRequest, StopMirroringRequest,
 };
 use protocol::reader::STRING_BYTES_MAX;
 use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
@@ -98,28 +100,69 @@ pub(crate) fn groups_note(access: &Access<'_>, mirror: &str) -> Option<String> {
     })
 }
 
-/// Checks the topics and patterns of a start. The controller checks each topic that the patterns
-/// match now, by its name.
-pub(crate) fn start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> Divided {
-    let (image, mirror) = (access.image(), &request.mirror_name);
-    let before = image.configs.settings(ResourceKind::Mirror, mirror);
-    let after = &image.with_patterns(mirror, &request.include_patterns, &request.exclude_patterns);
-    let checked = Change { access, mirror, before, after, named: BTreeSet::new() }.check();
-    let checked = checked.and_then(|()| check_redirect(access, mirror, request.redirect_clients));
-    let checked = checked.and_then(|()| check_writes(access, &request));
-    let checked = checked.and_then(|()| match config::forwards_writes(before) {
-        true => check_admin(access, OPENS_SOURCE),
-        false => Ok(()),
-    });
+/// Checks a start with our options.
+pub(crate) fn start(access: &Access<'_>, request: StartMirroringRequest) -> Divided {
+    let checked = check_start(access, &request);
     all_or_nothing(request.into(), checked)
 }
 
-/// Checks the topics that the patterns of a stop match.
-pub(crate) fn stop(access: &Access<'_>, request: StopMirrorTopicsRequest) -> Divided {
-    let mirror = &request.mirror_name;
-    let checked = check_stops(access, mirror, &request.patterns, TopicImage::is_opened_by_stop)
-        .and_then(|()| check_redirect(access, mirror, request.redirect_clients));
+/// Checks the start of KIP-1279.
+pub(crate) fn standard_start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> Divided {
+    let checked = check_start(access, &request.clone().into());
     all_or_nothing(request.into(), checked)
+}
+
+/// A preview needs the same rights as the start.
+pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequest) -> Divided {
+    let checked = check_start(access, &request.to_start());
+    all_or_nothing(request.into(), checked)
+}
+
+/// Checks a stop with our options.
+pub(crate) fn stop(access: &Access<'_>, request: StopMirroringRequest) -> Divided {
+    let checked = check_stop(access, &request);
+    all_or_nothing(request.into(), checked)
+}
+
+/// Checks the stop of KIP-1279.
+pub(crate) fn standard_stop(access: &Access<'_>, request: StopMirrorTopicsRequest) -> Divided {
+    let checked = check_stop(access, &request.clone().into());
+    all_or_nothing(request.into(), checked)
+}
+
+/// A preview needs the same rights as the stop.
+pub(crate) fn preview_stop(access: &Access<'_>, request: PreviewMirrorStopRequest) -> Divided {
+    let checked = check_stop(access, &request.to_stop());
+    all_or_nothing(request.into(), checked)
+}
+
+/// A drain needs the same rights as the stop that follows it.
+pub(crate) fn lease_drain(access: &Access<'_>, request: LeaseMirrorDrainRequest) -> Divided {
+    let checked = check_stop(access, &request.to_stop());
+    all_or_nothing(request.into(), checked)
+}
+
+/// Checks the topics and patterns of a start. The controller checks each topic that the patterns
+/// match now, by its name.
+fn check_start(access: &Access<'_>, request: &StartMirroringRequest) -> Result<(), Refusal> {
+    let image = access.image();
+    let mirror = &request.mirror_name;
+    let before = image.configs.settings(ResourceKind::Mirror, mirror);
+    let after = &image.with_patterns(mirror, &request.include_patterns, &request.exclude_patterns);
+    Change { access, mirror, before, after, named: BTreeSet::new() }.check()?;
+    check_redirect(access, mirror, request.redirect_clients)?;
+    check_writes(access, request)?;
+    if config::forwards_writes(before) {
+        check_admin(access, OPENS_SOURCE)?;
+    }
+    Ok(())
+}
+
+/// Checks the topics that the patterns of a stop match, and its redirect.
+fn check_stop(access: &Access<'_>, request: &StopMirroringRequest) -> Result<(), Refusal> {
+    let mirror = &request.mirror_name;
+    check_stop_patterns(access, mirror, &request.patterns, TopicImage::is_opened_by_stop)?;
+    check_redirect(access, mirror, request.redirect_clients)
 }
 
 /// Checks the deletion of a mirror whose topics may still wait for their ACLs.
@@ -216,7 +259,7 @@ impl Change<'_> {
         }
         let image = self.access.image();
         let excluded = &list(self.after, TOPICS_EXCLUDE) - &list(self.before, TOPICS_EXCLUDE);
-        check_stops(self.access, self.mirror, &Vec::from_iter(excluded), |topic| {
+        check_stop_patterns(self.access, self.mirror, &Vec::from_iter(excluded), |topic| {
             topic.is_read_only()
                 && image.mirrors.listing(self.mirror, &topic.name) != Some(Listing::Explicit)
         })
@@ -309,7 +352,7 @@ impl Change<'_> {
 }
 
 /// Whoever starts a topic may own its source, and so decides which records it gets.
-fn check_writes(access: &Access<'_>, request: &StartMirrorTopicsRequest) -> Result<(), Refusal> {
+fn check_writes(access: &Access<'_>, request: &StartMirroringRequest) -> Result<(), Refusal> {
     if access.allows_on_cluster(Operation::Alter) {
         return Ok(());
     }
@@ -364,7 +407,7 @@ fn check_redirect(access: &Access<'_>, mirror: &str, redirects: bool) -> Result<
 }
 
 /// Checks the right to stop each affected topic of a mirror that a pattern matches.
-fn check_stops(
+fn check_stop_patterns(
     access: &Access<'_>,
     mirror: &str,
     patterns: &[String],

@@ -1,13 +1,13 @@
-//! The bootstrap ports in a response to DescribeMirrors. Only each broker knows whether its own
-//! is open, and on which number.
+//! The bootstrap ports in the description of a mirror. Every broker is queried, because only it
+//! knows whether its own port is open, and on which number.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::api::Response;
 use protocol::ids::NodeId;
-use protocol::messages::describe_mirrors_response::{BrokerBootstrapPort, DescribedMirror};
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::describe_mirror_details_response::{BrokerBootstrapPort, DescribedMirror};
+use protocol::messages::{DescribeBootstrapPortRequest, DescribeBootstrapPortResponse};
 use tokio::time::{Instant, sleep};
 
 use crate::host::Host;
@@ -37,39 +37,29 @@ pub(super) async fn add(host: &Host, mirrors: &mut [DescribedMirror], with_addre
 }
 
 async fn query(host: &Host, node: NodeId, mirror: &str) -> BrokerBootstrapPort {
-    let request = DescribeMirrorsRequest {
-        mirror_names: vec![mirror.to_owned()],
-        led_here: true,
-        include_bootstrap_ports: true,
-        ..DescribeMirrorsRequest::default()
-    };
+    let request = DescribeBootstrapPortRequest { mirror: mirror.to_owned() };
     let link = host.peers.link(node, Plane::Data);
     let problem = match link.call(request.into(), BROKER_DEADLINE).await {
-        Ok(Response::DescribeMirrors(mut response)) => {
-            match response.mirrors.pop().and_then(|mut it| it.bootstrap_ports.pop()) {
-                Some(port) => return port,
-                None => "it is not open yet",
-            }
-        }
+        Ok(Response::DescribeBootstrapPort(response)) => match response.port {
+            Some(port) => return port,
+            None => "it is not open yet",
+        },
         Ok(_) | Err(_) => "the broker does not answer",
     };
     BrokerBootstrapPort { broker_id: node.0, address: None, problem: Some(problem.to_owned()) }
 }
 
-/// Describes only this broker's ports.
-pub(super) async fn here(broker: &Broker, mirrors: Vec<String>) -> DescribeMirrorsResponse {
-    let port = |mirror: &str| broker.bootstrap_ports.lock().get(mirror).cloned();
-    let (mut response, end) = (DescribeMirrorsResponse::default(), Instant::now() + OPEN_DEADLINE);
-    for mirror_name in mirrors {
-        while port(&mirror_name).is_none() && Instant::now() < end {
-            sleep(OPEN_PAUSE).await;
+/// Handles a DescribeBootstrapPort request.
+pub async fn here(
+    broker: &Broker,
+    request: &DescribeBootstrapPortRequest,
+) -> DescribeBootstrapPortResponse {
+    let until = Instant::now() + OPEN_DEADLINE;
+    loop {
+        let port = broker.bootstrap_ports.lock().get(request.mirror.as_str()).cloned();
+        if port.is_some() || Instant::now() >= until {
+            return DescribeBootstrapPortResponse { error_code: 0, port };
         }
-        let bootstrap_ports = Vec::from_iter(port(&mirror_name));
-        response.mirrors.push(DescribedMirror {
-            mirror_name,
-            bootstrap_ports,
-            ..Default::default()
-        });
+        sleep(OPEN_PAUSE).await;
     }
-    response
 }

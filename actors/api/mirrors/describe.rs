@@ -1,9 +1,8 @@
-//! DescribeMirrors: any broker describes all partitions. It queries partition leaders for states
-//! and offsets, the mirror coordinators for what no leader knows, and each mirror's own
-//! coordinator for problems of the whole mirror. A partition without a leader keeps its row.
-//! Brokers send each other the same request, with a field that limits the response to what the
-//! receiver knows itself. Clients that send none of our tags query every broker, and get each
-//! partition from exactly one.
+//! Collects the rows that describe mirrors. A broker queries partition leaders for states and
+//! offsets, the mirror coordinators for what no leader knows, and each mirror's own coordinator
+//! for problems of the whole mirror. A partition without a leader keeps its row. Brokers send each
+//! other DescribeMirrorDetails, with a field that limits the response to what the receiver knows
+//! itself.
 
 mod rows;
 
@@ -17,10 +16,10 @@ use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
 use protocol::error_code::MirrorErrorCode;
 use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic, MirrorSync,
 };
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::{DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse};
 use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
@@ -69,17 +68,13 @@ impl Overview {
     }
 }
 
-/// Handles a DescribeMirrors request.
+/// Describes the mirrors that a request names. It checks no rights.
 pub async fn describe(
     broker: &Arc<Broker>,
-    request: DescribeMirrorsRequest,
-) -> DescribeMirrorsResponse {
+    request: DescribeMirrorDetailsRequest,
+) -> DescribeMirrorDetailsResponse {
     let image = broker.host.image();
-    let named: BTreeSet<String> = if request.mirror_names.is_empty() {
-        image.mirror_names().map(|name| name.to_string()).collect()
-    } else {
-        request.mirror_names.iter().cloned().collect()
-    };
+    let named: BTreeSet<String> = request.mirror_names.iter().cloned().collect();
     let (known, unknown): (Vec<String>, Vec<String>) =
         named.into_iter().partition(|name| image.mirror_exists(name));
     let (mut rows, overviews) = if request.led_here {
@@ -89,8 +84,6 @@ pub async fn describe(
         let coordinated = known.iter().filter(coordinates);
         source_ends::refresh(broker, &image, &known, request.only_protection).await;
         (led_here(broker, &image, &known).await, overviews_here(broker, &image, coordinated))
-    } else if !request.whole_cluster {
-        (own_share(broker, &image, &known).await, Overviews::new())
     } else {
         let (rows, mut overviews) = query_brokers(broker, &image, &known, &request).await;
         // If a mirror's coordinator is down, report the problems that this broker knows of.
@@ -101,12 +94,12 @@ pub async fn describe(
     };
     write_gaps::add(broker, &image, &request.write_gap_topics, &mut rows).await;
     let missing = unknown.into_iter().map(|mirror_name| DescribedMirror {
-        error_code: if request.whole_cluster { MirrorErrorCode::UnknownMirror.code() } else { 0 },
+        error_code: MirrorErrorCode::UnknownMirror.code(),
         mirror_name,
         ..DescribedMirror::default()
     });
     let mirrors = nested(&known, rows, overviews).into_iter().chain(missing).collect();
-    DescribeMirrorsResponse { mirrors, ..DescribeMirrorsResponse::default() }
+    DescribeMirrorDetailsResponse { mirrors, ..DescribeMirrorDetailsResponse::default() }
 }
 
 /// This node's overviews of mirrors. Mirrors that it knows nothing about are left out.
@@ -319,12 +312,17 @@ pub fn should_copy(state: MirroringState) -> bool {
 }
 
 /// The partitions that this broker leads. The lowest live broker adds those without a leader.
-async fn own_share(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[String]) -> Rows {
+/// As in KIP-1279, an unknown mirror is described like an empty one.
+pub(super) async fn own_share(broker: &Arc<Broker>, names: Vec<String>) -> Vec<DescribedMirror> {
+    let image = broker.host.image();
     let me = broker.host.node_id();
     let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
-    source_ends::refresh(broker, image, mirrors, false).await;
-    let rows = led_here(broker, image, mirrors).await;
-    complete(broker, image, mirrors, rows, |leader| leader.or(lowest) == Some(me)).await
+    let known = Vec::from_iter(names.iter().filter(|name| image.mirror_exists(name)).cloned());
+    source_ends::refresh(broker, &image, &known, false).await;
+    let rows = led_here(broker, &image, &known).await;
+    let rows =
+        complete(broker, &image, &known, rows, |leader| leader.or(lowest) == Some(me)).await;
+    nested(&names, rows, Overviews::new())
 }
 
 /// Collects what the leaders of all partitions and the mirrors' coordinators know.
@@ -332,7 +330,7 @@ async fn query_brokers(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    options: &DescribeMirrorsRequest,
+    options: &DescribeMirrorDetailsRequest,
 ) -> (Rows, Overviews) {
     let leaders = mirrors
         .iter()
@@ -356,7 +354,7 @@ async fn query_broker(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    options: &DescribeMirrorsRequest,
+    options: &DescribeMirrorDetailsRequest,
     node: NodeId,
 ) -> (Rows, Overviews) {
     if node == broker.host.node_id() {
@@ -364,12 +362,12 @@ async fn query_broker(
         // The caller adds this node's overviews of mirrors that have none.
         return (led_here(broker, image, mirrors).await, Overviews::new());
     }
-    let request = DescribeMirrorsRequest {
+    let request = DescribeMirrorDetailsRequest {
         mirror_names: mirrors.to_vec(),
         led_here: true,
         write_gap_topics: options.write_gap_topics.clone(),
         only_protection: options.only_protection,
-        ..DescribeMirrorsRequest::default()
+        ..DescribeMirrorDetailsRequest::default()
     };
     let leads = |image: &MetadataImage| {
         mirrors.iter().any(|mirror| {
@@ -379,7 +377,7 @@ async fn query_broker(
     };
     let request = Request::from(request);
     match leader_client::call(&broker.host, node, request, LEADER_DEADLINE, leads).await {
-        Ok(Response::DescribeMirrors(response)) => flat(*response),
+        Ok(Response::DescribeMirrorDetails(response)) => flat(response),
         Ok(other) => {
             tracing::error!(%node, key = ?other.api_key(), "an unexpected response type");
             (Rows::new(), Overviews::new())
@@ -465,7 +463,7 @@ fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
     row.state != MirroringState::Unknown.name() && row.state != MirroringState::Stopped.name()
 }
 
-fn flat(response: DescribeMirrorsResponse) -> (Rows, Overviews) {
+fn flat(response: DescribeMirrorDetailsResponse) -> (Rows, Overviews) {
     let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
     for mirror in response.mirrors {
         let topics = TopicNotes::of(&mirror.topics);

@@ -1,42 +1,66 @@
-//! StopMirrorTopics with a DrainLeaseMs, which every live broker gets. The controller takes no
-//! part, so a lease outlasts its election.
+//! LeaseMirrorDrain: the broker that gets the request passes the lease on to every live broker.
+//! The controller takes no part, so a lease survives the election of a new one.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::messages::{
-    LeaseMirrorDrainRequest, LeaseMirrorDrainResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse,
+    ApplyDrainLeaseRequest, ApplyDrainLeaseResponse, LeaseMirrorDrainRequest,
+    LeaseMirrorDrainResponse,
 };
 use raft::MetadataImage;
 
 use crate::host::Host;
 use crate::host::peers::Plane;
+use crate::request::context::RequestContext;
 
 /// Short, because a silent broker must not delay the next renewal for the others.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Leases the topics that the request would stop, unless that would fail for one of them.
-pub(super) async fn everywhere(
-    host: &Host,
-    request: &StopMirrorTopicsRequest,
-) -> StopMirrorTopicsResponse {
+/// Whether a request begins or ends a drain, or changes what it does to the bootstrap port. Only
+/// such requests are audited, because a drain renews its lease every second.
+pub fn is_change(context: &RequestContext, request: &LeaseMirrorDrainRequest) -> bool {
+    let host = &context.broker.host;
     let image = host.image();
-    let response = match image.decide_stop_mirror_topics(request) {
-        Ok(decision) => decision.response,
-        Err(error) => StopMirrorTopicsResponse {
+    let response = select_topics(&image, request);
+    let requested = (request.lease_ms > 0).then_some(request.closes_port);
+    let mut topics = response.topics.iter().filter_map(|topic| image.topics.by_name(&topic.name));
+    is_granted(&response) && topics.any(|topic| host.drains.closes_port(topic.id) != requested)
+}
+
+/// The topics of a request, each with the result that its stop would have.
+fn select_topics(
+    image: &MetadataImage,
+    request: &LeaseMirrorDrainRequest,
+) -> LeaseMirrorDrainResponse {
+    match image.preview_mirror_stop(&request.to_stop().into_preview()) {
+        Ok(preview) => LeaseMirrorDrainResponse { topics: preview.topics, ..Default::default() },
+        Err(error) => LeaseMirrorDrainResponse {
             error_code: error.code(),
             error_message: Some(error.to_string()),
-            ..StopMirrorTopicsResponse::default()
+            ..LeaseMirrorDrainResponse::default()
         },
-    };
-    if response.topics.is_empty() || response.topics.iter().any(|topic| topic.error_code != 0) {
+    }
+}
+
+fn is_granted(response: &LeaseMirrorDrainResponse) -> bool {
+    !response.topics.is_empty() && response.topics.iter().all(|topic| topic.error_code == 0)
+}
+
+/// Handles a LeaseMirrorDrain request.
+pub async fn everywhere(
+    host: &Host,
+    request: &LeaseMirrorDrainRequest,
+) -> LeaseMirrorDrainResponse {
+    let image = host.image();
+    let response = select_topics(&image, request);
+    if !is_granted(&response) {
         return response;
     }
-    let lease = &LeaseMirrorDrainRequest {
+    let lease = &ApplyDrainLeaseRequest {
         topics: response.topics.iter().map(|topic| topic.name.clone()).collect(),
-        lease_ms: request.drain_lease_ms,
-        closes_port: request.redirect_clients,
+        lease_ms: request.lease_ms,
+        closes_port: request.closes_port,
         hold_writes: request.hold_writes,
         image_version: host.image_version().cast_signed(),
     };
@@ -51,11 +75,12 @@ pub(super) async fn everywhere(
     response
 }
 
-/// Handles a LeaseMirrorDrain request.
-pub async fn here(host: &Host, request: &LeaseMirrorDrainRequest) -> LeaseMirrorDrainResponse {
+/// Handles an ApplyDrainLease request.
+pub async fn here(host: &Host, request: &ApplyDrainLeaseRequest) -> ApplyDrainLeaseResponse {
     let duration = Duration::from_millis(u64::try_from(request.lease_ms).unwrap_or(0));
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;
+    // A lease ends only once this broker knows of the stop that has followed the drain.
     if !duration.is_zero() || host.wait_for_image(DEADLINE, has_caught_up).await {
         let image = host.image();
         let topics = request.topics.iter().filter_map(|name| {
@@ -65,5 +90,5 @@ pub async fn here(host: &Host, request: &LeaseMirrorDrainRequest) -> LeaseMirror
         });
         host.drains.lease(topics, duration, request.hold_writes);
     }
-    LeaseMirrorDrainResponse::default()
+    ApplyDrainLeaseResponse::default()
 }

@@ -1,5 +1,5 @@
-//! Adds to a mirror's description its one state and, on request, whether applications could fail
-//! over. The rules are in `mirror::protection` and `mirror::readiness`.
+//! Finds a mirror's one state and, for CheckMirror, whether applications could fail over. The
+//! rules are in `mirror::protection` and `mirror::readiness`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +12,16 @@ use mirror::readiness::{
 };
 use mirror::watermarks::OFFSETS_WAIT;
 use protocol::ids::PartitionIndex;
-use protocol::messages::RecordMirrorStatusRequest;
-use protocol::messages::describe_mirrors_response::DescribedMirror;
+use protocol::messages::describe_mirror_details_response::DescribedMirror;
+use protocol::messages::{
+    CheckMirrorRequest, CheckMirrorResponse, DescribeMirrorDetailsRequest,
+    RecordMirrorStatusRequest,
+};
 use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MirrorDesired, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::describe::describe;
 use super::source_check::TIMEOUT_MAX;
 use super::topic_notes::UNCOPIED_SETTINGS;
 use crate::host::Host;
@@ -38,30 +42,35 @@ const TOPIC_PROBLEMS_MAX: usize = 5;
 
 const ONLY_HERE: &str = "topics here are in no mirror, so their writes are not forwarded";
 
-/// Completes a description of the whole cluster. Without a `timeout` nothing is checked.
-pub(super) async fn add(
-    context: &RequestContext,
-    described: &mut DescribedMirror,
-    timeout: Option<Duration>,
-) {
-    let (host, mirror) = (&context.broker.host, &described.mirror_name);
-    described.protection = json(&protection(host, described));
-    let fresh = match timeout {
-        None => return,
-        Some(Duration::ZERO) => None,
-        Some(timeout) => Some(Box::pin(compare(context, mirror, timeout.min(TIMEOUT_MAX))).await),
+/// Handles a CheckMirror request.
+pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> CheckMirrorResponse {
+    let mirror = &request.mirror_name;
+    let query = DescribeMirrorDetailsRequest {
+        mirror_names: vec![mirror.clone()],
+        only_protection: true,
+        ..Default::default()
     };
-    let mut readiness = readiness(host, described, fresh);
+    let described = describe(&context.broker, query).await.mirrors.pop();
+    let described = described.expect("each requested mirror has an entry");
+    if described.error_code != 0 {
+        return CheckMirrorResponse { error_code: described.error_code, ..Default::default() };
+    }
+    let timeout = Duration::from_millis(request.timeout_ms.try_into().unwrap_or(0));
+    let fresh = if timeout.is_zero() {
+        None
+    } else {
+        Some(Box::pin(compare(context, mirror, timeout.min(TIMEOUT_MAX))).await)
+    };
+    let mut readiness = readiness(&context.broker.host, &described, fresh);
     let access = context.access();
-    readiness.findings.iter_mut().for_each(|finding| hide_names(&access, mirror, finding));
-    described.readiness = json(&readiness);
+    for finding in &mut readiness.findings {
+        hide_names(&access, mirror, finding);
+    }
+    readiness.into_wire()
 }
 
-fn json(value: &impl serde::Serialize) -> bytes::Bytes {
-    serde_json::to_vec(value).expect("these types have no maps").into()
-}
-
-fn protection(host: &Host, described: &DescribedMirror) -> Protection {
+/// The state of a mirror, from a description of all its partitions.
+pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection {
     let (image, mirror) = (host.image(), &described.mirror_name);
     let excluded = comparison::patterns(&image, mirror, "mirror.topics.exclude");
     let mut partitions = Vec::new();
@@ -174,7 +183,8 @@ async fn compare(
         stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
     });
     if !is_stored {
-        let (mirror, comparison) = (mirror.to_owned(), json(&fresh));
+        let mirror = mirror.to_owned();
+        let comparison = serde_json::to_vec(&fresh).expect("a comparison has no maps").into();
         let status = RecordMirrorStatusRequest { mirror, comparison, ..Default::default() };
         watch::record(host, status).await;
     }

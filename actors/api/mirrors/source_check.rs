@@ -1,12 +1,12 @@
-//! DescribeMirrors with a SourceCheck. The mirror's coordinator runs it, because only that broker
-//! copies offsets and remembers the source's topics.
+//! CheckMirrorSource. The mirror's coordinator runs the check, because only that broker copies
+//! offsets and remembers the source's topics.
 
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::SourceStatus;
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::SourceStatus;
+use protocol::messages::{CheckMirrorSourceRequest, CheckMirrorSourceResponse};
 use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
 use tokio::time::Instant;
@@ -23,24 +23,27 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Time for the coordinator's response to arrive after the check has timed out there.
 const FORWARDING_SLACK: Duration = Duration::from_millis(100);
 
-/// Checks the source of the one mirror that the request names.
-pub async fn check(context: &RequestContext, request: DescribeMirrorsRequest) -> SourceStatus {
+/// Handles a CheckMirrorSource request.
+pub async fn check(
+    context: &RequestContext,
+    request: CheckMirrorSourceRequest,
+) -> CheckMirrorSourceResponse {
     let failed = |error| SourceStatus { errors: vec![error], ..SourceStatus::default() };
-    try_check(context, request).await.unwrap_or_else(failed)
+    let source = Box::pin(try_check(context, request)).await.unwrap_or_else(failed);
+    CheckMirrorSourceResponse { source, ..CheckMirrorSourceResponse::default() }
 }
 
 async fn try_check(
     context: &RequestContext,
-    request: DescribeMirrorsRequest,
+    request: CheckMirrorSourceRequest,
 ) -> Result<SourceStatus, String> {
     let is_forwarded = context.peer.is_some() || context.is_from_node();
     if !is_forwarded && !context.administers_mirrors() {
         return Err("mirrors are not administered over this listener".to_owned());
     }
-    let [name] = &request.mirror_names[..] else {
-        return Err("a check of the source must name one mirror".to_owned());
-    };
-    let (host, check) = (&context.broker.host, &request.source_check);
+    let host = &context.broker.host;
+    let name = &request.mirror_name;
+    let check = &request.source_check;
     // As part of a stop it commits offsets, and shows what else the mirror's login sees.
     let only_describes = (check.only_below_min_isr || check.except_mirrored_back)
         && check.patterns.is_empty()
@@ -51,12 +54,13 @@ async fn try_check(
     let timeout = Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX);
     let until = Instant::now() + timeout;
     let coordinator = mirror_coordinator(&host.image(), name);
-    if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.led_here) {
-        let forwarded = DescribeMirrorsRequest { led_here: true, ..request.clone() };
+    if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.is_relayed) {
+        let forwarded = CheckMirrorSourceRequest { is_relayed: true, ..request.clone() };
         let leads = |image: &MetadataImage| mirror_coordinator(image, name) == coordinator;
         let deadline = timeout + FORWARDING_SLACK;
         let response = leader_client::call(host, node, forwarded.into(), deadline, leads).await;
-        let response = DescribeMirrorsResponse::try_from(response.map_err(|it| it.to_string())?);
+        let response =
+            CheckMirrorSourceResponse::try_from(response.map_err(|error| error.to_string())?);
         return Ok(response.map_err(|error| error.to_string())?.source);
     }
     let not_running = || format!("the mirror is not running on broker {}", host.node_id());
@@ -97,8 +101,8 @@ mod tests {
         let client =
             RequestContext::of_client(node, ListenerPurpose::InterBroker, "L".into(), host);
         let broker = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
-        for (context, error) in [(client, "not administered"), (broker, "must name one mirror")] {
-            let status = check(&context, DescribeMirrorsRequest::default()).await;
+        for (context, error) in [(client, "not administered"), (broker, "is not running")] {
+            let status = check(&context, CheckMirrorSourceRequest::default()).await.source;
             assert!(status.errors[0].contains(error), "{:?}", status.errors);
         }
     }

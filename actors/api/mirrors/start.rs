@@ -1,5 +1,5 @@
-//! StartMirrorTopics. The broker that gets the request looks up names and patterns on the source,
-//! with the configs of new topics; the controller does the rest.
+//! Starts mirror topics, and previews that. The broker that gets the request looks up names and
+//! patterns on the source, with the configs of new topics; the controller does the rest.
 //!
 //! If all topics have an id and a partition count, the client has resolved the request, as
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
@@ -18,13 +18,17 @@ use protocol::api::Request;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::TopicName;
 use protocol::messages::forward_request::TopicConfigs;
+use protocol::messages::preview_mirror_start_response::StartPreview;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
-use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
+use protocol::messages::{
+    PreviewMirrorStartRequest, PreviewMirrorStartResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StartMirroringRequest, StartMirroringResponse,
+};
 use raft::{MetadataImage, MirrorDesired};
 use tokio::time::Instant;
 
-use self::position::StartRanges;
+use self::position::{Sizes, StartRanges};
 use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
@@ -55,13 +59,16 @@ impl StartError {
         StartError { code: code.code(), message: message.into() }
     }
 
-    fn result(self, name: String) -> MirrorTopicResult {
-        MirrorTopicResult {
-            name,
-            error_code: self.code,
-            error_message: Some(self.message),
-            ..MirrorTopicResult::default()
+    /// Fails if the controller has refused the whole request.
+    fn check(code: i16, message: Option<String>) -> Result<(), StartError> {
+        match code {
+            0 => Ok(()),
+            _ => Err(StartError { code, message: message.unwrap_or_default() }),
         }
+    }
+
+    fn result(self, name: String) -> MirrorTopicResult {
+        MirrorTopicResult { name, error_code: self.code, error_message: Some(self.message) }
     }
 }
 
@@ -74,76 +81,77 @@ impl From<Error> for StartError {
 /// The request for the controller, and the topics refused before.
 #[derive(Debug)]
 struct Prepared {
-    request: StartMirrorTopicsRequest,
+    request: StartMirroringRequest,
     settings: StartSettings,
     refused: Vec<MirrorTopicResult>,
 }
 
+/// Whether the controller starts the topics, or only says whether it would.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Start,
+    Preview,
+}
+
 /// Handles a StartMirrorTopics request.
-pub async fn start(
+pub async fn standard(
     context: &RequestContext,
     request: StartMirrorTopicsRequest,
 ) -> StartMirrorTopicsResponse {
     let mirror_name = request.mirror_name.clone();
-    match run(context, request).await {
-        Ok(response) => response,
-        Err(refusal) => StartMirrorTopicsResponse {
-            error_code: refusal.code,
-            error_message: Some(refusal.message),
-            mirror_name,
-            ..StartMirrorTopicsResponse::default()
+    let StartMirroringResponse { throttle_time_ms, error_code, error_message, topics } =
+        start(context, request.into()).await;
+    StartMirrorTopicsResponse { throttle_time_ms, error_code, error_message, mirror_name, topics }
+}
+
+/// Handles a StartMirroring request.
+pub async fn start(
+    context: &RequestContext,
+    request: StartMirroringRequest,
+) -> StartMirroringResponse {
+    match Box::pin(try_start(context, request)).await {
+        Ok(topics) => StartMirroringResponse { topics, ..Default::default() },
+        Err(error) => StartMirroringResponse {
+            error_code: error.code,
+            error_message: Some(error.message),
+            ..Default::default()
         },
     }
 }
 
-async fn run(
+/// Handles a PreviewMirrorStart request.
+pub async fn preview(
     context: &RequestContext,
-    request: StartMirrorTopicsRequest,
-) -> Result<StartMirrorTopicsResponse, StartError> {
-    let (mirror, validate_only) = (request.mirror_name.clone(), request.validate_only);
+    request: &PreviewMirrorStartRequest,
+) -> PreviewMirrorStartResponse {
+    match Box::pin(try_preview(context, request)).await {
+        Ok(topics) => PreviewMirrorStartResponse { topics, ..Default::default() },
+        Err(error) => PreviewMirrorStartResponse {
+            error_code: error.code,
+            error_message: Some(error.message),
+            ..Default::default()
+        },
+    }
+}
+
+async fn try_start(
+    context: &RequestContext,
+    request: StartMirroringRequest,
+) -> Result<Vec<MirrorTopicResult>, StartError> {
+    let mirror = request.mirror_name.clone();
     let discard = request.discard_local_records && !request.keep_local_records;
-    let mut prepared = prepare(context, request).await?;
-    prepared.refuse_invalid_states(context).await;
-    prepared.refuse_loops(context).await;
-    let ranges = StartRanges::find(context, &mut prepared.request, &prepared.settings.compacted);
-    let ranges = Box::pin(ranges).await?;
-    let requested = prepared.request.topics.iter().map(|topic| &topic.topic_name);
+    let Prepared { mut request, settings, refused } = prepare(context, request).await?;
+    let ranges =
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
+    request.copy_starts = ranges.copy_starts();
+    let requested = request.topics.iter().map(|topic| &topic.topic_name);
     let mut to_retry = retry::already_active(context, &mirror, requested);
-    let configs = std::mem::take(&mut prepared.settings.configs).into_iter();
-    let mut configs: BTreeMap<String, TopicConfigs> =
-        configs.map(|configs| (configs.topic.clone(), configs)).collect();
-    let mut response = StartMirrorTopicsResponse {
-        mirror_name: mirror.clone(),
-        ..StartMirrorTopicsResponse::default()
-    };
-    let redirects = prepared.request.redirect_clients && prepared.refused.is_empty();
-    let all_succeeded = |topics: &[MirrorTopicResult]| topics.iter().all(|it| it.error_code == 0);
-    let mut parts = parts(prepared.request, &context.broker.host.image()).into_iter();
-    while let Some(mut part) = parts.next() {
-        // Clients move with the last part, if no topic has failed.
-        part.redirect_clients = redirects && parts.len() == 0 && all_succeeded(&response.topics);
-        let names: Vec<String> = part.topics.iter().map(|t| t.topic_name.clone()).collect();
-        let configs = names.iter().filter_map(|name| configs.remove(name)).collect();
-        match forward(context, part, configs).await {
-            Ok(decided) => response.topics.extend(decided.topics),
-            // Nothing was started, so the whole request fails.
-            Err(refusal) if response.topics.is_empty() => return Err(refusal),
-            Err(refusal) => {
-                response.topics.extend(names.into_iter().map(|name| refusal.clone().result(name)));
-            }
-        }
-    }
-    prepared.settings.warn(&mut response.topics);
-    ranges.report(&mut response.topics);
-    if validate_only {
-        truncations::add(context, &mirror, &mut response.topics).await;
-        Box::pin(rewinds::add(context, &mirror, &mut response.topics)).await;
-        response.topics.extend(prepared.refused);
-        return Ok(response);
-    }
-    let done = response.topics.iter().filter(|topic| topic.error_code == 0);
+    let redirects = request.redirect_clients;
+    let mut results = submit(context, request, settings, Purpose::Start).await?;
+    ranges.add_notes(&mut results);
+    let done = results.iter().filter(|topic| topic.error_code == 0);
     let started: BTreeSet<String> = done.map(|topic| topic.name.clone()).collect();
-    let turns_port = redirects && !started.is_empty() && all_succeeded(&response.topics);
+    let turns_port = redirects && !started.is_empty() && all_succeeded(&results);
     admin::wait_until_seen(&context.broker.host, |image| {
         !(turns_port && image.mirrors.port_leads_here(&mirror))
             && started.iter().all(|name| {
@@ -155,30 +163,92 @@ async fn run(
     // The controller may have refused some, for lack of a right.
     to_retry.retain(|name| started.contains(name));
     retry::everywhere(context, to_retry, discard).await;
-    response.topics.extend(prepared.refused);
-    Ok(response)
+    results.extend(refused);
+    Ok(results)
+}
+
+async fn try_preview(
+    context: &RequestContext,
+    preview: &PreviewMirrorStartRequest,
+) -> Result<Vec<StartPreview>, StartError> {
+    let Prepared { mut request, settings, refused } = prepare(context, preview.to_start()).await?;
+    let sizes = if preview.estimate_sizes { Sizes::Estimate } else { Sizes::Skip };
+    let ranges =
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, sizes)).await?;
+    request.copy_starts = ranges.copy_starts();
+    let mut results = submit(context, request, settings, Purpose::Preview).await?;
+    ranges.add_notes(&mut results);
+    let mut topics = Vec::from_iter(results.into_iter().map(StartPreview::from));
+    ranges.add_sizes(&mut topics);
+    truncations::add(context, &preview.mirror_name, &mut topics).await;
+    Box::pin(rewinds::add(context, &preview.mirror_name, &mut topics)).await;
+    topics.extend(refused.into_iter().map(StartPreview::from));
+    Ok(topics)
+}
+
+/// Has the controller decide on the topics, in parts of a limited size.
+async fn submit(
+    context: &RequestContext,
+    request: StartMirroringRequest,
+    mut settings: StartSettings,
+    purpose: Purpose,
+) -> Result<Vec<MirrorTopicResult>, StartError> {
+    let mut configs: BTreeMap<String, TopicConfigs> =
+        settings.configs.drain(..).map(|configs| (configs.topic.clone(), configs)).collect();
+    let mut results = Vec::new();
+    let mut parts = parts(request, &context.broker.host.image()).into_iter();
+    while let Some(mut part) = parts.next() {
+        // Clients move with the last part, if no topic has failed.
+        part.redirect_clients &= parts.len() == 0 && all_succeeded(&results);
+        let names = Vec::from_iter(part.topics.iter().map(|topic| topic.topic_name.clone()));
+        let configs = names.iter().filter_map(|name| configs.remove(name)).collect();
+        match forward(context, part, configs, purpose).await {
+            Ok(decided) => results.extend(decided),
+            // Nothing was started, so the whole request fails.
+            Err(refusal) if results.is_empty() => return Err(refusal),
+            Err(refusal) => {
+                results.extend(names.into_iter().map(|name| refusal.clone().result(name)));
+            }
+        }
+    }
+    settings.warn(&mut results);
+    Ok(results)
+}
+
+fn all_succeeded(results: &[MirrorTopicResult]) -> bool {
+    results.iter().all(|result| result.error_code == 0)
 }
 
 async fn forward(
     context: &RequestContext,
-    request: StartMirrorTopicsRequest,
+    part: StartMirroringRequest,
     topic_configs: Vec<TopicConfigs>,
-) -> Result<StartMirrorTopicsResponse, StartError> {
+    purpose: Purpose,
+) -> Result<Vec<MirrorTopicResult>, StartError> {
     let forwarding = Forwarding { topic_configs, ..context.forwarding() };
-    let request = Request::from(request);
-    let decided = controller_client::forward(&context.broker.host, forwarding, &request).await?;
-    let decided: StartMirrorTopicsResponse = typed(decided)?;
-    if decided.error_code == 0 {
-        return Ok(decided);
+    let request = match purpose {
+        Purpose::Start => Request::from(part),
+        Purpose::Preview => Request::from(part.into_preview()),
+    };
+    let response = controller_client::forward(&context.broker.host, forwarding, &request).await?;
+    match purpose {
+        Purpose::Start => {
+            let response: StartMirroringResponse = typed(response)?;
+            StartError::check(response.error_code, response.error_message)?;
+            Ok(response.topics)
+        }
+        Purpose::Preview => {
+            let response: PreviewMirrorStartResponse = typed(response)?;
+            StartError::check(response.error_code, response.error_message)?;
+            Ok(response.topics.into_iter().map(Into::into).collect())
+        }
     }
-    let message = decided.error_message.unwrap_or_default();
-    Err(StartError { code: decided.error_code, message })
 }
 
-/// Looks up on the source what the client did not resolve.
+/// Looks up on the source what the client did not resolve, and refuses what cannot start.
 async fn prepare(
     context: &RequestContext,
-    mut request: StartMirrorTopicsRequest,
+    mut request: StartMirroringRequest,
 ) -> Result<Prepared, StartError> {
     let image = context.broker.host.image();
     let patterns = patterns(&image, &request)?;
@@ -205,7 +275,12 @@ async fn prepare(
     let unreadable: BTreeSet<&str> = settings.refused.iter().map(|one| &*one.name).collect();
     request.topics.retain(|topic| !unreadable.contains(&*topic.topic_name));
     refused.append(&mut settings.refused);
-    Ok(Prepared { request, settings, refused })
+    let mut prepared = Prepared { request, settings, refused };
+    prepared.refuse_invalid_states(context).await;
+    prepared.refuse_loops(context).await;
+    // Clients move only if every topic starts.
+    prepared.request.redirect_clients &= prepared.refused.is_empty();
+    Ok(prepared)
 }
 
 fn is_resolved(topic: &StartMirrorTopic) -> bool {
@@ -230,7 +305,7 @@ async fn handle(context: &RequestContext, mirror: &str) -> Result<MirrorHandle, 
 /// The request's patterns, without what the mirror excludes once they are stored.
 fn patterns(
     image: &MetadataImage,
-    request: &StartMirrorTopicsRequest,
+    request: &StartMirroringRequest,
 ) -> Result<TopicPatterns, StartError> {
     let (include, exclude) = (&request.include_patterns, &request.exclude_patterns);
     let config = image
@@ -414,12 +489,12 @@ mod tests {
         image
     }
 
-    fn request(include: &[&str], exclude: &[&str]) -> StartMirrorTopicsRequest {
-        StartMirrorTopicsRequest {
+    fn request(include: &[&str], exclude: &[&str]) -> StartMirroringRequest {
+        StartMirroringRequest {
             mirror_name: "m".to_owned(),
             include_patterns: include.iter().map(|p| (*p).to_owned()).collect(),
             exclude_patterns: exclude.iter().map(|p| (*p).to_owned()).collect(),
-            ..StartMirrorTopicsRequest::default()
+            ..StartMirroringRequest::default()
         }
     }
 

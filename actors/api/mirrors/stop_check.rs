@@ -1,6 +1,6 @@
-//! DescribeMirrors with a StopCheck: what a stop removes here, or has removed. The leaders count
-//! that. If they find aborted transactions, they then search their logs for commits of the same
-//! ones. Changes nothing, and never contacts the source.
+//! CountStopRemovals: what a stop removes here, or has removed. The leaders count that. If they
+//! find aborted transactions, they then search their logs for commits of the same ones. Changes
+//! nothing, and never contacts the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,12 +8,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::removal::{AbortedPart, Certainty};
 use protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition};
-use protocol::messages::describe_mirrors_request::{SoughtTransaction, StopCheck};
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
-use raft::acl::{Operation, ResourceType};
+use protocol::messages::scan_mirror_logs_request::SoughtTransaction;
+use protocol::messages::{
+    CountStopRemovalsRequest, CountStopRemovalsResponse, ScanMirrorLogsRequest,
+    ScanMirrorLogsResponse,
+};
 use raft::{MetadataImage, MirrorRole};
 use tokio::time::Instant;
 
@@ -21,7 +23,6 @@ use super::describe;
 use crate::host::leader_client;
 use crate::partition::mirror::removal::MirrorLog;
 use crate::request::broker::Broker;
-use crate::request::context::RequestContext;
 
 /// How long a leader reads its logs for one request.
 const READ_TIME: Duration = Duration::from_secs(2);
@@ -33,35 +34,32 @@ const LEADER_DEADLINE: Duration = Duration::from_secs(5);
 /// other records may be older, and the producer's clock ahead of the source's.
 const SEARCH_MARGIN_MS: i64 = 5_000;
 
-/// Runs the check for the one mirror that the request names.
-pub async fn check(context: &RequestContext, request: DescribeMirrorsRequest) -> StopRemovals {
-    let failed = |error| StopRemovals { errors: vec![error], ..StopRemovals::default() };
-    let [mirror] = &request.mirror_names[..] else {
-        return failed("a check of a stop must name one mirror".to_owned());
-    };
-    // It reads logs, which is too much work for everybody who may describe.
-    let access = context.access().check(Operation::Alter, ResourceType::ClusterMirror, mirror);
-    if let Err(denial) = access {
-        return failed(denial.to_string());
-    }
-    let broker = &context.broker;
-    if request.led_here {
-        return here(broker, mirror, request.stop_check).await;
-    }
-    let count = StopCheck { topics: request.stop_check.topics, transactions: Vec::new() };
-    let mut removals = query_leaders(broker, mirror, count).await;
+/// Handles a CountStopRemovals request.
+pub async fn count(
+    broker: &Broker,
+    request: CountStopRemovalsRequest,
+) -> CountStopRemovalsResponse {
+    let CountStopRemovalsRequest { mirror_name: mirror, topic_names: topics } = request;
+    let count = ScanMirrorLogsRequest { mirror: mirror.clone(), topics, transactions: Vec::new() };
+    let mut removals = query_leaders(broker, count).await;
     let transactions: Vec<_> = removals.partitions.iter().flat_map(sought).collect();
     if !transactions.is_empty() {
         // A transaction may also be committed in a topic that is not stopped with these.
         let image = broker.host.image();
-        let topics = image.mirror_topics(mirror).map(|topic| topic.name.to_string()).collect();
-        let found = query_leaders(broker, mirror, StopCheck { topics, transactions }).await;
+        let topics = image.mirror_topics(&mirror).map(|topic| topic.name.to_string()).collect();
+        let found =
+            query_leaders(broker, ScanMirrorLogsRequest { mirror, topics, transactions }).await;
         removals.torn_transactions = found.torn_transactions;
         removals.errors.extend(found.errors);
     }
     removals.errors.sort_unstable();
     removals.errors.dedup();
-    removals
+    CountStopRemovalsResponse { removals, ..CountStopRemovalsResponse::default() }
+}
+
+/// Handles a ScanMirrorLogs request.
+pub async fn scan(broker: &Broker, request: ScanMirrorLogsRequest) -> ScanMirrorLogsResponse {
+    ScanMirrorLogsResponse { error_code: 0, removals: Box::pin(here(broker, request)).await }
 }
 
 fn sought(partition: &PartitionRemoval) -> impl Iterator<Item = SoughtTransaction> {
@@ -75,12 +73,12 @@ fn sought(partition: &PartitionRemoval) -> impl Iterator<Item = SoughtTransactio
     })
 }
 
-async fn query_leaders(broker: &Broker, mirror: &str, check: StopCheck) -> StopRemovals {
+async fn query_leaders(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     let image = broker.host.image();
-    let found = check.topics.iter().filter_map(|name| image.topics.by_name(name));
+    let found = scan.topics.iter().filter_map(|name| image.topics.by_name(name));
     let leaders: BTreeSet<Option<NodeId>> =
         found.flat_map(|topic| topic.partitions.values().map(|it| it.leader)).collect();
-    let requests = leaders.into_iter().map(|leader| query_leader(broker, mirror, leader, &check));
+    let requests = leaders.into_iter().map(|leader| query_leader(broker, leader, &scan));
     let mut all = StopRemovals::default();
     for response in join_all(requests).await {
         match response {
@@ -97,20 +95,14 @@ async fn query_leaders(broker: &Broker, mirror: &str, check: StopCheck) -> StopR
 
 async fn query_leader(
     broker: &Broker,
-    mirror: &str,
     leader: Option<NodeId>,
-    check: &StopCheck,
+    scan: &ScanMirrorLogsRequest,
 ) -> Result<StopRemovals, String> {
     let leader = leader.ok_or("a partition has no leader")?;
-    let request = DescribeMirrorsRequest {
-        mirror_names: vec![mirror.to_owned()],
-        led_here: true,
-        stop_check: check.clone(),
-        ..DescribeMirrorsRequest::default()
-    };
-    let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &check.topics);
-    let called = leader_client::call(&broker.host, leader, request.into(), LEADER_DEADLINE, leads);
-    let response = DescribeMirrorsResponse::try_from(called.await.map_err(|it| it.to_string())?);
+    let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &scan.topics);
+    let called =
+        leader_client::call(&broker.host, leader, scan.clone().into(), LEADER_DEADLINE, leads);
+    let response = ScanMirrorLogsResponse::try_from(called.await.map_err(|it| it.to_string())?);
     Ok(response.map_err(|error| error.to_string())?.removals)
 }
 
@@ -126,21 +118,21 @@ struct LedPartition {
     end: Offset,
 }
 
-async fn here(broker: &Broker, mirror: &str, check: StopCheck) -> StopRemovals {
+async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     let (image, until) = (broker.host.image(), Instant::now() + READ_TIME);
-    let names: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
+    let names: BTreeSet<&str> = scan.topics.iter().map(String::as_str).collect();
     let mut led = Vec::new();
-    for topic in image.mirror_topics(mirror).filter(|topic| names.contains(&*topic.name)) {
+    for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
         let partitions = topic.led_by(broker.host.node_id());
         led.extend(partitions.map(|(at, it)| led_partition(broker, at, topic.mirror_role(it))));
     }
     let led = join_all(led).await;
     let read = move || {
         let (mut removals, mut sought) = (StopRemovals::default(), Sought::new());
-        for transaction in &check.transactions {
+        for transaction in &scan.transactions {
             sought.entry(ProducerId(transaction.producer_id)).or_default().push(transaction);
         }
-        let oldest = check.transactions.iter().map(|it| it.first_timestamp).min();
+        let oldest = scan.transactions.iter().map(|it| it.first_timestamp).min();
         for partition in led {
             let result = match (partition, oldest) {
                 (None, _) => Err("a partition's leader is not ready".to_owned()),

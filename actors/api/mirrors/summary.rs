@@ -2,8 +2,9 @@
 //! other, and would report success when every topic was refused.
 
 use protocol::messages::{
-    PauseMirrorTopicsResponse, ResumeMirrorTopicsResponse, StartMirrorTopicsResponse,
-    StopMirrorTopicsResponse,
+    LeaseMirrorDrainResponse, PauseMirrorTopicsResponse, PreviewMirrorStartResponse,
+    PreviewMirrorStopResponse, ResumeMirrorTopicsResponse, StartMirrorTopicsResponse,
+    StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringResponse,
 };
 
 /// A response with a result for each topic.
@@ -35,7 +36,12 @@ summaries!(
     StartMirrorTopicsResponse,
     StopMirrorTopicsResponse,
     PauseMirrorTopicsResponse,
-    ResumeMirrorTopicsResponse
+    ResumeMirrorTopicsResponse,
+    StartMirroringResponse,
+    PreviewMirrorStartResponse,
+    StopMirroringResponse,
+    PreviewMirrorStopResponse,
+    LeaseMirrorDrainResponse
 );
 
 fn message(topic: &str, reason: Option<&str>, others: usize) -> String {

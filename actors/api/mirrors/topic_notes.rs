@@ -1,11 +1,11 @@
-//! What DescribeMirrors says about whole topics: when their offsets were copied, and problems that
+//! What a description says about whole topics: when their offsets were copied, and problems that
 //! last beyond a stop.
 
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
 use protocol::ids::{TimestampMs, TopicIdPartition};
-use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::offset_origin::OffsetOrigin;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 

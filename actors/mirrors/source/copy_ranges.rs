@@ -16,7 +16,8 @@ use protocol::api::ApiKey;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::messages::start_mirror_topics_request::{CopyStart, StartMirrorTopic};
+use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::start_mirroring_request::CopyStart;
 use protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, ListOffsetsRequest, ListOffsetsResponse,
 };

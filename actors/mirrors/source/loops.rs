@@ -10,7 +10,7 @@ use config::MirrorConfig;
 use mirror::MirroringState;
 use net::Client;
 use protocol::messages::list_mirrors_response::ListedMirror;
-use protocol::messages::{DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse};
+use protocol::messages::{DescribeMirrorDetailsResponse, ListMirrorsRequest, ListMirrorsResponse};
 use raft::ExplicitSettings;
 use tokio::time::Instant;
 
@@ -108,7 +108,7 @@ async fn active_mirrors(
         return None;
     }
     let described = client.describe_mirrors(Vec::new(), CALL_DEADLINE).await.ok()?;
-    let described = DescribeMirrorsResponse::try_from(described).ok()?;
+    let described = DescribeMirrorDetailsResponse::try_from(described).ok()?;
     let mut active = Vec::new();
     for listed in list.mirrors {
         let own = described.mirrors.iter().filter(|one| one.mirror_name == listed.mirror_name);

@@ -9,7 +9,7 @@ use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::metadata_response::MetadataResponseTopic;
 use protocol::messages::{
-    DescribeMirrorsResponse, ListMirrorsResponse, MetadataRequest, MetadataResponse,
+    DescribeMirrorDetailsResponse, ListMirrorsResponse, MetadataRequest, MetadataResponse,
     metadata_request::MetadataRequestTopic,
 };
 use raft::MetadataImage;
@@ -382,11 +382,11 @@ pub fn mirrors_of_ours(
 }
 
 impl SourceMirrors {
-    /// Reads a DescribeMirrors response about mirrors that copy from this cluster.
+    /// Reads a DescribeMirrorDetails response about mirrors that copy from this cluster.
     ///
     /// # Errors
     /// The source refused to describe one, which must not pass for a mirror without partitions.
-    pub fn new(described: &DescribeMirrorsResponse) -> Result<SourceMirrors, SourceError> {
+    pub fn new(described: &DescribeMirrorDetailsResponse) -> Result<SourceMirrors, SourceError> {
         check_response("DescribeMirrors", described.error_code)?;
         let mut mirrors = SourceMirrors::default();
         for mirror in &described.mirrors {

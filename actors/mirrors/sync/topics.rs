@@ -10,8 +10,7 @@ use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse,
+    StartMirroringRequest, StartMirroringResponse, StopMirroringRequest, StopMirroringResponse,
 };
 use raft::{ExplicitSettings, Listing, MetadataImage};
 
@@ -84,8 +83,7 @@ async fn start(
     let (client, now) = (&context.client, context.host.clock.wall_time());
     let ranges = RangeQuery { client, position, now, with_sizes: false }.run(&late).await;
     let copy_starts = copy_starts(&ranges.map_err(explain)?);
-    let request =
-        StartMirrorTopicsRequest { mirror_name, topics, copy_starts, ..Default::default() };
+    let request = StartMirroringRequest { mirror_name, topics, copy_starts, ..Default::default() };
     for part in parts(request, &image) {
         errors.extend(create(context, part, &found).await?);
     }
@@ -95,7 +93,7 @@ async fn start(
 /// Has the controller create topics with the settings that they have at the source.
 async fn create(
     context: &SyncContext,
-    request: StartMirrorTopicsRequest,
+    request: StartMirroringRequest,
     settings: &TopicSettings,
 ) -> Result<Vec<String>, String> {
     let host = &context.host;
@@ -112,7 +110,7 @@ async fn create(
         })
         .collect();
     let forwarding = Forwarding { for_mirror: true, topic_configs, ..Forwarding::default() };
-    let response: StartMirrorTopicsResponse =
+    let response: StartMirroringResponse =
         expect(controller_client::forward(host, forwarding, &request.into()).await)?;
     // The next steps of this sync include the new topics.
     let is_seen = |image: &MetadataImage| {
@@ -136,20 +134,15 @@ async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Str
             && !is_explicit(&image, context.mirror(), &topic.name)
     });
     let topics: Vec<StopMirrorTopic> = excluded
-        .map(|topic| StopMirrorTopic {
-            push_back: Vec::new(),
-            topic_id: topic.id.0,
-            topic_name: topic.name.to_string(),
-        })
+        .map(|topic| StopMirrorTopic { topic_id: topic.id.0, topic_name: topic.name.to_string() })
         .collect();
     if topics.is_empty() {
         return Ok(Vec::new());
     }
     tracing::info!(mirror = context.mirror(), topics = topics.len(), "topics are excluded now");
     let mirror_name = context.mirror().to_owned();
-    let request =
-        StopMirrorTopicsRequest { mirror_name, topics, ..StopMirrorTopicsRequest::default() };
-    let response: StopMirrorTopicsResponse = send_to_controller(context, request).await?;
+    let request = StopMirroringRequest { mirror_name, topics, ..StopMirroringRequest::default() };
+    let response: StopMirroringResponse = send_to_controller(context, request).await?;
     // The next steps of this sync must leave the stopped topics alone.
     let is_seen = |image: &MetadataImage| {
         let stopped = response.topics.iter().filter(|one| one.error_code == 0);

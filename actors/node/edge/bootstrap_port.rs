@@ -11,7 +11,7 @@ use std::time::Duration;
 use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use mirror::bootstrap::BootstrapTarget;
 use net::{Accepted, BoundSocket};
-use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
+use protocol::messages::describe_mirror_details_response::BrokerBootstrapPort;
 use ractor::ActorRef;
 use raft::MirrorName;
 use tokio::time::sleep;
@@ -218,7 +218,7 @@ impl BootstrapPortArgs {
         self.report(advertised.map(|it| HostPort::new(&it.host, at.port()).to_string()), problem);
     }
 
-    /// Publishes the port's state for DescribeMirrors.
+    /// Publishes the port's state for DescribeMirrorDetails.
     fn report(&self, address: Option<String>, problem: Option<String>) {
         let (broker_id, mirror) = (self.broker.host.node_id().0, &self.mirror);
         let port = BrokerBootstrapPort { broker_id, address, problem: problem.clone() };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mirror::MirroringState;
 use protocol::ids::TopicIdPartition;
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
 use super::families::{Definition, Families};
 use crate::api::mirrors::describe;

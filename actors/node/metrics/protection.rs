@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mirror::protection::{Cause, ProtectionState};
 use mirror::readiness::{Readiness, Severity, Subject};
-use protocol::messages::DescribeMirrorsRequest;
+use protocol::messages::DescribeMirrorDetailsRequest;
 
 use super::families::{Definition, Families};
 use super::mirrors::seconds;
@@ -60,11 +60,10 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
     if mirror_names.is_empty() || host.why_not_ready().is_some() {
         return Vec::new();
     }
-    let request = DescribeMirrorsRequest {
+    let request = DescribeMirrorDetailsRequest {
         mirror_names,
-        whole_cluster: true,
         only_protection: true,
-        ..DescribeMirrorsRequest::default()
+        ..DescribeMirrorDetailsRequest::default()
     };
     let mirrors = Box::pin(describe(broker, request)).await.mirrors;
     mirrors.iter().map(|it| (it.mirror_name.clone(), readiness(host, it, None))).collect()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mirror::deletion::DelayedStarts;
 use mirror::{DesiredState, MirroringState};
 use protocol::ids::{Offset, TimestampMs};
-use protocol::messages::describe_mirrors_response::DelayedDeletion;
+use protocol::messages::describe_mirror_details_response::DelayedDeletion;
 use raft::ResourceKind;
 
 use super::{LogChange, MirrorInput, MirrorRunner};

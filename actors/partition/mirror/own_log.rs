@@ -11,7 +11,7 @@ use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence};
-use protocol::messages::describe_mirrors_response::LogGaps;
+use protocol::messages::describe_mirror_details_response::LogGaps;
 use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::Instant;
 

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use mirror::push_back::{PushPhase, PushedRange};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
-use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
-use protocol::messages::stop_mirror_topics_response::{MirrorTopicResult, StoredPushBack};
-use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
+use protocol::messages::update_push_back_response::{PushBackResult, StoredPushBack};
+use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
 use protocol::offset_origin::OffsetOrigin;
 
 use crate::metadata::decision::Decision;
@@ -102,15 +102,19 @@ impl MetadataImage {
         is_owed.then_some(mirror)
     }
 
-    /// Decides a StopMirrorTopics request with IsPushBack.
-    pub(super) fn decide_push_back(
+    /// Stores each update whose version follows the stored one, and returns what is stored then.
+    ///
+    /// # Errors
+    /// No such mirror (137); a partition that is not stopped (145); an invalid update (42).
+    pub fn decide_update_push_back(
         &self,
-        mirror: &MirrorName,
-        request: &StopMirrorTopicsRequest,
-    ) -> Result<Decision<StopMirrorTopicsResponse>, Error> {
+        request: &UpdatePushBackRequest,
+    ) -> Result<Decision<UpdatePushBackResponse>, Error> {
+        self.check_mirroring_enabled()?;
+        let mirror = &self.existing_mirror(&request.mirror_name)?;
         let mut seen = BTreeSet::new();
         for topic in &request.topics {
-            for update in &topic.push_back {
+            for update in &topic.partitions {
                 let is_new = seen.insert((&topic.topic_name, update.partition_index));
                 if !is_new || seen.len() > PARTITIONS_MAX {
                     let reason = format!("name at most {PARTITIONS_MAX} partitions, each once");
@@ -118,14 +122,12 @@ impl MetadataImage {
                 }
             }
         }
-        let (mut records, mut response) = (Vec::new(), StopMirrorTopicsResponse::default());
+        let mut records = Vec::new();
+        let mut response = UpdatePushBackResponse::default();
         for topic in &request.topics {
-            let push_back = self.update_push_back(mirror, topic, &mut records)?;
+            let partitions = self.update_push_back(mirror, topic, &mut records)?;
             let name = topic.topic_name.clone();
-            response.topics.push(MirrorTopicResult { name, push_back, ..Default::default() });
-        }
-        if request.validate_only {
-            records.clear();
+            response.topics.push(PushBackResult { name, error_code: 0, partitions });
         }
         Ok(Decision::new(records, response))
     }
@@ -133,13 +135,12 @@ impl MetadataImage {
     fn update_push_back(
         &self,
         mirror: &MirrorName,
-        requested: &StopMirrorTopic,
+        requested: &PushBackTopic,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<Vec<StoredPushBack>, Error> {
-        let (topic, member) =
-            self.member(mirror, &requested.topic_name, TopicId(requested.topic_id))?;
+        let (topic, member) = self.member(mirror, &requested.topic_name, TopicId::ZERO)?;
         let mut stored = Vec::new();
-        for update in &requested.push_back {
+        for update in &requested.partitions {
             let partition = PartitionIndex(update.partition_index);
             let StopState::Stopped(stop) = &topic.partition(partition)?.stop else {
                 let (topic, state) = (topic.name.clone(), member.state_name());

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use mirror::epochs;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse,
-    start_mirror_topics_request::StartMirrorTopic,
+    PreviewMirrorStartRequest, PreviewMirrorStartResponse, StartMirroringRequest,
+    StartMirroringResponse, start_mirror_topics_request::StartMirrorTopic,
     start_mirror_topics_response::MirrorTopicResult,
 };
 
@@ -62,9 +62,9 @@ impl MetadataImage {
     pub fn decide_start_as(
         &self,
         authority: Authority,
-        request: &StartMirrorTopicsRequest,
+        request: &StartMirroringRequest,
         args: StartArgs<'_>,
-    ) -> Result<Decision<StartMirrorTopicsResponse>, Error> {
+    ) -> Result<Decision<StartMirroringResponse>, Error> {
         if authority == Authority::Client {
             return self.decide_start_mirror_topics(request, args);
         }
@@ -94,9 +94,9 @@ impl MetadataImage {
     /// If there are fewer ids than topics.
     pub fn decide_start_mirror_topics(
         &self,
-        request: &StartMirrorTopicsRequest,
+        request: &StartMirroringRequest,
         args: StartArgs<'_>,
-    ) -> Result<Decision<StartMirrorTopicsResponse>, Error> {
+    ) -> Result<Decision<StartMirroringResponse>, Error> {
         assert!(args.topic_ids.len() >= request.topics.len(), "an id for each topic");
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
@@ -123,8 +123,7 @@ impl MetadataImage {
             args,
         };
         let mut scratch = self.clone();
-        let mut response =
-            StartMirrorTopicsResponse { mirror_name: mirror.to_string(), ..Default::default() };
+        let mut response = StartMirroringResponse::default();
         for ((requested, fresh_id), step) in request.topics.iter().zip(args.topic_ids).zip(0u64..)
         {
             let started = check_room(records.len())
@@ -143,21 +142,27 @@ impl MetadataImage {
                 Err(error) => (error.code(), Some(error.to_string())),
             };
             let name = requested.topic_name.clone();
-            response.topics.push(MirrorTopicResult {
-                name,
-                error_code,
-                error_message,
-                ..MirrorTopicResult::default()
-            });
+            response.topics.push(MirrorTopicResult { name, error_code, error_message });
         }
         if request.redirect_clients {
             let codes = response.topics.iter().map(|topic| topic.error_code);
             records.extend(self.redirect_clients(&mirror, false, codes)?);
         }
-        if request.validate_only {
-            records.clear();
-        }
         Ok(Decision::new(records, response))
+    }
+
+    /// The results that a start would have. It writes no record.
+    ///
+    /// # Errors
+    /// As [`MetadataImage::decide_start_mirror_topics`].
+    pub fn preview_mirror_start(
+        &self,
+        request: &PreviewMirrorStartRequest,
+        args: StartArgs<'_>,
+    ) -> Result<PreviewMirrorStartResponse, Error> {
+        let results = self.decide_start_mirror_topics(&request.to_start(), args)?.response.topics;
+        let topics = results.into_iter().map(Into::into).collect();
+        Ok(PreviewMirrorStartResponse { topics, ..Default::default() })
     }
 
     fn start_topic(
@@ -325,7 +330,7 @@ impl MetadataImage {
     }
 }
 
-/// Inputs shared by all topics of one StartMirrorTopics request.
+/// Inputs shared by all topics of one StartMirroring request.
 struct StartContext<'a> {
     mirror: &'a MirrorName,
     excluded_settings: Patterns,

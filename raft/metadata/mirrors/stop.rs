@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::{
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ResumeMirrorTopicsRequest,
-    ResumeMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    pause_mirror_topics_response, resume_mirror_topics_response, stop_mirror_topics_response,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PreviewMirrorStopRequest,
+    PreviewMirrorStopResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
+    StopMirroringRequest, StopMirroringResponse, pause_mirror_topics_response,
+    resume_mirror_topics_response, stop_mirror_topics_response,
 };
 
 use super::patterns::{self, Patterns};
@@ -46,13 +47,10 @@ impl MetadataImage {
     /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port (42).
     pub fn decide_stop_mirror_topics(
         &self,
-        request: &StopMirrorTopicsRequest,
-    ) -> Result<Decision<StopMirrorTopicsResponse>, Error> {
+        request: &StopMirroringRequest,
+    ) -> Result<Decision<StopMirroringResponse>, Error> {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
-        if request.is_push_back {
-            return self.decide_push_back(&mirror, request);
-        }
         patterns::check_length(&request.patterns)?;
         let patterns = Patterns::new(&request.patterns)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
@@ -78,17 +76,20 @@ impl MetadataImage {
                 outcomes.iter().map(|(_, it)| it.as_ref().map_or_else(Error::code, |()| 0));
             records.extend(self.redirect_clients(&mirror, true, codes)?);
         }
-        if request.validate_only {
-            records.clear();
-        }
         let topics = results!(outcomes, stop_mirror_topics_response, Default::default());
-        let mirror_name = mirror.to_string();
-        let response = StopMirrorTopicsResponse {
-            mirror_name,
-            topics,
-            ..StopMirrorTopicsResponse::default()
-        };
-        Ok(Decision::new(records, response))
+        Ok(Decision::new(records, StopMirroringResponse { topics, ..Default::default() }))
+    }
+
+    /// The results that a stop would have. It writes no record.
+    ///
+    /// # Errors
+    /// As [`MetadataImage::decide_stop_mirror_topics`].
+    pub fn preview_mirror_stop(
+        &self,
+        request: &PreviewMirrorStopRequest,
+    ) -> Result<PreviewMirrorStopResponse, Error> {
+        let topics = self.decide_stop_mirror_topics(&request.to_stop())?.response.topics;
+        Ok(PreviewMirrorStopResponse { topics, ..Default::default() })
     }
 
     /// Pauses topics of a mirror; one result per topic. A paused one succeeds unchanged.

@@ -2,7 +2,7 @@
 
 use mirror::push_back::{PushPhase, PushedRange};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
-use protocol::messages::describe_mirrors_response::FailoverPoint;
+use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
@@ -72,7 +72,7 @@ impl Failover {
     pub const NONE: Failover =
         Failover { time: TimestampMs::NONE, log_start: Offset::NONE, log_end: Offset::NONE };
 
-    /// As DescribeMirrors reports it.
+    /// As DescribeMirrorDetails reports it.
     pub fn describe(self) -> FailoverPoint {
         FailoverPoint {
             time_ms: self.time.0,

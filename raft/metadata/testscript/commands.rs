@@ -106,6 +106,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "source-id" => source_id(script, &args),
         "start" => start(script, &args),
         "stop" => stop(script, &args),
+        "push-back" => push_back(script, &args),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
@@ -592,7 +593,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
             num_partitions: parts.next().map_or(1, parse),
         }
     });
-    let request = StartMirrorTopicsRequest {
+    let request = StartMirroringRequest {
         mirror_name: args.word(0).to_owned(),
         topics: topics.collect(),
         include_patterns: args.texts("include"),
@@ -602,9 +603,9 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
             let mut parts = text.split(':');
             let name = parts.next().unwrap_or_default().to_owned();
-            start_mirror_topics_request::CopyStart { name, offsets: parts.map(parse).collect() }
+            start_mirroring_request::CopyStart { name, offsets: parts.map(parse).collect() }
         })),
-        ..StartMirrorTopicsRequest::default()
+        ..StartMirroringRequest::default()
     };
     let mut configs: BTreeMap<TopicName, ExplicitSettings> = BTreeMap::new();
     for text in args.texts("config") {
@@ -639,30 +640,44 @@ fn named_topics(args: &Arguments<'_>) -> impl Iterator<Item = (Uuid, String)> {
 
 fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = named_topics(args).map(|(topic_id, topic_name)| {
-        let update = |version| stop_mirror_topics_request::PushBackUpdate {
-            version: parse(version),
-            phase: args.text("phase").map_or(1, parse),
-            ..Default::default()
-        };
-        let push_back = args.text("push-back").map(update).into_iter().collect();
-        stop_mirror_topics_request::StopMirrorTopic { push_back, topic_id, topic_name }
+        stop_mirror_topics_request::StopMirrorTopic { topic_id, topic_name }
     });
-    let request = StopMirrorTopicsRequest {
+    let request = StopMirroringRequest {
         mirror_name: args.word(0).to_owned(),
         topics: topics.collect(),
         patterns: args.texts("pattern"),
         redirect_clients: args.text("redirect").is_some(),
-        is_push_back: args.text("push-back").is_some(),
-        ..StopMirrorTopicsRequest::default()
+        ..StopMirroringRequest::default()
     };
     let decision = script.image.decide_stop_mirror_topics(&request);
     finish(script, decision, |response| {
-        let result = |t: &stop_mirror_topics_response::MirrorTopicResult| match t.push_back.first()
-        {
-            Some(it) => format!("{}: version {}, phase {}", t.name, it.version, it.phase),
-            None => outcome(&t.name, t.error_code, t.error_message.as_deref()),
+        let result = |t: &stop_mirror_topics_response::MirrorTopicResult| {
+            outcome(&t.name, t.error_code, t.error_message.as_deref())
         };
         response.topics.iter().map(result).collect()
+    })
+}
+
+fn push_back(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let update = update_push_back_request::PushBackUpdate {
+        version: args.text("version").map_or(0, parse),
+        phase: args.text("phase").map_or(1, parse),
+        ..Default::default()
+    };
+    let topics = named_topics(args).map(|(_, topic_name)| {
+        update_push_back_request::PushBackTopic { topic_name, partitions: vec![update.clone()] }
+    });
+    let request =
+        UpdatePushBackRequest { mirror_name: args.word(0).to_owned(), topics: topics.collect() };
+    let decision = script.image.decide_update_push_back(&request);
+    finish(script, decision, |response| {
+        let lines = response.topics.iter().map(|topic| match topic.partitions.first() {
+            Some(stored) => {
+                format!("{}: version {}, phase {}", topic.name, stored.version, stored.phase)
+            }
+            None => outcome(&topic.name, topic.error_code, None),
+        });
+        lines.collect()
     })
 }
 

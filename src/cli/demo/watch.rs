@@ -1,4 +1,4 @@
-//! Polls the mirror with DescribeMirrors and shows its progress: while the lag falls to zero,
+//! Polls the mirror's description and shows its progress: while the lag falls to zero,
 //! under steady load, and until it has stopped.
 
 use std::collections::{BTreeMap, BTreeSet};

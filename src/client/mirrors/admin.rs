@@ -1,4 +1,4 @@
-//! The requests of KIP-1279, repeated while the cluster elects leaders or loads state.
+//! The requests about mirrors, repeated while the cluster elects leaders or loads state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,22 +8,29 @@ use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
-use protocol::messages::describe_mirrors_request::{SourceCheck, StopCheck};
-use protocol::messages::describe_mirrors_response::{self, SourceStatus, StopRemovals};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::SourceStatus;
+use protocol::messages::count_stop_removals_response::StopRemovals;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 use protocol::messages::{
-    CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
-    DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse,
+    CheckMirrorSourceRequest, CheckMirrorSourceResponse, CountStopRemovalsRequest,
+    CountStopRemovalsResponse, CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest,
+    DeleteMirrorResponse, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
+    LeaseMirrorDrainRequest, LeaseMirrorDrainResponse, ListMirrorsRequest, ListMirrorsResponse,
     MetadataResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    create_mirror_request, pause_mirror_topics_request, resume_mirror_topics_request,
-    start_mirror_topics_request, start_mirror_topics_response, stop_mirror_topics_request,
+    PreviewMirrorStartRequest, PreviewMirrorStartResponse, PreviewMirrorStopResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsResponse,
+    StartMirroringRequest, StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringRequest,
+    StopMirroringResponse, create_mirror_request, pause_mirror_topics_request,
+    resume_mirror_topics_request, start_mirror_topics_request, stop_mirror_topics_request,
     stop_mirror_topics_response,
 };
 use tokio::time::Instant;
 
 use super::check::Protection;
 use super::count::Count;
+use super::dialect::{is_foreign, only_heliograph};
 use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{BootstrapPort, DelayedDeletion, Gaps, ListRow, PartitionRow};
@@ -53,7 +60,7 @@ pub struct MirrorAdmin {
     pub admin: Admin,
 }
 
-/// What a start would do to one topic, for a request that only validates.
+/// What a start would do to one topic.
 #[derive(Debug)]
 pub struct TopicPreview {
     pub outcome: TopicOutcome,
@@ -72,14 +79,14 @@ pub struct TopicPreview {
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
     /// The groups that would be set back, or why they are not known.
-    pub rewinds: std::result::Result<Vec<start_mirror_topics_response::GroupRewind>, String>,
+    pub rewinds: std::result::Result<Vec<GroupRewind>, String>,
     /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
     pub offsets_to_copy: Option<u64>,
     /// Their estimated size in one replica.
     pub bytes_to_copy: Option<u64>,
 }
 
-/// The response to DescribeMirrors.
+/// The response to DescribeMirrorDetails.
 #[derive(Default)]
 pub struct Description {
     /// One row per partition.
@@ -113,7 +120,7 @@ impl TopicOutcome {
     }
 }
 
-/// Converts one topic's result in any of the four topic responses.
+/// Converts one topic's result in the response to any command on topics.
 macro_rules! outcome {
     ($topic:expr) => {
         TopicOutcome {
@@ -130,8 +137,8 @@ fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicO
     TopicOutcome { was_stopped: topic.was_stopped, ..outcome!(topic) }
 }
 
-impl From<start_mirror_topics_response::MirrorTopicResult> for TopicPreview {
-    fn from(topic: start_mirror_topics_response::MirrorTopicResult) -> TopicPreview {
+impl From<StartPreview> for TopicPreview {
+    fn from(topic: StartPreview) -> TopicPreview {
         let partitions = || topic.truncations.iter();
         let deletions =
             partitions().map(|it| (it.partition_index, it.deleted_from..it.deleted_to));
@@ -187,34 +194,36 @@ impl MirrorAdmin {
         request: &TopicRequest<'_>,
         policy: LocalRecordsPolicy,
     ) -> Result<Vec<TopicOutcome>> {
-        let request = StartMirrorTopicsRequest {
+        // Another implementation discards local records without being told to.
+        let probe = || is_foreign(self.client());
+        let needs_consent = !self.admin.retry_if(Error::is_safe_to_repeat, probe).await?;
+        let request = StartMirroringRequest {
             keep_local_records: policy == LocalRecordsPolicy::Keep,
-            discard_local_records: policy == LocalRecordsPolicy::Discard,
+            discard_local_records: policy == LocalRecordsPolicy::Discard && needs_consent,
             ..start_request(request)
         };
-        let response = self.send::<StartMirrorTopicsResponse>(request.into()).await?;
-        Ok(response.topics.into_iter().map(|topic| outcome!(topic)).collect())
+        let topics = match request.to_standard() {
+            Some(request) => self.send::<StartMirrorTopicsResponse>(request.into()).await?.topics,
+            None => self.send::<StartMirroringResponse>(request.into()).await?.topics,
+        };
+        Ok(topics.into_iter().map(|topic| outcome!(topic)).collect())
     }
 
     /// What [`MirrorAdmin::start`] would do. Starts nothing.
     pub async fn preview_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
-        self.validate_start(start_request(request)).await
+        self.send_preview(start_request(request).into_preview()).await
     }
 
     /// Like [`MirrorAdmin::preview_start`], with the sizes of new topics.
     pub async fn estimate_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
-        let request = StartMirrorTopicsRequest { estimate_sizes: true, ..start_request(request) };
-        self.validate_start(request).await
+        let request = start_request(request).into_preview();
+        self.send_preview(PreviewMirrorStartRequest { estimate_sizes: true, ..request }).await
     }
 
-    async fn validate_start(
-        &self,
-        request: StartMirrorTopicsRequest,
-    ) -> Result<Vec<TopicPreview>> {
-        let request = StartMirrorTopicsRequest { validate_only: true, ..request };
+    async fn send_preview(&self, request: PreviewMirrorStartRequest) -> Result<Vec<TopicPreview>> {
         let until = Instant::now() + PREVIEW_PATIENCE;
         loop {
-            let response: StartMirrorTopicsResponse = self.send(request.clone().into()).await?;
+            let response: PreviewMirrorStartResponse = self.send(request.clone().into()).await?;
             let previews = Vec::from_iter(response.topics.into_iter().map(TopicPreview::from));
             let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
             if !previews.iter().any(passes) || Instant::now() >= until {
@@ -233,49 +242,50 @@ impl MirrorAdmin {
         &self,
         request: &TopicRequest<'_>,
     ) -> Result<Vec<TopicOutcome>> {
-        self.send_stop(StopMirrorTopicsRequest { is_drained: true, ..stop_request(request) }).await
+        self.send_stop(StopMirroringRequest { is_drained: true, ..stop_request(request) }).await
     }
 
     /// What [`MirrorAdmin::stop`] would do. Stops nothing.
     pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
-        let request = StopMirrorTopicsRequest { validate_only: true, ..stop_request(request) };
-        self.send_stop(request).await
-    }
-
-    async fn send_stop(&self, request: StopMirrorTopicsRequest) -> Result<Vec<TopicOutcome>> {
-        let response = self.send::<StopMirrorTopicsResponse>(request.into()).await?;
+        let request = stop_request(request).into_preview();
+        let response = self.send::<PreviewMirrorStopResponse>(request.into()).await?;
         Ok(response.topics.into_iter().map(stop_outcome).collect())
     }
 
-    /// Marks the topics as being drained for the next `drain_lease_ms`. Stops nothing.
+    async fn send_stop(&self, request: StopMirroringRequest) -> Result<Vec<TopicOutcome>> {
+        let topics = match request.to_standard() {
+            Some(request) => self.send::<StopMirrorTopicsResponse>(request.into()).await?.topics,
+            None => self.send::<StopMirroringResponse>(request.into()).await?.topics,
+        };
+        Ok(topics.into_iter().map(stop_outcome).collect())
+    }
+
+    /// Marks the topics as being drained for the next `lease_ms`. Stops nothing.
     pub async fn lease_drain(
         &self,
         request: &TopicRequest<'_>,
-        drain_lease_ms: i32,
+        lease_ms: i32,
         hold_writes: bool,
     ) -> Result<()> {
-        let request = StopMirrorTopicsRequest {
-            validate_only: true,
-            drain_lease_ms,
+        let StopMirroringRequest { mirror_name, topics, patterns, .. } = stop_request(request);
+        let closes_port = request.redirect_clients;
+        let request = LeaseMirrorDrainRequest {
+            mirror_name,
+            topics,
+            patterns,
+            lease_ms,
+            closes_port,
             hold_writes,
-            ..stop_request(request)
         };
-        self.send::<StopMirrorTopicsResponse>(request.into()).await.map(|_| ())
+        self.send::<LeaseMirrorDrainResponse>(request.into()).await.map(|_| ())
     }
 
     /// Counts what a stop of the topics removes here, or has removed.
     pub async fn check_stop(&self, mirror: &str, topics: &BTreeSet<&str>) -> Result<StopRemovals> {
-        let topics = topics.iter().map(ToString::to_string).collect();
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![mirror.to_owned()],
-            stop_check: StopCheck { topics, ..StopCheck::default() },
-            ..DescribeMirrorsRequest::default()
-        };
-        let removals = self.send::<DescribeMirrorsResponse>(request.into()).await?.removals;
-        if removals == StopRemovals::default() {
-            return Err(Error::Failed("only Heliograph's brokers count them".to_owned()));
-        }
-        Ok(removals)
+        let topic_names = topics.iter().map(ToString::to_string).collect();
+        let request = CountStopRemovalsRequest { mirror_name: mirror.to_owned(), topic_names };
+        let response = self.send::<CountStopRemovalsResponse>(request.into()).await;
+        Ok(response.map_err(|error| only_heliograph(error, "count them"))?.removals)
     }
 
     /// Pauses topics, which must be given by name.
@@ -326,14 +336,14 @@ impl MirrorAdmin {
 
     /// Like [`MirrorAdmin::describe`], with what is known of each mirror as a whole.
     pub async fn describe_all(&self, mirror: Option<&str>) -> Result<Description> {
-        self.describe_with(mirror, DescribeMirrorsRequest::default()).await
+        self.describe_with(mirror, DescribeMirrorDetailsRequest::default()).await
     }
 
     /// Like [`MirrorAdmin::describe_all`], with the addresses of bootstrap ports. Every broker is
     /// queried for those.
     pub async fn describe_with_ports(&self, mirror: Option<&str>) -> Result<Description> {
         let options =
-            DescribeMirrorsRequest { include_bootstrap_ports: true, ..Default::default() };
+            DescribeMirrorDetailsRequest { include_bootstrap_ports: true, ..Default::default() };
         self.describe_with(mirror, options).await
     }
 
@@ -347,7 +357,7 @@ impl MirrorAdmin {
     ) -> Result<Description> {
         let wait_ms = i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX);
         let await_stops_ms = wait_ms.max(AWAIT_STOPS_MS);
-        let options = DescribeMirrorsRequest { await_stops_ms, ..Default::default() };
+        let options = DescribeMirrorDetailsRequest { await_stops_ms, ..Default::default() };
         self.describe_with(Some(mirror), options).await
     }
 
@@ -358,35 +368,32 @@ impl MirrorAdmin {
         check: SourceCheck,
     ) -> Result<SourceStatus> {
         let TopicSelector { literals: topics, patterns } = request.topics.clone();
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![request.mirror.to_owned()],
+        let request = CheckMirrorSourceRequest {
+            mirror_name: request.mirror.to_owned(),
+            is_relayed: false,
             source_check: SourceCheck { topics, patterns, ..check },
-            ..DescribeMirrorsRequest::default()
         };
-        let status = self.send::<DescribeMirrorsResponse>(request.into()).await?.source;
-        if status == SourceStatus::default() {
-            return Err(Error::Failed("only Heliograph's brokers query it".to_owned()));
-        }
-        Ok(status)
+        let response = self.send::<CheckMirrorSourceResponse>(request.into()).await;
+        Ok(response.map_err(|error| only_heliograph(error, "query it"))?.source)
     }
 
     /// Like [`MirrorAdmin::describe_all`], with the other fields of the request.
     pub(super) async fn describe_with(
         &self,
         mirror: Option<&str>,
-        options: DescribeMirrorsRequest,
+        options: DescribeMirrorDetailsRequest,
     ) -> Result<Description> {
-        let request = DescribeMirrorsRequest {
+        let request = DescribeMirrorDetailsRequest {
             mirror_names: mirror.into_iter().map(str::to_owned).collect(),
             ..options
         };
-        let response: DescribeMirrorsResponse = self.send(request.into()).await?;
+        let response: DescribeMirrorDetailsResponse = self.send(request.into()).await?;
         let mut found = Description::default();
         for described in response.mirrors {
             let name = &described.mirror_name;
             check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
             let port = BootstrapPort::of(&described);
-            let protection = serde_json::from_slice::<Protection>(&described.protection).ok();
+            let protection = described.protection.and_then(Protection::from_wire);
             let syncs: Vec<SyncRow> = described.syncs.into_iter().map(SyncRow::from).collect();
             for topic in &described.topics {
                 let partitions = topic.partitions.iter().cloned();
@@ -455,41 +462,37 @@ impl MirrorAdmin {
     }
 }
 
-fn start_request(request: &TopicRequest<'_>) -> StartMirrorTopicsRequest {
+fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest {
     let topic = |name: &String| start_mirror_topics_request::StartMirrorTopic {
         topic_name: name.clone(),
         ..Default::default()
     };
-    StartMirrorTopicsRequest {
+    StartMirroringRequest {
         mirror_name: request.mirror.to_owned(),
         topics: request.topics.literals.iter().map(topic).collect(),
         include_patterns: request.topics.patterns.clone(),
         exclude_patterns: request.exclude.to_vec(),
         start_position: request.from.map(|position| position.to_string()),
         redirect_clients: request.redirect_clients,
-        ..StartMirrorTopicsRequest::default()
+        ..StartMirroringRequest::default()
     }
 }
 
-fn stop_request(request: &TopicRequest<'_>) -> StopMirrorTopicsRequest {
+fn stop_request(request: &TopicRequest<'_>) -> StopMirroringRequest {
     let topic = |name: &String| stop_mirror_topics_request::StopMirrorTopic {
         topic_name: name.clone(),
         ..Default::default()
     };
-    StopMirrorTopicsRequest {
+    StopMirroringRequest {
         mirror_name: request.mirror.to_owned(),
         topics: request.topics.literals.iter().map(topic).collect(),
         patterns: request.topics.patterns.clone(),
         redirect_clients: request.redirect_clients,
-        ..StopMirrorTopicsRequest::default()
+        ..StopMirroringRequest::default()
     }
 }
 
-fn partition_row(
-    mirror: &str,
-    topic: &str,
-    partition: describe_mirrors_response::DescribedMirrorPartition,
-) -> PartitionRow {
+fn partition_row(mirror: &str, topic: &str, partition: DescribedMirrorPartition) -> PartitionRow {
     PartitionRow {
         mirror: mirror.to_owned(),
         topic: topic.to_owned(),

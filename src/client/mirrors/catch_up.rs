@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::watermarks::OFFSETS_WAIT;
-use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::check_mirror_source_request::SourceCheck;
 use tokio::time::Instant;
 
 use super::admin::MirrorAdmin;

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 pub use mirror::protection::{Cause, Protection, ProtectionState};
 pub use mirror::readiness::{Finding, Readiness, Severity, Subject};
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::{
+    CheckMirrorRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
+};
 
 use super::admin::{Description, MirrorAdmin};
+use super::dialect::only_heliograph;
 use super::timestamp::utc;
 use crate::error::check_mirror;
 use crate::text::plural;
@@ -29,14 +32,19 @@ impl MirrorAdmin {
     /// The state of one mirror, or of all. Other implementations of KIP-1279 report none.
     pub async fn protection(&self, mirror: Option<&str>) -> Result<BTreeMap<String, Protection>> {
         let mirror_names = mirror.into_iter().map(str::to_owned).collect();
-        let request =
-            DescribeMirrorsRequest { mirror_names, only_protection: true, ..Default::default() };
+        let request = DescribeMirrorDetailsRequest {
+            mirror_names,
+            only_protection: true,
+            ..Default::default()
+        };
         let mut states = BTreeMap::new();
-        for it in self.send::<DescribeMirrorsResponse>(request.into()).await?.mirrors {
-            check_mirror(&format!("mirror '{}'", it.mirror_name), it.error_code, None)?;
-            states.extend(
-                serde_json::from_slice(&it.protection).map(|state| (it.mirror_name, state)),
-            );
+        let response: DescribeMirrorDetailsResponse = self.send(request.into()).await?;
+        for described in response.mirrors {
+            let name = described.mirror_name;
+            check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
+            if let Some(protection) = described.protection.and_then(Protection::from_wire) {
+                states.insert(name, protection);
+            }
         }
         Ok(states)
     }
@@ -44,17 +52,18 @@ impl MirrorAdmin {
     /// Has a broker compare this cluster with the source. Without a response of the source within
     /// `timeout`, or if that is zero, the findings are those of the last comparison.
     pub async fn check(&self, mirror: &str, timeout: Duration) -> Result<Readiness> {
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![mirror.to_owned()],
-            only_protection: true,
-            check_timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
-            ..DescribeMirrorsRequest::default()
-        };
-        let mut response: DescribeMirrorsResponse = self.send(request.into()).await?;
-        let described = response.mirrors.pop().unwrap_or_default();
-        check_mirror(&format!("mirror '{mirror}'"), described.error_code, None)?;
-        serde_json::from_slice(&described.readiness)
-            .map_err(|_| Error::Failed("only Heliograph's brokers check a mirror".to_owned()))
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        let request = CheckMirrorRequest { mirror_name: mirror.to_owned(), timeout_ms };
+        match self.send(request.into()).await {
+            Ok(response) => Readiness::from_wire(response).ok_or_else(|| {
+                Error::Malformed("the result of the check needs a newer tool".to_owned())
+            }),
+            Err(Error::MirrorRefused { code, .. }) => {
+                let subject = format!("mirror '{mirror}'");
+                Err(Error::MirrorRefused { subject, code, message: None })
+            }
+            Err(error) => Err(only_heliograph(error, "check a mirror")),
+        }
     }
 }
 

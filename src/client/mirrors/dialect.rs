@@ -1,5 +1,5 @@
-//! Adapts requests to the cluster that gets them. Other implementations of KIP-1279 skip our
-//! tagged fields, so they would carry out a request that is meant as a preview.
+//! Adapts requests to the cluster that gets them. Other implementations of KIP-1279 get that
+//! proposal's form of a request if it has one. Our other operations fail there by their API key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use protocol::messages::{ListMirrorsRequest, StopMirrorTopicsRequest};
 
 use super::admin::MirrorAdmin;
 use super::request::TopicRequest;
-use crate::Result;
 use crate::admin::{Admin, CONNECT_DEADLINE};
 use crate::error::check_mirror;
+use crate::{Error, Result};
 
 /// Kafka's internal topics.
 const INTERNAL_TOPICS: &str = "__.*";
@@ -29,23 +29,29 @@ pub async fn is_foreign(client: &Client) -> Result<bool> {
 /// Sends a mirroring request. A description covers the whole cluster. Fails only if the request
 /// has failed as a whole.
 pub(super) async fn send(admin: &Admin, mut request: Request) -> Result<Response> {
-    let (client, deadline) = (admin.client(), admin.timeout());
-    let is_foreign = is_foreign(client).await?;
-    if is_foreign && relies_on_tags(&request) {
-        let why = "only Heliograph can preview a command or protect local records";
-        check_mirror("", ErrorCode::UnsupportedVersion.code(), Some(why))?;
+    let client = admin.client();
+    let deadline = admin.timeout();
+    let dialect = client.dialect(CONNECT_DEADLINE).await?;
+    if dialect != Dialect::Heliograph
+        && let Request::DescribeMirrorDetails(describe) = request
+    {
+        return checked(describe_foreign(client, describe.mirror_names, deadline).await?);
     }
-    if let Request::DescribeMirrors(describe) = &mut request {
-        if is_foreign {
-            let names = describe.mirror_names.clone();
-            return checked(describe_foreign(client, names, deadline).await?);
+    if dialect == Dialect::Kip1279 {
+        if request.api_key().is_mirror_extension() {
+            return Err(Error::NeedsHeliograph(request.api_key()));
         }
-        describe.whole_cluster = true;
-    }
-    if is_foreign && let Request::StopMirrorTopics(stop) = &mut request {
-        resolve_patterns(client, stop, deadline).await?;
+        if let Request::StopMirrorTopics(stop) = &mut request {
+            resolve_patterns(client, stop, deadline).await?;
+        }
     }
     checked(admin.deliver(request).await?)
+}
+
+/// Says what another implementation does not do, for a query whose failure is shown as a remark.
+pub(super) fn only_heliograph(error: Error, action: &str) -> Error {
+    let Error::NeedsHeliograph(_) = error else { return error };
+    Error::Failed(format!("only Heliograph's brokers {action}"))
 }
 
 /// KIP-1279 describes an unknown mirror like an empty one, so only the list distinguishes them.
@@ -55,7 +61,7 @@ async fn describe_foreign(
     deadline: Duration,
 ) -> Result<Response> {
     let mut response = client.describe_mirrors(names, deadline).await?;
-    if let Response::DescribeMirrors(described) = &mut response
+    if let Response::DescribeMirrorDetails(described) = &mut response
         && let [mirror] = &mut described.mirrors[..]
         && mirror.error_code == 0
         && mirror.topics.is_empty()
@@ -67,12 +73,6 @@ async fn describe_foreign(
         mirror.error_code = MirrorErrorCode::UnknownMirror.code();
     }
     Ok(response)
-}
-
-/// Whether a broker that skips our tags would do more than the request allows.
-fn relies_on_tags(request: &Request) -> bool {
-    matches!(request, Request::StartMirrorTopics(it) if it.validate_only || it.keep_local_records)
-        || matches!(request, Request::StopMirrorTopics(it) if it.validate_only)
 }
 
 /// Adds the topics that a stop's patterns match, which KIP-1279 leaves to the client.
@@ -89,7 +89,7 @@ async fn resolve_patterns(
         }
     };
     let response = client.describe_mirrors(vec![stop.mirror_name.clone()], deadline).await?;
-    let Response::DescribeMirrors(described) = response else { return Ok(()) };
+    let Response::DescribeMirrorDetails(described) = response else { return Ok(()) };
     let codes = described.mirrors.iter().map(|mirror| mirror.error_code);
     for code in codes.chain([described.error_code]) {
         check_mirror("", code, Some("the mirror's topics cannot be listed: name them"))?;
@@ -120,8 +120,10 @@ fn checked(response: Response) -> Result<Response> {
         };
     }
     check_codes!(
-        CreateMirror, DeleteMirror, ListMirrors, DescribeMirrors;
-        StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics
+        CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
+        CheckMirrorSource, CountStopRemovals, UpdatePushBack;
+        StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
+        StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain
     );
     Ok(response)
 }

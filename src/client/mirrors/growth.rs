@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use mirror::MirroringState;
-use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::check_mirror_source_request::SourceCheck;
 
 use super::admin::MirrorAdmin;
 use super::min_isr::TIMEOUT_MS;

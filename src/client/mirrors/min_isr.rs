@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 
 use super::admin::MirrorAdmin;
 use super::problems::places;

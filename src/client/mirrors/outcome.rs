@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::messages::describe_mirrors_response::SourcePartitionStatus;
+use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
 use super::admin::{TopicOutcome, TopicPreview};
 use super::min_isr;

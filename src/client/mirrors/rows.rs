@@ -4,7 +4,7 @@ use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
 use protocol::ids::TopicId;
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, FailoverPoint, ForwardingStatus,
 };
 use serde::{Serialize, Serializer};

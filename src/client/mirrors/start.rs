@@ -252,14 +252,14 @@ fn ways_out() -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
+    use protocol::messages::preview_mirror_start_response::StartPreview;
 
     use super::*;
     use crate::mirrors::count::Count;
 
     fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
         let name = "orders".to_owned();
-        let result = MirrorTopicResult { name, records_to_truncate, ..Default::default() };
+        let result = StartPreview { name, records_to_truncate, ..Default::default() };
         TopicPreview { timestamps, ..result.into() }
     }
 
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn one_incomparable_log_blocks_all_topics_under_either_policy() {
         for code in [ErrorCode::InvalidRequest, NOT_COMPARABLE_NOW] {
-            let refused = MirrorTopicResult { error_code: code.code(), ..Default::default() };
+            let refused = StartPreview { error_code: code.code(), ..Default::default() };
             let previews = [preview(0, (-1, -1)), refused.into()];
             for policy in [LocalRecordsPolicy::Keep, LocalRecordsPolicy::Discard] {
                 assert_eq!(obstacles(&previews, policy).last().unwrap(), "Nothing was started.");

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::describe::NO_GROUPS;
-use protocol::messages::describe_mirrors_response::MirrorSync;
+use protocol::messages::describe_mirror_details_response::MirrorSync;
 use serde::Serialize;
 
 use super::problems::some_of;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use mirror::patterns::{PatternSet, is_everything};
-use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::check_mirror_source_request::SourceCheck;
 
 use super::admin::MirrorAdmin;
 use super::dialect;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerId, TimestampMs};
-use protocol::messages::describe_mirrors_response::{DirectProducer, ForwardingStatus};
+use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
 
 use crate::producer_order::ProducerOrder;
 

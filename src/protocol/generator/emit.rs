@@ -39,12 +39,17 @@ pub fn field_name(field: &Field) -> String {
     }
 }
 
-/// The structs of a message, the message itself first.
+/// Whether a struct is defined by another message; see `imports.rs`.
+pub fn is_imported(struct_name: &str) -> bool {
+    struct_name.contains("::")
+}
+
+/// The structs that a message defines, the message itself first.
 pub fn structs(message: &Message) -> Vec<Struct<'_>> {
     let mut all =
         vec![Struct { name: &message.name, versions: message.versions, fields: &message.fields }];
     collect(&message.fields, message.versions, &mut all);
-    for common in &message.structs {
+    for common in message.structs.iter().filter(|common| !is_imported(&common.name)) {
         let versions = common.versions.intersect(message.versions);
         all.push(Struct { name: &common.name, versions, fields: &common.fields });
         collect(&common.fields, versions, &mut all);

@@ -2,7 +2,7 @@
 //! version has them, with seeded values. The crate's tests include the result; the library never
 //! does.
 
-use crate::emit::{condition, field_name, line, snake, structs};
+use crate::emit::{condition, field_name, is_imported, line, snake, structs};
 use crate::schema::{Field, Message, Type, Versions};
 
 /// All fillers, and the list of all messages, as Rust source.
@@ -65,6 +65,9 @@ fn value(module: &str, kind: &Type) -> String {
         Type::Uuid => "random.uuid()".to_owned(),
         Type::String => "random.string()".to_owned(),
         Type::Bytes | Type::Records => "random.bytes()".to_owned(),
+        Type::Struct(path) if is_imported(path) => {
+            format!("protocol::messages::{path}::fill(random, version)")
+        }
         Type::Struct(name) => {
             format!("protocol::messages::{module}::{name}::fill(random, version)")
         }

@@ -83,7 +83,7 @@ fn versions() -> ApiVersionsResponse {
         min_version: *key.versions().start(),
         max_version: *key.versions().end(),
     };
-    let api_keys = ApiKey::ALL.iter().filter(|key| !key.is_private()).map(version).collect();
+    let api_keys = ApiKey::ALL.iter().map(version).collect();
     let name = "heliograph.version".to_owned();
     let supported_features = vec![SupportedFeatureKey { name, min_version: 1, max_version: 1 }];
     ApiVersionsResponse { api_keys, supported_features, ..ApiVersionsResponse::default() }

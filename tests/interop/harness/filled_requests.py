@@ -27,15 +27,17 @@ def covers(versions, version):
 
 def schemas(kind="request"):
     """The schema of each request or response, by API key."""
-    messages, parents = [], []
+    messages, parents, structs = [], [], defaultdict(list)
     for file in (ROOT / "src" / "protocol" / "schemas").glob("*.schema"):
-        structs = defaultdict(list)
         for line in file.read_text().splitlines():
             if words := line.split("#")[0].split():
                 depth = (len(line) - len(line.lstrip())) // 2
                 if depth == 0:
-                    structs.clear()
-                field = Field(*[*words, "none"][:3], words, structs[words[1].removeprefix("[]")])
+                    message = words[1].lower()
+                # The struct of another message is named with that message's module.
+                module, _, name = words[1].removeprefix("[]").rpartition("::")
+                fields = structs[module.replace("_", "") or message, name]
+                field = Field(*[*words, "none"][:3], words, fields)
                 if field.name != "struct":
                     (parents[depth - 1].fields if depth else messages).append(field)
                 parents[depth:] = [field]

@@ -65,11 +65,10 @@ def lags(cluster, topics):
 
 def sync(cluster, mirror):
     """Copies settings and offsets now, with the SourceCheck that ends a drain."""
-    check = struct.pack(">ibb??", 30_000, 1, 1, False, True) + wire.TAGS
-    body = (wire.compact_array([wire.compact_string(mirror)]) + b"\0\1" + wire.varint(10021)
-            + wire.varint(len(check)) + check)
+    check = struct.pack(">ibb5?", 30_000, 1, 1, False, True, False, False, False) + wire.TAGS
+    body = wire.compact_string(mirror) + b"\0" + check + wire.TAGS
     with wire.Connection(cluster.bootstrap, PATIENCE) as connection:
-        connection.call(wire.DESCRIBE_MIRRORS, 0, body)
+        connection.call(wire.CHECK_MIRROR_SOURCE, 0, body)
 
 
 def there_and_back(kafka, standby, count, measured):

@@ -338,10 +338,11 @@ def test_written_topic_is_still_found_after_a_restart_and_a_second_stop(trip, st
     write_with_old_timestamp(standby, table)
     # Unlike our tool, this request starts the topic although it has local records.
     topic = bytes(16) + compact_string(trip.topic) + struct.pack(">i", -1) + TAGS
-    keep_local_records = b"\1" + wire.varint(10001) + b"\1\1"
+    # No redirect, no start position, KeepLocalRecords, no consent to discard, no CopyStarts.
+    options = b"\0\0\1\0" + EMPTY
     with wire.Connection(standby.bootstrap) as connection:
-        connection.call(wire.START_MIRROR_TOPICS, 0, compact_string(trip.topic)
-                        + compact_array([topic]) + EMPTY * 2 + keep_local_records)
+        connection.call(wire.START_MIRRORING, 0, compact_string(trip.topic)
+                        + compact_array([topic]) + EMPTY * 2 + options + TAGS)
     trip.cli.wait_state(trip.topic, trip.topic, "FAILED")
     trip.must("--stop", "--wait")
     standby.kill()

@@ -96,29 +96,30 @@ def test_no_request_turns_the_audit_log_off(cluster, new_lines):
 
 
 def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines):
-    def tagged(tag, value):
-        return b"\1" + wire.varint(tag) + wire.varint(len(value)) + value
-
-    def lines_of_stop(topic_tags, tags):
-        topic = bytes(16) + compact_string("orders") + topic_tags
+    def count_lines(api, key, topic, options):
         with wire.Connection(cluster.bootstrap) as connection:
-            body = compact_string("main") + compact_array([topic]) + compact_array([]) + tags
-            response, _ = connection.call(96, 0, body)
+            body = compact_string("main") + compact_array([topic + TAGS]) + options + TAGS
+            response, _ = connection.call(key, 0, body)
         assert (response.int32(), response.int16()) == (0, 0)
-        return len(new_lines())
+        messages = [line["message"] for line in new_lines()]
+        assert set(messages) <= {api}
+        return len(messages)
 
     def lease(ms):
-        return lines_of_stop(TAGS, tagged(10081, struct.pack(">i", ms)))
+        topic = bytes(16) + compact_string("orders")
+        options = compact_array([]) + struct.pack(">i??", ms, False, False)
+        return count_lines("LeaseMirrorDrain", wire.LEASE_MIRROR_DRAIN, topic, options)
 
     def push(version, phase):
         update = struct.pack(">iibqqqi", 0, version, phase, 0, 0, 0, 0) + compact_string("") + TAGS
-        return lines_of_stop(tagged(10140, compact_array([update])), tagged(10140, b"\1"))
+        topic = compact_string("orders") + compact_array([update])
+        return count_lines("UpdatePushBack", wire.UPDATE_PUSH_BACK, topic, b"")
 
     with harness.Heliograph(1, arguments=["--topic", "orders:1"]) as source:
         mirrors = harness.Mirrors(cluster)
         mirrors.create("main", source.bootstrap)
         mirrors.must("--start", "--mirror", "main", "--topics", "orders", "--wait")
-        assert [line["message"] for line in new_lines()] == ["CreateMirror", "StartMirrorTopics"]
+        assert [line["message"] for line in new_lines()] == ["CreateMirror", "StartMirroring"]
         assert [lease(ms) for ms in (30_000, 30_000, 0, 0)] == [1, 0, 1, 0]
         mirrors.must("--stop", "--mirror", "main", "--topics", "ord.*", "--wait")
         assert [line["outcome"] for line in new_lines()] == ['ok ["orders"]']

@@ -52,6 +52,7 @@ pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
         configs,
         cluster,
         mirrors,
+        mirror_extensions,
         nodes,
     ];
     let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
@@ -467,8 +468,6 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
         || build(|it: &mut DescribeMirrorsRequest| it.mirror_names.push(MIRROR.to_owned()));
     let with_operations =
         DescribeMirrorsRequest { include_authorized_operations: true, ..named() };
-    let mut check = DescribeMirrorsRequest { mirror_names: vec![name()], ..named() };
-    check.source_check.timeout_ms = 1;
     let (mut pause, mut resume) = (commands::pause(TOPIC), commands::resume(TOPIC));
     (pause.mirror_name, resume.mirror_name) = (name(), name());
     let create = CreateMirrorRequest { mirror_name: name(), ..Default::default() };
@@ -476,7 +475,6 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
         listing(MIRROR, &describe, ListMirrorsRequest::default()),
         listing(MIRROR, &describe, DescribeMirrorsRequest::default()),
         listing("authorized_operations: 256", &describe, with_operations),
-        listing("is not running", &[(ClusterMirror, Alter)], check),
         case(&describe, named()),
         case(&[(ClusterMirror, Create)], create),
         case(&[(ClusterMirror, Alter)], DeleteMirrorRequest { mirror_name: name() }),
@@ -484,6 +482,44 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
         case(&change, commands::stop(&name(), TOPIC)),
         case(&change, pause),
         case(&change, resume),
+    ]
+}
+
+fn mirror_extensions(_: &Inputs) -> Vec<Case> {
+    let name = || missing(MIRROR);
+    let to_describe = [(ClusterMirror, Describe)];
+    let to_alter = [(ClusterMirror, Alter)];
+    let to_stop = [(ClusterMirror, Alter), (Topic, AlterConfigs)];
+    let to_start = [(ClusterMirror, Alter), (Topic, AlterConfigs), (Topic, Write)];
+    let mirror_names = vec![MIRROR.to_owned()];
+    let check_source = |only_below_min_isr| {
+        build(|request: &mut CheckMirrorSourceRequest| {
+            request.mirror_name = name();
+            request.source_check.timeout_ms = 1;
+            request.source_check.only_below_min_isr = only_below_min_isr;
+        })
+    };
+    let start = StartMirroringRequest::from(commands::start(&name(), TOPIC));
+    let stop = StopMirroringRequest::from(commands::stop(&name(), TOPIC));
+    let topics = stop.topics.clone();
+    let lease = LeaseMirrorDrainRequest { mirror_name: name(), topics, ..Default::default() };
+    let push_back = build(|request: &mut UpdatePushBackRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
+    vec![
+        listing(MIRROR, &to_describe, DescribeMirrorDetailsRequest::default()),
+        case(&to_describe, DescribeMirrorDetailsRequest { mirror_names, ..Default::default() }),
+        case(&to_describe, CheckMirrorRequest { mirror_name: name(), timeout_ms: 0 }),
+        listing("is not running", &to_describe, check_source(true)),
+        listing("is not running", &to_alter, check_source(false)),
+        case(&to_alter, CountStopRemovalsRequest { mirror_name: name(), topic_names: Vec::new() }),
+        case(&to_start, start.clone().into_preview()),
+        case(&to_start, start),
+        case(&to_stop, stop.clone().into_preview()),
+        case(&to_stop, stop),
+        case(&to_stop, lease),
+        case(&to_stop, push_back),
     ]
 }
 
@@ -495,9 +531,9 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     }
     let of_brokers = empty! {
         FindTransactionRequest
-        LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
+        LocateOffsetsRequest PreviewTruncationsRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
-        ProbeRequest LeaseMirrorDrainRequest
+        ProbeRequest ApplyDrainLeaseRequest ScanMirrorLogsRequest DescribeBootstrapPortRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest

@@ -6,15 +6,17 @@ use std::collections::BTreeMap;
 use client::admin::configs::Resource;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{TopicRequest, TopicSelector};
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
+use protocol::messages::preview_mirror_start_response::StartPreview;
 use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
-    DescribeMirrorsRequest, DescribeMirrorsResponse, PauseMirrorTopicsRequest,
-    ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, PauseMirrorTopicsRequest,
+    PreviewMirrorStartResponse, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StartMirroringRequest, StartMirroringResponse,
     StopMirrorTopicsRequest,
 };
 
@@ -44,7 +46,7 @@ pub fn stop(mirror: &str, topic: &str) -> StopMirrorTopicsRequest {
     StopMirrorTopicsRequest {
         mirror_name: mirror.to_owned(),
         topics: vec![topic],
-        ..StopMirrorTopicsRequest::default()
+        patterns: Vec::new(),
     }
 }
 
@@ -65,8 +67,6 @@ pub fn resume(topic: &str) -> ResumeMirrorTopicsRequest {
 pub struct Start {
     /// Fail rather than truncate records that were written here.
     pub keep_local_records: bool,
-    /// Only report what would be truncated.
-    pub validate_only: bool,
 }
 
 impl Fixture {
@@ -103,12 +103,19 @@ impl Fixture {
 
     /// Starts a topic in a mirror, and returns the result.
     pub async fn start_as(&self, mirror: &str, topic: &str, how: Start) -> MirrorTopicResult {
-        let request = StartMirrorTopicsRequest {
+        let request = StartMirroringRequest {
             keep_local_records: how.keep_local_records,
-            validate_only: how.validate_only,
-            ..start(mirror, topic)
+            ..start(mirror, topic).into()
         };
-        let response: StartMirrorTopicsResponse = self.call(1, request).await;
+        let response: StartMirroringResponse = self.call(1, request).await;
+        assert_eq!(response.topics.len(), 1, "{response:?}");
+        response.topics.into_iter().next().unwrap()
+    }
+
+    /// What a start of a topic would do.
+    pub async fn preview_start(&self, mirror: &str, topic: &str) -> StartPreview {
+        let request = StartMirroringRequest::from(start(mirror, topic)).into_preview();
+        let response: PreviewMirrorStartResponse = self.call(1, request).await;
         assert_eq!(response.topics.len(), 1, "{response:?}");
         response.topics.into_iter().next().unwrap()
     }
@@ -145,8 +152,8 @@ impl Fixture {
 
     /// When a mirror last synced with its source.
     async fn last_sync(&self) -> i64 {
-        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
-        let response: DescribeMirrorsResponse = self.call(self.any_id(), request).await;
+        let request = DescribeMirrorDetailsRequest::default();
+        let response: DescribeMirrorDetailsResponse = self.call(self.any_id(), request).await;
         let mut syncs = response.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         syncs.find(|sync| sync.name == "leader epochs").map_or(-1, |sync| sync.last_success_ms)
     }
@@ -160,8 +167,8 @@ impl Fixture {
     ) -> DescribedMirrorPartition {
         let mut found = None;
         eventually(&format!("{topic}-{partition} is {state}"), async || {
-            let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
-            let described: DescribeMirrorsResponse = self.call(self.any_id(), request).await;
+            let request = DescribeMirrorDetailsRequest::default();
+            let described: DescribeMirrorDetailsResponse = self.call(self.any_id(), request).await;
             let topics = described.mirrors.into_iter().flat_map(|mirror| mirror.topics);
             let rows = topics.filter(|row| row.topic_name == topic).flat_map(|row| row.partitions);
             found = rows

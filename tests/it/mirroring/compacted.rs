@@ -7,7 +7,7 @@ use std::sync::Arc;
 use actors::host::peers::LinkMode;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
+use protocol::messages::{StartMirroringRequest, StartMirroringResponse};
 use storage::{Append, CompactionReach, Follows, Lease, LogDir, Origin, Reply};
 
 use crate::fixture::{Fixture, eventually};
@@ -101,13 +101,7 @@ fn records(offsets: &[i64]) -> BTreeMap<i32, BTreeMap<i64, String>> {
 
 /// The records that a start would remove: local ones, deleted ones, and those to be copied again.
 async fn dry_run(copy: &Fixture) -> [i64; 3] {
-    let request = StartMirrorTopicsRequest {
-        validate_only: true,
-        keep_local_records: true,
-        ..start(MIRROR, "t")
-    };
-    let response: StartMirrorTopicsResponse = copy.call(1, request).await;
-    let topic = &response.topics[0];
+    let topic = copy.preview_start(MIRROR, "t").await;
     assert_eq!(topic.error_code, 0, "{topic:?}");
     [topic.records_to_truncate, topic.records_deleted_at_source, topic.records_copied_again]
 }
@@ -150,11 +144,12 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
     assert_eq!(copy.resume("t").await, 0);
     let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(row.reason.as_ref().unwrap().contains("may lack some keys"), "{row:?}");
-    let _: StartMirrorTopicsResponse = copy.call(1, start(MIRROR, "t")).await;
+    let _: StartMirroringResponse = copy.call(1, start(MIRROR, "t")).await;
     assert_eq!(dry_run(&copy).await, [0, 0, 5]);
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
-    let request = StartMirrorTopicsRequest { discard_local_records: true, ..start(MIRROR, "t") };
-    let _: StartMirrorTopicsResponse = copy.call(1, request).await;
+    let request =
+        StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
+    let _: StartMirroringResponse = copy.call(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60])).await;
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     let reason = row.reason.unwrap_or_default();
@@ -194,8 +189,9 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(row.reason.as_ref().unwrap().contains("at offset 11,"), "{row:?}");
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
-    let request = StartMirrorTopicsRequest { discard_local_records: true, ..start(MIRROR, "t") };
-    let _: StartMirrorTopicsResponse = copy.call(1, request.clone()).await;
+    let request =
+        StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
+    let _: StartMirroringResponse = copy.call(1, request.clone()).await;
     // That consent was for the lost record. Emptying the log needs its own.
     eventually("the copy is found outdated", async || {
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
@@ -203,7 +199,7 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     })
     .await;
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10])).await;
-    let _: StartMirrorTopicsResponse = copy.call(1, request).await;
+    let _: StartMirroringResponse = copy.call(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 60])).await;
     copy.cluster.stop().await;
     source.cluster.stop().await;
@@ -274,8 +270,8 @@ async fn dry_run_and_start_accept_a_recovered_source_whose_log_start_has_moved()
     log.give_back().await;
 
     assert_eq!(dry_run(&copy).await, [0; 3]);
-    let request = StartMirrorTopicsRequest { keep_local_records: true, ..start(MIRROR, "t") };
-    let _: StartMirrorTopicsResponse = copy.call(1, request).await;
+    let request = StartMirroringRequest { keep_local_records: true, ..start(MIRROR, "t").into() };
+    let _: StartMirroringResponse = copy.call(1, request).await;
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!(row.records_truncated, 0);
     copy.cluster.stop().await;

@@ -61,7 +61,7 @@ async fn tool(bootstrap: &str, arguments: &str, exit_code: i32) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The partitions that the KIP's client would show: it sends no tags and joins all brokers' rows.
+/// The partitions that the KIP's client would show: it joins all brokers' rows.
 async fn joined_partitions(cluster: &Fixture, nodes: &[i32], mirror: &str) -> Vec<i32> {
     let mut partitions = Vec::new();
     for node in nodes {
@@ -179,6 +179,8 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
     assert!(refusal.contains("--dry-run works only with Heliograph"), "{refusal}");
     let refusal = tool(&servers, "--stop --topics orders --drain", 1).await;
     assert!(refusal.contains("--drain works only"), "{refusal}");
+    let refusal = tool(&servers, "--stop --topics orders --redirect-clients", 1).await;
+    assert!(refusal.contains("--redirect-clients works only"), "{refusal}");
     let table = tool(&servers, "--describe", 0).await;
     assert_eq!(table.matches("MIRRORING").count(), 3, "{table}");
 
@@ -192,6 +194,7 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
     for (arguments, expected) in [
         ("orders --dry-run", "--dry-run works only"),
         (export.as_str(), "--export works only"),
+        ("absent --from latest", "--from works only"),
         ("orders", "--discard-local-records"),
         ("ord.*", "--discard-local-records"),
     ] {
@@ -202,8 +205,7 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
 
     // Each of their brokers reports the last mirror epoch of one partition.
     write(&ours, "never copied").await;
-    let preview = Start { validate_only: true, ..Start::default() };
-    let preview = ours.start_as(MIRROR, "orders", preview).await;
+    let preview = ours.preview_start(MIRROR, "orders").await;
     assert_eq!((preview.error_code, preview.records_to_truncate), (0, 3), "{preview:?}");
 
     tool(&servers, "--start --topics orders --discard-local-records", 0).await;

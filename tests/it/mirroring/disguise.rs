@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::frame::{read_response, request_frame, response_frame};
+use protocol::messages::ApiVersionsResponse;
 use protocol::messages::api_versions_response::ApiVersion;
 use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
-use protocol::messages::{ApiVersionsResponse, DescribeMirrorsRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -19,7 +19,7 @@ use crate::fixture::{Fixture, address};
 /// What the cluster appears to be.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Implementation {
-    /// The reference broker of KIP-1279, which neither reads nor writes our tagged fields.
+    /// The reference broker of KIP-1279, which has none of our own operations.
     Reference,
     /// A Kafka that uses keys 94 to 107 and Fetch 19 for other things than mirroring.
     FutureKafka,
@@ -64,12 +64,16 @@ impl Disguise {
             let header = RequestHeader::decode(&mut input).unwrap();
             let (key, version) = (ApiKey::from_i16(header.api_key).unwrap(), header.api_version);
             let is_from_kip = key.is_mirroring() || (key, version) == (ApiKey::Fetch, 19);
-            if is_from_kip && self.implementation == Implementation::FutureKafka {
+            let is_kafka = self.implementation == Implementation::FutureKafka;
+            if key.is_private() || (is_from_kip && is_kafka) {
                 self.undecodable.lock().unwrap().push((key, version));
                 return None;
             }
             let mut request = Request::decode(key, version, &mut input).unwrap();
-            ignore_extensions(&mut request);
+            if let Request::StopMirrorTopics(stop) = &mut request {
+                // There, the client has to name the topics that a pattern matches.
+                stop.patterns.clear();
+            }
             broker.write_all(&request_frame(&request, version, 0, None).unwrap()).await.ok()?;
             let frame = read_frame(&mut broker).await?;
             let (_, mut response) = read_response(frame, key, version, usize::MAX).unwrap();
@@ -90,7 +94,7 @@ impl Disguise {
             Response::DescribeMirrors(described) => {
                 let topics = described.mirrors.iter_mut().flat_map(|mirror| &mut mirror.topics);
                 for row in topics.flat_map(|topic| &mut topic.partitions) {
-                    *row = without_tags(row);
+                    hide_idle_offsets(row);
                 }
             }
             _ => {}
@@ -109,35 +113,12 @@ impl Disguise {
     }
 }
 
-fn ignore_extensions(request: &mut Request) {
-    match request {
-        Request::StartMirrorTopics(start) => {
-            (start.validate_only, start.keep_local_records) = (false, false);
-        }
-        Request::StopMirrorTopics(stop) => {
-            stop.validate_only = false;
-            // There, the client has to name the topics that a pattern matches.
-            stop.patterns.clear();
-        }
-        Request::DescribeMirrors(describe) => {
-            let mirror_names = describe.mirror_names.clone();
-            *request = DescribeMirrorsRequest { mirror_names, ..Default::default() }.into();
-        }
-        _ => {}
-    }
-}
-
 /// The reference broker reports offsets only while it copies.
-fn without_tags(row: &DescribedMirrorPartition) -> DescribedMirrorPartition {
-    let while_copying = |value| if row.state == "MIRRORING" { value } else { -1 };
-    DescribedMirrorPartition {
-        partition_index: row.partition_index,
-        source_offset: while_copying(row.source_offset),
-        destination_offset: while_copying(row.destination_offset),
-        lag: while_copying(row.lag),
-        state: row.state.clone(),
-        last_mirror_epoch: row.last_mirror_epoch,
-        ..Default::default()
+fn hide_idle_offsets(row: &mut DescribedMirrorPartition) {
+    if row.state != "MIRRORING" {
+        row.source_offset = -1;
+        row.destination_offset = -1;
+        row.lag = -1;
     }
 }
 

@@ -5,7 +5,7 @@
 use actors::host::peers::LinkMode;
 use protocol::ids::NodeId;
 use protocol::messages::{
-    DeleteMirrorRequest, DeleteMirrorResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    DeleteMirrorRequest, DeleteMirrorResponse, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
 };
 
 use crate::fixture::{Fixture, PATIENCE, eventually};
@@ -70,14 +70,13 @@ async fn a_topic_is_paused_resumed_stopped_and_leaves_its_mirror() {
     here.wait_for_values("t", &["one", "two"]).await;
 
     assert_eq!(here.delete_mirror().await, 143, "a topic is active");
-    let request = StopMirrorTopicsRequest {
+    let request = PreviewMirrorStopRequest {
         mirror_name: "dr".to_owned(),
         patterns: vec![".*".to_owned()],
-        validate_only: true,
-        ..StopMirrorTopicsRequest::default()
+        ..PreviewMirrorStopRequest::default()
     };
-    let preview: StopMirrorTopicsResponse = here.call(1, request).await;
-    assert_eq!(preview.topics[0].records_not_copied, 0, "{preview:?}");
+    let preview: PreviewMirrorStopResponse = here.call(1, request).await;
+    assert_eq!(preview.backlogs[0].records_not_copied, 0, "{preview:?}");
     here.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!(here.pause("t").await, 0);
     here.stop_mirroring("t").await;
@@ -104,9 +103,8 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     source.produce(source.id("t", 0), "copied").await;
     let mut here = Fixture::start("here", 1, LinkMode::Local, &SETTINGS).await;
     here.create_mirror(&source.cluster.bootstrap()).await;
-    let preview = Start { validate_only: true, ..Start::default() };
-    let keep = Start { keep_local_records: true, ..Start::default() };
-    let first = here.start_as("dr", "t", preview).await;
+    let keep = Start { keep_local_records: true };
+    let first = here.preview_start("dr", "t").await;
     assert_eq!((first.error_code, first.records_to_truncate), (0, 0), "{first:?}");
     assert!(here.any().host.image().topics.by_name("t").is_none(), "nothing was created");
 
@@ -115,7 +113,7 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     here.wait_for_values("t", &["copied"]).await;
     here.stop_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert_eq!(here.start_as("dr", "t", preview).await.records_to_truncate, 0);
+    assert_eq!(here.preview_start("dr", "t").await.records_to_truncate, 0);
     assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
     here.wait_for_mirror_state("t", 0, "MIRRORING").await;
 
@@ -124,7 +122,7 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     let id = here.id("t", 0);
     let first_local = here.produce(id, "local").await;
     here.produce(id, "more").await;
-    let found = here.start_as("dr", "t", preview).await;
+    let found = here.preview_start("dr", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 2), "{found:?}");
     assert!(found.truncations[0].offset <= first_local && found.first_timestamp > 0, "{found:?}");
     here.produce(id, "still writable").await;
@@ -136,11 +134,11 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     assert!(failed.reason.as_ref().unwrap().starts_with("3 records "), "{failed:?}");
     here.restart().await;
     assert_eq!(here.wait_for_mirror_state("t", 0, "FAILED").await.attempt, -1);
-    assert_eq!(here.start_as("dr", "t", preview).await.records_to_truncate, 3);
+    assert_eq!(here.preview_start("dr", "t").await.records_to_truncate, 3);
     here.stop_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "STOPPED").await;
     here.produce(id, "writable again").await;
-    let found = here.start_as("dr", "t", preview).await;
+    let found = here.preview_start("dr", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 4), "{found:?}");
 
     // The same topic fails again, and starts once the loss is accepted.
@@ -202,14 +200,13 @@ async fn paused_and_stopped_topics_report_their_lag() {
         source.produce(id, value).await;
     }
     here.wait_for_lag("PAUSED", 3).await;
-    let request = StopMirrorTopicsRequest {
+    let request = PreviewMirrorStopRequest {
         mirror_name: "dr".to_owned(),
         patterns: vec!["t".to_owned()],
-        validate_only: true,
-        ..StopMirrorTopicsRequest::default()
+        ..PreviewMirrorStopRequest::default()
     };
-    let preview: StopMirrorTopicsResponse = here.call(1, request).await;
-    assert_eq!(preview.topics[0].records_not_copied, 3, "{preview:?}");
+    let preview: PreviewMirrorStopResponse = here.call(1, request).await;
+    assert_eq!(preview.backlogs[0].records_not_copied, 3, "{preview:?}");
     // A leader that never fetched anything queries the source, too.
     here.restart().await;
     here.wait_for_lag("PAUSED", 3).await;

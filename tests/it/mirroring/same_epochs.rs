@@ -147,11 +147,10 @@ async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     assert_eq!(row.last_mirror_epoch, epoch.0, "{row:?}");
 
     here.create_mirror_named("new", &other.cluster.bootstrap()).await;
-    let preview = Start { validate_only: true, ..Start::default() };
-    let found = here.start_as("new", "t", preview).await;
+    let found = here.preview_start("new", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 10), "{found:?}");
     assert_eq!(found.truncations[0].offset, SHARED, "{found:?}");
-    let keep = Start { keep_local_records: true, ..Start::default() };
+    let keep = Start { keep_local_records: true };
     assert_eq!(here.start_as("new", "t", keep).await.error_code, 0);
     let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(failed.reason.as_ref().unwrap().starts_with("10 records "), "{failed:?}");
@@ -264,8 +263,7 @@ async fn stop_point_applies_to_its_source_regardless_of_mirror_name(links: LinkM
     for (mirror, source, local) in [("renamed", &first, 1), (MIRROR, &other, SHARED + 4)] {
         source.empty_log().await;
         here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
-        let preview = Start { validate_only: true, ..Start::default() };
-        let found = here.start_as(mirror, "t", preview).await;
+        let found = here.preview_start(mirror, "t").await;
         assert_eq!(
             (found.error_code, found.records_to_truncate),
             (0, local),

@@ -8,7 +8,7 @@ use mirror::describe::NO_GROUPS;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::offset_fetch_request::{
@@ -16,8 +16,9 @@ use protocol::messages::offset_fetch_request::{
 };
 use protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    DescribeMirrorsRequest, DescribeMirrorsResponse, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
 };
 
 use crate::fixture::{Fixture, PATIENCE, eventually, over_local_links};
@@ -42,10 +43,10 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 
 impl Fixture {
-    /// What DescribeMirrors says about a topic.
+    /// What DescribeMirrorDetails says about a topic.
     pub async fn described_topic(&self, topic: &str) -> DescribedMirrorTopic {
-        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
-        let response: DescribeMirrorsResponse = self.call(1, request).await;
+        let request = DescribeMirrorDetailsRequest::default();
+        let response: DescribeMirrorDetailsResponse = self.call(1, request).await;
         let mut topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
         topics.find(|found| found.topic_name == topic).unwrap()
     }

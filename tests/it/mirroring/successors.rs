@@ -8,7 +8,7 @@ use actors::host::peers::LinkMode;
 use fail::FailGuard;
 use protocol::api::Request;
 use protocol::ids::{LeaderEpoch, NodeId, ProducerId, TopicIdPartition};
-use protocol::messages::{ResumeMirrorTopicsResponse, StartMirrorTopicsRequest};
+use protocol::messages::{ResumeMirrorTopicsResponse, StartMirroringRequest};
 
 use crate::fixture::{Fixture, PATIENCE, eventually};
 use crate::mirroring::commands::{MIRROR, pause, resume, start, stop};
@@ -199,7 +199,7 @@ async fn fails_and_is_stopped(pair: &mut Pair) {
     pair.here.stop_mirroring(topic).await;
     pair.here.wait_for_mirror_state(topic, 0, "STOPPED").await;
     pair.here.produce(id, "local").await;
-    let keep = StartMirrorTopicsRequest { keep_local_records: true, ..start(MIRROR, topic) };
+    let keep = StartMirroringRequest { keep_local_records: true, ..start(MIRROR, topic).into() };
     let killed = pair.kill_at(topic, topic, keep).await;
     let row = pair.here.wait_for_mirror_state(topic, 0, "FAILED").await;
     assert_eq!(row.attempt, -1, "{row:?}");

@@ -10,9 +10,9 @@ use protocol::messages::offset_commit_request::{
 };
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::{
-    CreateMirrorRequest, CreateMirrorResponse, DescribeMirrorsRequest, DescribeMirrorsResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetFetchRequest, OffsetFetchResponse,
+    CreateMirrorRequest, CreateMirrorResponse, DescribeMirrorDetailsRequest,
+    DescribeMirrorDetailsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
 use crate::fixture::{Fixture, eventually, over_both_links};
@@ -74,9 +74,8 @@ impl Fixture {
 
     /// The errors of the mirror's syncs, by step.
     pub async fn syncs(&self) -> BTreeMap<String, Option<String>> {
-        let response: DescribeMirrorsResponse = self
-            .call(1, DescribeMirrorsRequest { whole_cluster: true, ..Default::default() })
-            .await;
+        let response: DescribeMirrorDetailsResponse =
+            self.call(1, DescribeMirrorDetailsRequest::default()).await;
         let syncs = response.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         let ran = syncs.filter(|sync| sync.last_success_ms > 0 || sync.errors > 0);
         ran.map(|sync| (sync.name, sync.last_error)).collect()

@@ -62,13 +62,13 @@ async fn failback_does_not_undo_a_commit_whose_marker_is_in_flight() {
 
     old.create_mirror(&new.cluster.bootstrap()).await;
     assert_eq!(preview(&old).await, (1, false));
-    let keep = Start { keep_local_records: true, validate_only: false };
+    let keep = Start { keep_local_records: true };
     assert_eq!(old.start_as(MIRROR, "t", keep).await.error_code, 0);
     let reason = old.wait_for_mirror_state("t", 0, "FAILED").await.reason.unwrap();
     assert!(reason.contains("abort an open transaction"), "{reason}");
     // Its coordinator is not blocked.
     Producer::start(&old, APPLICATION, NEWEST).await;
-    let discard = Start { keep_local_records: false, validate_only: false };
+    let discard = Start { keep_local_records: false };
     assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
     wait_until_equal(&old, &new).await;
     tokio::join!(old.cluster.stop(), new.cluster.stop());
@@ -106,8 +106,7 @@ async fn early_transaction_waits_for_the_failover_and_an_empty_one_does_not_bloc
 
 /// How many local records a start would truncate, and whether that is a minimum.
 async fn preview(cluster: &Fixture) -> (i64, bool) {
-    let how = Start { keep_local_records: true, validate_only: true };
-    let preview = cluster.start_as(MIRROR, "t", how).await;
+    let preview = cluster.preview_start(MIRROR, "t").await;
     (preview.records_to_truncate, preview.is_minimum)
 }
 
@@ -172,7 +171,7 @@ async fn fail_over_and_back(versions: Versions) {
     // The failback. The partition cannot know that the open transaction will not be committed.
     old.create_mirror(&new.cluster.bootstrap()).await;
     assert_eq!(preview(&old).await, (2, false));
-    let discard = Start { keep_local_records: false, validate_only: false };
+    let discard = Start { keep_local_records: false };
     assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
     wait_until_equal(&old, &new).await;
     old.wait_for_committed(id, &values).await;

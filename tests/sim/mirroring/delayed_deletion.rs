@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::messages::describe_mirrors_response::LogGaps;
+use protocol::messages::describe_mirror_details_response::LogGaps;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::clients::{Consumer, Producer};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chaos::Command;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
-use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use protocol::messages::{LeaseMirrorDrainRequest, LeaseMirrorDrainResponse};
 use tokio::time::sleep;
 
 use self::producers::{Producers, batch, check};
@@ -39,16 +39,15 @@ async fn stop(site: &Site) {
 }
 
 /// Holds the forwarded writes for this long, as the end of a drain does.
-async fn hold(site: &Site, drain_lease_ms: i32) {
-    let request = StopMirrorTopicsRequest {
+async fn hold(site: &Site, lease_ms: i32) {
+    let request = LeaseMirrorDrainRequest {
         mirror_name: MIRROR.to_owned(),
         topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
-        validate_only: true,
-        drain_lease_ms,
+        lease_ms,
         hold_writes: true,
         ..Default::default()
     };
-    let _: StopMirrorTopicsResponse =
+    let _: LeaseMirrorDrainResponse =
         retry("a lease", async || site.call_any(request.clone()).await).await;
 }
 

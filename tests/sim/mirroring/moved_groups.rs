@@ -9,10 +9,10 @@ use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
+use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
 use protocol::messages::{
     JoinGroupRequest, JoinGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
-    StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    UpdatePushBackRequest, UpdatePushBackResponse,
 };
 use tokio::time::sleep;
 
@@ -129,15 +129,10 @@ async fn finish_push_back(site: &Site) {
         source_epoch: -1,
         ..Default::default()
     };
-    let (topic_name, push_back) = (TOPIC.to_owned(), vec![update]);
-    let request = StopMirrorTopicsRequest {
-        mirror_name: MIRROR.to_owned(),
-        topics: vec![StopMirrorTopic { topic_name, push_back, ..Default::default() }],
-        is_push_back: true,
-        ..Default::default()
-    };
+    let topics = vec![PushBackTopic { topic_name: TOPIC.to_owned(), partitions: vec![update] }];
+    let request = UpdatePushBackRequest { mirror_name: MIRROR.to_owned(), topics };
     retry("the end of the push-back", async || {
-        let response: StopMirrorTopicsResponse = site.call_any(request.clone()).await?;
+        let response: UpdatePushBackResponse = site.call_any(request.clone()).await?;
         accepted(response.error_code)
     })
     .await;

@@ -3,26 +3,28 @@
 use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::SourceStatus;
+use protocol::messages::count_stop_removals_response::StopRemovals;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::describe_mirrors_request::{SourceCheck, StopCheck};
-use protocol::messages::describe_mirrors_response::{
-    DescribedMirrorPartition, SourceStatus, StopRemovals,
-};
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
+use protocol::messages::preview_mirror_start_response::StartPreview;
 use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
-use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
-    CreateMirrorRequest, CreateMirrorResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    DescribeMirrorsRequest, DescribeMirrorsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    CheckMirrorSourceRequest, CheckMirrorSourceResponse, CountStopRemovalsRequest,
+    CountStopRemovalsResponse, CreateMirrorRequest, CreateMirrorResponse, DeleteRecordsRequest,
+    DeleteRecordsResponse, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, PreviewMirrorStartResponse, ResumeMirrorTopicsRequest,
+    ResumeMirrorTopicsResponse, StartMirroringRequest, StartMirroringResponse,
+    StopMirroringRequest, StopMirroringResponse,
 };
 
 use super::clients::GROUP;
@@ -78,7 +80,7 @@ impl Site {
     }
 
     /// What a start would remove.
-    pub async fn preview_start(&self) -> MirrorTopicResult {
+    pub async fn preview_start(&self) -> StartPreview {
         self.send_start(Start::DryRun).await
     }
 
@@ -88,23 +90,28 @@ impl Site {
         it.records_to_truncate + it.records_deleted_at_source + it.records_copied_again
     }
 
-    async fn send_start(&self, how: Start) -> MirrorTopicResult {
-        let request = StartMirrorTopicsRequest {
+    async fn send_start(&self, how: Start) -> StartPreview {
+        let request = StartMirroringRequest {
             mirror_name: MIRROR.to_owned(),
             topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
-            validate_only: how == Start::DryRun,
-            keep_local_records: matches!(how, Start::DryRun | Start::Keep | Start::From(_)),
+            keep_local_records: matches!(how, Start::Keep | Start::From(_)),
             start_position: if let Start::From(at) = how { Some(at.to_owned()) } else { None },
             discard_local_records: how == Start::Discard,
             ..Default::default()
         };
         retry("a start", async || {
-            let response: StartMirrorTopicsResponse = self.call_any(request.clone()).await?;
-            let topic = response.topics.first().ok_or_else(|| format!("{response:?}"))?;
+            let topic: StartPreview = if how == Start::DryRun {
+                let response: PreviewMirrorStartResponse =
+                    self.call_any(request.clone().into_preview()).await?;
+                response.topics.first().ok_or_else(|| format!("{response:?}"))?.clone()
+            } else {
+                let response: StartMirroringResponse = self.call_any(request.clone()).await?;
+                response.topics.first().ok_or_else(|| format!("{response:?}"))?.clone().into()
+            };
             let why = topic.error_message.clone().unwrap_or_default();
             let is_final = topic.error_code == ErrorCode::InvalidRequest.code();
             assert!(!is_final, "a start is refused: {why}");
-            if topic.error_code == 0 { Ok(topic.clone()) } else { Err(why) }
+            if topic.error_code == 0 { Ok(topic) } else { Err(why) }
         })
         .await
     }
@@ -116,14 +123,14 @@ impl Site {
 
     /// The same, and says whether a drain came first.
     pub async fn stop_as(&self, is_drained: bool) {
-        let request = StopMirrorTopicsRequest {
+        let request = StopMirroringRequest {
             is_drained,
             mirror_name: MIRROR.to_owned(),
             topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
             ..Default::default()
         };
         retry("a stop", async || {
-            let response: StopMirrorTopicsResponse = self.call_any(request.clone()).await?;
+            let response: StopMirroringResponse = self.call_any(request.clone()).await?;
             accepted(response.topics.first().map_or(response.error_code, |one| one.error_code))
         })
         .await;
@@ -131,13 +138,12 @@ impl Site {
 
     /// What a stop removes or has removed, once all leaders can tell.
     pub async fn check_stop(&self) -> StopRemovals {
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![MIRROR.to_owned()],
-            stop_check: StopCheck { topics: vec![TOPIC.to_owned()], ..Default::default() },
-            ..Default::default()
+        let request = CountStopRemovalsRequest {
+            mirror_name: MIRROR.to_owned(),
+            topic_names: vec![TOPIC.to_owned()],
         };
         retry("a check of the stop", async || {
-            let response: DescribeMirrorsResponse = self.call_any(request.clone()).await?;
+            let response: CountStopRemovalsResponse = self.call_any(request.clone()).await?;
             response.removals.errors.first().cloned().map_or(Ok(response.removals), Err)
         })
         .await
@@ -174,8 +180,8 @@ impl Site {
         holds: impl Fn(&DescribedMirrorPartition) -> bool,
     ) -> Vec<DescribedMirrorPartition> {
         retry(what, async || {
-            let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
-            let response: DescribeMirrorsResponse = self.call_any(request).await?;
+            let request = DescribeMirrorDetailsRequest::default();
+            let response: DescribeMirrorDetailsResponse = self.call_any(request).await?;
             let mut topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
             let rows = topics.next().ok_or("no topic")?.partitions;
             match rows.iter().find(|row| !holds(row)) {
@@ -188,16 +194,16 @@ impl Site {
 
     /// What describe says about the topic as a whole.
     pub async fn topic_problems(&self) -> Result<String, String> {
-        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
-        let response: DescribeMirrorsResponse = self.call_any(request).await?;
+        let request = DescribeMirrorDetailsRequest::default();
+        let response: DescribeMirrorDetailsResponse = self.call_any(request).await?;
         let topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
         Ok(topics.flat_map(|topic| topic.problems).collect())
     }
 
     /// Queries the source's end offsets, as the summary of a stop does.
     pub async fn check_source(&self) -> SourceStatus {
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![MIRROR.to_owned()],
+        let request = CheckMirrorSourceRequest {
+            mirror_name: MIRROR.to_owned(),
             source_check: SourceCheck {
                 timeout_ms: 300,
                 topics: vec![TOPIC.to_owned()],
@@ -205,7 +211,7 @@ impl Site {
             },
             ..Default::default()
         };
-        let response: DescribeMirrorsResponse =
+        let response: CheckMirrorSourceResponse =
             retry("a check", async || self.call_any(request.clone()).await).await;
         response.source
     }

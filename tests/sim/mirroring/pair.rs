@@ -2,7 +2,7 @@
 //! goes wrong at the source.
 
 use actors::runtime::entropy::Entropy;
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition as Row;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use tracing::Level;
 
 use super::clients::Producer;

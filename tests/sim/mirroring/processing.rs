@@ -12,8 +12,8 @@ use actors::runtime::entropy::Entropy;
 use chaos::Command;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, DescribeMirrorsRequest,
-    DescribeMirrorsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, DescribeMirrorDetailsRequest,
+    DescribeMirrorDetailsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
 };
 use tokio::time::sleep;
 
@@ -140,8 +140,8 @@ impl<'a> Processing<'a> {
         self.commit().await;
     }
 
-    async fn describe(&self) -> Result<DescribeMirrorsResponse, String> {
-        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
+    async fn describe(&self) -> Result<DescribeMirrorDetailsResponse, String> {
+        let request = DescribeMirrorDetailsRequest::default();
         self.pair.standby.call_any(request).await
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actors::runtime::clock::Clock;
 use actors::runtime::entropy::Entropy;
 use protocol::ids::Offset;
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition as Row;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use storage::ReadView;
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use actors::runtime::entropy::Entropy;
 use protocol::batch::RecordBatch;
 use protocol::control::{ControlRecord, TransactionEnd};
-use protocol::messages::describe_mirrors_response::StopRemovals;
+use protocol::messages::count_stop_removals_response::StopRemovals;
 use tokio::time::sleep;
 use tracing::Level;
 

@@ -1,10 +1,10 @@
-//! Builds a partition's row of DescribeMirrors from its role, its state and its lag.
+//! Builds a partition's row of DescribeMirrorDetails from its role, its state and its lag.
 
 use mirror::describe::{Lag, LagTracker};
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use raft::{MirrorDesired, MirrorRole, MirrorStop};
 
 /// The row of a partition from its stored state, with the offsets that its leader has reported.

@@ -1,4 +1,4 @@
-//! What DescribeMirrors shows when controller, coordinator and leader know different things.
+//! What DescribeMirrorDetails shows when controller, coordinator and leader know different things.
 
 use mirror::describe::LagTracker;
 use protocol::error_code::ErrorCode;
@@ -93,6 +93,6 @@ fn rows_are_sorted_and_include_mirrors_without_topics() {
     let order: Vec<i32> =
         nested[0].topics[0].partitions.iter().map(|p| p.partition_index).collect();
     assert_eq!(order, [2, 10]);
-    let response = DescribeMirrorsResponse { mirrors: nested, ..Default::default() };
+    let response = DescribeMirrorDetailsResponse { mirrors: nested, ..Default::default() };
     assert_eq!(flat(response), (rows, overviews));
 }

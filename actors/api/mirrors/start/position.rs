@@ -1,13 +1,16 @@
-//! Finds where the new topics of a start begin, and tells the operator what that leaves out. The
-//! offsets are recorded with the topics, so every leader begins at the same ones, however late.
+//! Finds the offsets at which new topics begin, and warns of the records that this leaves out.
+//! The controller records the offsets, so a leader that is elected later begins at the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::StartPosition;
 use mirror::SourceError;
 use protocol::error_code::ErrorCode;
-use protocol::messages::StartMirrorTopicsRequest;
+use protocol::messages::StartMirroringRequest;
+use protocol::messages::preview_mirror_start_response::StartPreview;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
+use protocol::messages::start_mirroring_request::CopyStart;
+use raft::MetadataImage;
 
 use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
 use crate::mirrors::source::CallError;
@@ -26,92 +29,140 @@ const TIERED: &str = "The source does not report the size of records in tiered s
 const UNREAD: &str = "The first records of some partitions could not be read in time, so their \
                       format was not checked. The mirror's user needs READ on the topic.";
 
+/// Whether the source is also queried for the size and the format of the records to copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sizes {
+    Skip,
+    Estimate,
+}
+
 /// What a start copies.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StartRanges {
     ranges: CopyRanges,
+    /// For each topic to which the start position does not apply, the reason.
     notes: BTreeMap<String, &'static str>,
-    /// Whether this is a dry run that has sampled the ranges.
-    is_estimate: bool,
+    sizes: Sizes,
 }
 
 impl StartRanges {
-    /// Fills in the request's `copy_starts`.
+    /// Looks up the start position at the source.
     ///
     /// # Errors
-    /// The position is invalid, or cannot be looked up for every topic. The whole request fails
-    /// then: its patterns would discover the others, and copy them whole.
+    /// The position is invalid, or cannot be looked up for some topic. The whole request must then
+    /// fail: otherwise its patterns would discover that topic later, and copy all of it.
     pub(super) async fn find(
         context: &RequestContext,
-        request: &mut StartMirrorTopicsRequest,
+        request: &StartMirroringRequest,
         compacted: &BTreeSet<String>,
+        sizes: Sizes,
     ) -> Result<StartRanges, StartError> {
-        let (host, mirror) = (&context.broker.host, &request.mirror_name);
+        let host = &context.broker.host;
         let image = host.image();
-        let position = match &request.start_position {
-            Some(text) => text.parse().map_err(|why| {
-                StartError::new(
-                    ErrorCode::InvalidRequest,
-                    format!("invalid start position: {why}"),
-                )
-            })?,
-            None => image.mirror_config(mirror).map(|it| it.start_position).unwrap_or_default(),
-        };
-        let (is_late, with_sizes) = (position != StartPosition::Earliest, request.estimate_sizes);
-        let (mut found, mut late, mut whole) = (StartRanges::default(), Vec::new(), Vec::new());
+        let position = start_position(&image, request)?;
+        let starts_late = position != StartPosition::Earliest;
+        let with_sizes = sizes == Sizes::Estimate;
+        let mut notes = BTreeMap::new();
+        let mut late_topics = Vec::new();
+        let mut whole_topics = Vec::new();
         for topic in &request.topics {
-            let name = topic.topic_name.clone();
-            if image.topics.by_name(&name).is_some() {
-                found.notes.extend(request.start_position.is_some().then_some((name, EXISTS)));
-            } else if is_late && !compacted.contains(&name) {
-                late.push(topic);
+            let name = &topic.topic_name;
+            if image.topics.by_name(name).is_some() {
+                if request.start_position.is_some() {
+                    notes.insert(name.clone(), EXISTS);
+                }
+            } else if starts_late && !compacted.contains(name) {
+                late_topics.push(topic);
             } else {
-                found.notes.extend(is_late.then_some((name, COMPACTED)));
-                whole.extend(with_sizes.then_some(topic));
+                if starts_late {
+                    notes.insert(name.clone(), COMPACTED);
+                }
+                if with_sizes {
+                    whole_topics.push(topic);
+                }
             }
         }
-        if !late.is_empty() || !whole.is_empty() {
-            let client = handle(context, mirror).await?.source_client(SOURCE_DEADLINE).await;
-            let client = &client.ok_or_else(|| refusal_of(&SourceError::NotLeader))?;
-            let query = RangeQuery { client, position, now: host.clock.wall_time(), with_sizes };
-            found.ranges = query.run(&late).await.map_err(refusal)?;
-            // These can start without their sizes.
-            let query = RangeQuery { position: StartPosition::Earliest, ..query };
-            found.ranges.extend(query.run(&whole).await.unwrap_or_default());
+        if late_topics.is_empty() && whole_topics.is_empty() {
+            return Ok(StartRanges { ranges: CopyRanges::default(), notes, sizes });
         }
-        found.is_estimate = with_sizes && request.validate_only;
-        request.copy_starts = copy_starts(&found.ranges);
-        Ok(found)
+        let mirror = handle(context, &request.mirror_name).await?;
+        let client = mirror.source_client(SOURCE_DEADLINE).await;
+        let client = &client.ok_or_else(|| refusal_of(&SourceError::NotLeader))?;
+        let query = RangeQuery { client, position, now: host.clock.wall_time(), with_sizes };
+        let mut ranges = query.run(&late_topics).await.map_err(refusal)?;
+        // Topics that are copied whole can start even if their sizes are unknown.
+        let query = RangeQuery { position: StartPosition::Earliest, ..query };
+        ranges.extend(query.run(&whole_topics).await.unwrap_or_default());
+        Ok(StartRanges { ranges, notes, sizes })
     }
 
-    /// Adds sizes and notes to the results of topics that start.
-    pub(super) fn report(&self, results: &mut [MirrorTopicResult]) {
+    /// The offsets for the controller to record.
+    pub(super) fn copy_starts(&self) -> Vec<CopyStart> {
+        copy_starts(&self.ranges)
+    }
+
+    /// Adds notes to the results of topics that start. An estimate also refuses the topics whose
+    /// first records cannot be copied.
+    pub(super) fn add_notes(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
-            let mut note = self.notes.get(&result.name).copied();
-            let mut caveats = Vec::new();
-            if let Some(ranges) = self.ranges.get(&result.name) {
-                if self.is_estimate {
-                    if let Some(message) = old_format(ranges) {
-                        let code = ErrorCode::UnsupportedForMessageFormat;
-                        *result = StartError::new(code, message).result(result.name.clone());
-                        continue;
-                    }
-                    let is_unread =
-                        |range: &CopyRange| range.start < range.end && range.sample.is_none();
-                    caveats.extend(ranges.iter().any(CopyRange::is_tiered).then_some(TIERED));
-                    caveats.extend(ranges.iter().any(is_unread).then_some(UNREAD));
-                }
-                let offsets = ranges.iter().map(|range| range.end - range.start);
-                result.offsets_to_copy = offsets.fold(0, i64::saturating_add);
-                let bytes = ranges.iter().try_fold(0, |sum, it| it.bytes()?.checked_add(sum));
-                result.bytes_to_copy = bytes.unwrap_or(-1);
-                note = note.or(ranges.iter().any(|it| it.start > it.log_start).then_some(SKIPS));
+            let ranges = self.ranges.get(&result.name).map(Vec::as_slice).unwrap_or_default();
+            if self.sizes == Sizes::Estimate
+                && let Some(message) = old_format(ranges)
+            {
+                result.error_code = ErrorCode::UnsupportedForMessageFormat.code();
+                result.error_message = Some(message);
+                continue;
             }
-            let notes = note.into_iter().chain(caveats).map(str::to_owned);
-            let notes = notes.chain(result.error_message.take());
-            result.error_message = notes.reduce(|first, second| format!("{first} {second}"));
+            let mut notes = self.notes_on(&result.name, ranges);
+            notes.extend(result.error_message.as_deref());
+            if !notes.is_empty() {
+                result.error_message = Some(notes.join(" "));
+            }
         }
     }
+
+    fn notes_on(&self, topic: &str, ranges: &[CopyRange]) -> Vec<&str> {
+        let mut notes = Vec::new();
+        if let Some(note) = self.notes.get(topic) {
+            notes.push(*note);
+        } else if ranges.iter().any(|range| range.start > range.log_start) {
+            notes.push(SKIPS);
+        }
+        if self.sizes == Sizes::Estimate {
+            if ranges.iter().any(CopyRange::is_tiered) {
+                notes.push(TIERED);
+            }
+            if ranges.iter().any(|range| range.start < range.end && range.sample.is_none()) {
+                notes.push(UNREAD);
+            }
+        }
+        notes
+    }
+
+    /// Adds how much there is to copy to the previews of topics that would start.
+    pub(super) fn add_sizes(&self, previews: &mut [StartPreview]) {
+        for preview in previews.iter_mut().filter(|preview| preview.error_code == 0) {
+            let Some(ranges) = self.ranges.get(&preview.name) else { continue };
+            let offsets = ranges.iter().map(|range| range.end - range.start);
+            preview.offsets_to_copy = offsets.fold(0, i64::saturating_add);
+            let bytes = ranges.iter().try_fold(0, |sum, range| range.bytes()?.checked_add(sum));
+            preview.bytes_to_copy = bytes.unwrap_or(-1);
+        }
+    }
+}
+
+/// The position in the request, or else the one in the mirror's settings.
+fn start_position(
+    image: &MetadataImage,
+    request: &StartMirroringRequest,
+) -> Result<StartPosition, StartError> {
+    let Some(text) = &request.start_position else {
+        let config = image.mirror_config(&request.mirror_name);
+        return Ok(config.map(|config| config.start_position).unwrap_or_default());
+    };
+    text.parse().map_err(|error| {
+        StartError::new(ErrorCode::InvalidRequest, format!("invalid start position: {error}"))
+    })
 }
 
 /// Why a topic can never be copied, if a partition begins with a record of an old format.

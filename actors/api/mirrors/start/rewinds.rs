@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::ids::{PartitionIndex, TopicIdPartition};
-use protocol::messages::start_mirror_topics_response::{GroupRewind, MirrorTopicResult};
+use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
@@ -16,11 +16,7 @@ use crate::request::context::RequestContext;
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// `results` must have their truncations already. Groups that cannot be read prevent no start.
-pub(super) async fn add(
-    context: &RequestContext,
-    mirror: &str,
-    results: &mut [MirrorTopicResult],
-) {
+pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
     let image = context.broker.host.image();
     let (mut start, mut affected) = (Start::default(), Vec::new());
     for result in results.iter_mut().filter(|result| result.error_code == 0) {

@@ -8,7 +8,7 @@ use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
-use protocol::messages::StartMirrorTopicsRequest;
+use protocol::messages::StartMirroringRequest;
 use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use raft::{ExplicitSettings, ResourceKind};
@@ -41,7 +41,7 @@ impl StartSettings {
     /// There are new topics, and the source does not respond.
     pub(super) async fn read(
         context: &RequestContext,
-        request: &StartMirrorTopicsRequest,
+        request: &StartMirroringRequest,
     ) -> Result<StartSettings, StartError> {
         let image = context.broker.host.image();
         let mirror = &request.mirror_name;

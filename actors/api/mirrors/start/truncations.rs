@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use mirror::removal::StartRemoval;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
-use protocol::messages::preview_mirror_start_response::{PartitionPreview, TopicPreview};
-use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionTruncation};
-use protocol::messages::{PreviewMirrorStartRequest, PreviewMirrorStartResponse};
+use protocol::messages::preview_mirror_start_response::{PartitionTruncation, StartPreview};
+use protocol::messages::preview_truncations_response::{PartitionPreview, TopicPreview};
+use protocol::messages::{PreviewTruncationsRequest, PreviewTruncationsResponse};
 use raft::{MetadataImage, MirrorName, TopicImage};
 use tokio::time::Instant;
 
@@ -29,11 +29,7 @@ use crate::request::context::RequestContext;
 const LEADER_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Adds to each successful result what a start would truncate from its topic.
-pub(super) async fn add(
-    context: &RequestContext,
-    mirror: &str,
-    results: &mut [MirrorTopicResult],
-) {
+pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
     let broker = &context.broker;
     let image = broker.host.image();
     let mut leaders: BTreeMap<NodeId, BTreeSet<String>> = BTreeMap::new();
@@ -78,7 +74,7 @@ pub(super) async fn add(
 /// Adds the previews of the partitions that one broker was expected to lead. If a leadership has
 /// moved meanwhile, a partition would otherwise be counted twice or not at all.
 fn merge_all(
-    result: &mut MirrorTopicResult,
+    result: &mut StartPreview,
     led: impl Iterator<Item = PartitionIndex>,
     previews: &[PartitionPreview],
 ) {
@@ -103,14 +99,14 @@ async fn query_leader(
     names: &BTreeSet<String>,
 ) -> Option<Vec<TopicPreview>> {
     let topics: Vec<String> = names.iter().cloned().collect();
-    let request = PreviewMirrorStartRequest { mirror: mirror.to_owned(), topics: topics.clone() };
+    let request = PreviewTruncationsRequest { mirror: mirror.to_owned(), topics: topics.clone() };
     let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &topics);
     let call = leader_client::call(&broker.host, leader, request.into(), LEADER_DEADLINE, leads);
-    Some(PreviewMirrorStartResponse::try_from(call.await.ok()?).ok()?.topics)
+    Some(PreviewTruncationsResponse::try_from(call.await.ok()?).ok()?.topics)
 }
 
 /// Adds one partition's preview. A permanent obstacle takes precedence over a temporary one.
-fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
+fn merge(result: &mut StartPreview, part: &PartitionPreview) {
     let passing = ErrorCode::LeaderNotAvailable.code();
     if result.error_code != 0 && (result.error_code != passing || part.error_code == 0) {
         return;
@@ -138,17 +134,17 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
 }
 
 /// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
-fn refuse(result: &mut MirrorTopicResult, why: &str) {
+fn refuse(result: &mut StartPreview, why: &str) {
     result.error_code = ErrorCode::LeaderNotAvailable.code();
     result.error_message = Some(format!("It is not known what a start would truncate: {why}."));
     result.records_to_truncate = -1;
 }
 
-/// Handles a PreviewMirrorStart request: what a start would truncate from the partitions led here.
+/// Handles a PreviewTruncations request: what a start would truncate from the partitions led here.
 pub async fn here(
     context: &RequestContext,
-    request: &PreviewMirrorStartRequest,
-) -> PreviewMirrorStartResponse {
+    request: &PreviewTruncationsRequest,
+) -> PreviewTruncationsResponse {
     let mirror = MirrorName::from(request.mirror.as_str());
     let image = context.broker.host.image();
     // For all partitions together.
@@ -156,7 +152,7 @@ pub async fn here(
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     let topics = names.into_iter().filter_map(|name| image.topics.by_name(name));
     let previews = topics.map(|topic| of_topic(&context.broker, &mirror, topic, until));
-    PreviewMirrorStartResponse { error_code: 0, topics: join_all(previews).await }
+    PreviewTruncationsResponse { error_code: 0, topics: join_all(previews).await }
 }
 
 async fn of_topic(
@@ -258,14 +254,14 @@ async fn of_partition(
 mod tests {
     use super::*;
 
-    fn merged(led: &[i32], previews: &[(i32, i64)]) -> MirrorTopicResult {
+    fn merged(led: &[i32], previews: &[(i32, i64)]) -> StartPreview {
         let preview = |&(partition, records_to_truncate): &(i32, i64)| PartitionPreview {
             partition,
             offset: records_to_truncate,
             records_to_truncate,
             ..PartitionPreview::default()
         };
-        let mut result = MirrorTopicResult { records_to_truncate: 0, ..Default::default() };
+        let mut result = StartPreview { records_to_truncate: 0, ..Default::default() };
         let previews: Vec<_> = previews.iter().map(preview).collect();
         merge_all(&mut result, led.iter().copied().map(PartitionIndex), &previews);
         result

@@ -1,6 +1,6 @@
 //! What the source's responses mean for one partition.
 
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 use protocol::messages::list_mirrors_response::ListedMirror;
@@ -156,7 +156,7 @@ fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
         ..ListMirrorsResponse::default()
     };
     assert_eq!(mirrors_of_ours(&list, "ours").unwrap(), ["back", "dr"]);
-    let described = DescribeMirrorsResponse {
+    let described = DescribeMirrorDetailsResponse {
         mirrors: vec![
             described(
                 "back",
@@ -167,7 +167,7 @@ fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
                 &[("a", 0, MirroringState::Stopped, 3), ("b", 0, MirroringState::Mirroring, -1)],
             ),
         ],
-        ..DescribeMirrorsResponse::default()
+        ..DescribeMirrorDetailsResponse::default()
     };
     let mirrors = SourceMirrors::new(&described);
     let topics = ["a", "b"].map(|name| topic(name, 1, ErrorCode::None, &[(1, 9)]));
@@ -181,12 +181,12 @@ fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
 
 #[test]
 fn refused_describe_mirrors_is_an_error_not_an_empty_result() {
-    let refused = DescribeMirrorsResponse {
+    let refused = DescribeMirrorDetailsResponse {
         mirrors: vec![DescribedMirror {
             error_code: MirrorErrorCode::MirrorAuthorizationFailed.code(),
             ..DescribedMirror::default()
         }],
-        ..DescribeMirrorsResponse::default()
+        ..DescribeMirrorDetailsResponse::default()
     };
     let mirrors = SourceMirrors::new(&refused);
     assert!(matches!(mirrors, Err(SourceError::NotAuthorized { .. })));

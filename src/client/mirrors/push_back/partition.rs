@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
-use protocol::messages::describe_mirrors_response::FailoverPoint;
+use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use tokio::time::Instant;
 
 use super::checkpoint::{Checkpoint, Fillers};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::TopicPartition;
-use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
-use protocol::messages::stop_mirror_topics_response::StoredPushBack;
-use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
+use protocol::messages::update_push_back_response::StoredPushBack;
+use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
 
 use crate::Result;
 use crate::admin::offsets::by_topic;
@@ -24,30 +24,25 @@ impl MirrorAdmin {
         mirror: &str,
         updates: &[(TopicPartition, PushBackUpdate)],
     ) -> Result<BTreeMap<TopicPartition, StoredPushBack>> {
-        let (patient, mut stored) = (Admin::new(self.client().clone(), TIMEOUT), BTreeMap::new());
+        let patient = Admin::new(self.client().clone(), TIMEOUT);
+        let mut stored = BTreeMap::new();
         for chunk in updates.chunks(PARTITIONS_MAX) {
             let updates = chunk.iter().map(|(id, update)| {
                 (id, PushBackUpdate { partition_index: id.partition.0, ..update.clone() })
             });
-            let topics = by_topic(updates).map(|(topic_name, push_back)| StopMirrorTopic {
-                topic_name,
-                push_back,
-                ..StopMirrorTopic::default()
-            });
-            let request = StopMirrorTopicsRequest {
-                mirror_name: mirror.to_owned(),
-                topics: topics.collect(),
-                is_push_back: true,
-                ..StopMirrorTopicsRequest::default()
-            };
+            let topics = by_topic(updates)
+                .map(|(topic_name, partitions)| PushBackTopic { topic_name, partitions });
+            let request =
+                UpdatePushBackRequest { mirror_name: mirror.to_owned(), topics: topics.collect() };
             // The versions make it safe to repeat a request whose response was lost.
-            let response: StopMirrorTopicsResponse =
+            let response: UpdatePushBackResponse =
                 patient.retry(|| self.send(request.clone().into())).await?;
             for topic in response.topics {
-                check_mirror(&topic.name, topic.error_code, topic.error_message.as_deref())?;
-                let id =
-                    |it: &StoredPushBack| TopicPartition::new(&topic.name, it.partition_index);
-                stored.extend(topic.push_back.into_iter().map(|it| (id(&it), it)));
+                check_mirror(&topic.name, topic.error_code, None)?;
+                for partition in topic.partitions {
+                    let id = TopicPartition::new(&topic.name, partition.partition_index);
+                    stored.insert(id, partition);
+                }
             }
         }
         Ok(stored)

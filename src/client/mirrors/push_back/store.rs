@@ -5,8 +5,8 @@ use std::time::Duration;
 use mirror::push_back::PushPhase;
 use net::Batcher;
 use protocol::ids::TopicPartition;
-use protocol::messages::stop_mirror_topics_request::PushBackUpdate;
-use protocol::messages::stop_mirror_topics_response::StoredPushBack;
+use protocol::messages::update_push_back_request::PushBackUpdate;
+use protocol::messages::update_push_back_response::StoredPushBack;
 use tokio::time::Instant;
 
 use super::concurrency::{CONCURRENCY, concurrently};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::ends_discovery;
-use protocol::messages::DescribeMirrorsRequest;
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::DescribeMirrorDetailsRequest;
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -201,7 +201,8 @@ async fn sample(
     gap_topics: Vec<String>,
     copy_offsets: bool,
 ) -> Result<(SourceStatus, Vec<PartitionRow>)> {
-    let options = DescribeMirrorsRequest { write_gap_topics: gap_topics, ..Default::default() };
+    let options =
+        DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
     let mut rows = admin.describe_with(Some(request.mirror), options).await?.rows;
     let names = select(request.topics, Scope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok());
@@ -401,9 +402,8 @@ fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&
 #[cfg(test)]
 mod tests {
     use crate::mirrors::rows::row;
-    use protocol::messages::describe_mirrors_response::{
-        DirectProducer, ForwardingStatus, SourceGroupStatus, UnmirroredTopic,
-    };
+    use protocol::messages::check_mirror_source_response::{SourceGroupStatus, UnmirroredTopic};
+    use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Explains why some of the source's groups hold up a drain, and what the operator can do.
 
-use protocol::messages::describe_mirrors_response::SourceGroupStatus;
+use protocol::messages::check_mirror_source_response::SourceGroupStatus;
 
 use crate::mirrors::problems::some_of;
 

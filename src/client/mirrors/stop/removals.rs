@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::count_stop_removals_response::{
     PartitionRemoval, StopRemovals, TornTransaction,
 };
 use serde_json::{Value, json};

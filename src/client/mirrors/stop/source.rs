@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::mirrors::admin::MirrorAdmin;

@@ -10,14 +10,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Messages that Kafka does not have.
 pub const ONLY_OURS: &[&str] = &[
+    "ApplyDrainLeaseRequest",
+    "ApplyDrainLeaseResponse",
     "AwaitTopicsRequest",
     "AwaitTopicsResponse",
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
+    "CheckMirrorRequest",
+    "CheckMirrorResponse",
+    "CheckMirrorSourceRequest",
+    "CheckMirrorSourceResponse",
+    "CountStopRemovalsRequest",
+    "CountStopRemovalsResponse",
     "CreateMirrorRequest",
     "CreateMirrorResponse",
     "DeleteMirrorRequest",
     "DeleteMirrorResponse",
+    "DescribeBootstrapPortRequest",
+    "DescribeBootstrapPortResponse",
+    "DescribeMirrorDetailsRequest",
+    "DescribeMirrorDetailsResponse",
     "DescribeMirrorsRequest",
     "DescribeMirrorsResponse",
     "FetchMetadataRequest",
@@ -45,6 +57,10 @@ pub const ONLY_OURS: &[&str] = &[
     "PauseMirrorTopicsResponse",
     "PreviewMirrorStartRequest",
     "PreviewMirrorStartResponse",
+    "PreviewMirrorStopRequest",
+    "PreviewMirrorStopResponse",
+    "PreviewTruncationsRequest",
+    "PreviewTruncationsResponse",
     "ProbeRequest",
     "ProbeResponse",
     "QuorumHelloRequest",
@@ -69,10 +85,18 @@ pub const ONLY_OURS: &[&str] = &[
     "ResumeMirrorTopicsResponse",
     "RetryMirrorTopicsRequest",
     "RetryMirrorTopicsResponse",
+    "ScanMirrorLogsRequest",
+    "ScanMirrorLogsResponse",
     "StartMirrorTopicsRequest",
     "StartMirrorTopicsResponse",
+    "StartMirroringRequest",
+    "StartMirroringResponse",
     "StopMirrorTopicsRequest",
     "StopMirrorTopicsResponse",
+    "StopMirroringRequest",
+    "StopMirroringResponse",
+    "UpdatePushBackRequest",
+    "UpdatePushBackResponse",
     "WriteMirrorStatesRequest",
     "WriteMirrorStatesResponse",
 ];
@@ -257,6 +281,19 @@ fn compare(message: &Message, layout: &Value) {
         json_lines(&layout["fields"], within, 0, &mut theirs);
         our_lines(name, &each.fields, within, 0, &mut ours);
         assert_eq!(ours.join("\n"), theirs.join("\n"), "{name}: {}", each.name);
+    }
+}
+
+/// Other implementations skip a tag that they do not know, and serve the request without it.
+#[test]
+fn requests_to_start_stop_and_describe_mirrors_have_no_tagged_field() {
+    fn has_tag(fields: &[Field]) -> bool {
+        fields.iter().any(|field| field.tag.is_some() || has_tag(&field.fields))
+    }
+    let tables = tables();
+    for name in ["StartMirrorTopicsRequest", "StopMirrorTopicsRequest", "DescribeMirrorsRequest"] {
+        let message = tables.iter().find(|message| message.name == name).unwrap();
+        assert!(!has_tag(&message.fields), "{name}");
     }
 }
 

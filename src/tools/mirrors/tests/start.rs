@@ -10,17 +10,18 @@ use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TimestampMs};
-use protocol::messages::describe_mirrors_response::{
+use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 use protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionTruncation};
+use protocol::messages::preview_mirror_start_response::{PartitionTruncation, StartPreview};
+use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
-    DescribeMirrorsResponse, FetchResponse, ListOffsetsResponse, StartMirrorTopicsResponse,
-    StopMirrorTopicsResponse, stop_mirror_topics_response,
+    DescribeMirrorDetailsResponse, FetchResponse, ListOffsetsResponse, PreviewMirrorStartResponse,
+    StartMirroringResponse, StopMirrorTopicsResponse, stop_mirror_topics_response,
 };
 
 use crate::mirrors::fake_cluster::FakeCluster;
@@ -55,22 +56,24 @@ impl FailedOver {
     fn respond(&self, request: &Request) -> Response {
         let mut state = self.state.lock().unwrap();
         let name = "orders".to_owned();
-        if let Request::StartMirrorTopics(request) = request {
-            if !request.validate_only {
-                *state = if request.keep_local_records { "FAILED" } else { "MIRRORING" };
-            }
+        if let Request::StartMirroring(request) = request {
+            *state = if request.keep_local_records { "FAILED" } else { "MIRRORING" };
+            let topics = vec![MirrorTopicResult { name, ..Default::default() }];
+            return StartMirroringResponse { topics, ..Default::default() }.into();
+        }
+        if let Request::PreviewMirrorStart(_) = request {
             let truncation = PartitionTruncation {
                 partition_index: 0,
                 offset: TRUNCATED_AT,
                 ..Default::default()
             };
-            let result = MirrorTopicResult {
+            let preview = StartPreview {
                 name,
-                records_to_truncate: if request.validate_only { END - TRUNCATED_AT } else { -1 },
-                truncations: if request.validate_only { vec![truncation] } else { Vec::new() },
-                ..MirrorTopicResult::default()
+                records_to_truncate: END - TRUNCATED_AT,
+                truncations: vec![truncation],
+                ..StartPreview::default()
             };
-            return StartMirrorTopicsResponse { topics: vec![result], ..Default::default() }
+            return PreviewMirrorStartResponse { topics: vec![preview], ..Default::default() }
                 .into();
         }
         if let Request::StopMirrorTopics(_) = request {
@@ -79,7 +82,7 @@ impl FailedOver {
                 stop_mirror_topics_response::MirrorTopicResult { name, ..Default::default() };
             return StopMirrorTopicsResponse { topics: vec![result], ..Default::default() }.into();
         }
-        if let Request::DescribeMirrors(_) = request {
+        if let Request::DescribeMirrorDetails(_) = request {
             return described(&state).into();
         }
         if let Request::ListOffsets(request) = request {
@@ -107,7 +110,7 @@ impl FailedOver {
     }
 }
 
-fn described(state: &str) -> DescribeMirrorsResponse {
+fn described(state: &str) -> DescribeMirrorDetailsResponse {
     let partition = DescribedMirrorPartition {
         state: state.to_owned(),
         destination_offset: END,
@@ -125,7 +128,10 @@ fn described(state: &str) -> DescribeMirrorsResponse {
         topics: if state == NEVER_MIRRORED { Vec::new() } else { vec![topic] },
         ..DescribedMirror::default()
     };
-    DescribeMirrorsResponse { mirrors: vec![mirror], ..DescribeMirrorsResponse::default() }
+    DescribeMirrorDetailsResponse {
+        mirrors: vec![mirror],
+        ..DescribeMirrorDetailsResponse::default()
+    }
 }
 
 fn offset(offset: i64) -> ListOffsetsResponse {
@@ -142,12 +148,11 @@ async fn cluster(failed_over: &FailedOver) -> FakeCluster {
 /// What each start and stop requested: `validate`, `keep`, `discard`, `stop`.
 fn orders(cluster: &FakeCluster) -> Vec<&'static str> {
     cluster.requests(|request| {
-        if let Request::StartMirrorTopics(request) = request {
-            return Some(match (request.validate_only, request.keep_local_records) {
-                (true, _) => "validate",
-                (false, true) => "keep",
-                (false, false) => "discard",
-            });
+        if let Request::PreviewMirrorStart(_) = request {
+            return Some("validate");
+        }
+        if let Request::StartMirroring(request) = request {
+            return Some(if request.keep_local_records { "keep" } else { "discard" });
         }
         matches!(request, Request::StopMirrorTopics(_)).then_some("stop")
     })
@@ -199,7 +204,7 @@ async fn export_discards_nothing_if_the_source_loses_more_meanwhile() {
     let previews = Mutex::new(0);
     let cluster = FakeCluster::start(move |request| {
         let mut response = topic.respond(request);
-        if let Response::StartMirrorTopics(started) = &mut response
+        if let Response::PreviewMirrorStart(started) = &mut response
             && let Some(truncation) = started.topics[0].truncations.first_mut()
         {
             truncation.offset -= std::mem::replace(&mut *previews.lock().unwrap(), 1);
@@ -245,16 +250,20 @@ async fn failed_export_discards_no_records() {
 /// A cluster that refuses every start of `orders`.
 async fn refusing(code: ErrorCode) -> FakeCluster {
     FakeCluster::start(move |request| {
-        if let Request::DescribeMirrors(_) = request {
+        if let Request::DescribeMirrorDetails(_) = request {
             return described(NEVER_MIRRORED).into();
         }
-        assert!(matches!(request, Request::StartMirrorTopics(_)), "{request:?}");
         let result = MirrorTopicResult {
             name: "orders".to_owned(),
             error_code: code.code(),
             ..MirrorTopicResult::default()
         };
-        StartMirrorTopicsResponse { topics: vec![result], ..Default::default() }.into()
+        if let Request::PreviewMirrorStart(_) = request {
+            let topics = vec![result.into()];
+            return PreviewMirrorStartResponse { topics, ..Default::default() }.into();
+        }
+        assert!(matches!(request, Request::StartMirroring(_)), "{request:?}");
+        StartMirroringResponse { topics: vec![result], ..Default::default() }.into()
     })
     .await
 }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::{
+    CheckMirrorRequest, CheckMirrorResponse, CheckMirrorSourceRequest, CheckMirrorSourceResponse,
+};
 use tokio::time::sleep;
 
 use super::application::{POSITIONS, visible_values, write};
@@ -41,9 +43,10 @@ impl Processing<'_> {
             is_drain: true,
             ..Default::default()
         };
-        let mirror_names = vec![MIRROR.to_owned()];
-        let request = DescribeMirrorsRequest { mirror_names, source_check, ..Default::default() };
-        let response: DescribeMirrorsResponse = self.pair.standby.call_any(request).await.unwrap();
+        let mirror_name = MIRROR.to_owned();
+        let request = CheckMirrorSourceRequest { mirror_name, is_relayed: false, source_check };
+        let response: CheckMirrorSourceResponse =
+            self.pair.standby.call_any(request).await.unwrap();
         response.source.errors.concat()
     }
 }
@@ -76,18 +79,14 @@ fn describe_and_check_name_the_partition_that_holds_the_offsets_back() {
     run(Offsets::AfterRecords, async |processing| {
         processing.commit_with_delayed_marker().await;
         sleep(3 * A_WHILE).await;
-        let request = DescribeMirrorsRequest {
-            mirror_names: vec![MIRROR.to_owned()],
-            whole_cluster: true,
-            check_timeout_ms: 0,
-            ..Default::default()
-        };
-        let standby = &processing.pair.standby;
-        let response: DescribeMirrorsResponse = standby.call_any(request).await.unwrap();
+        let response = processing.describe().await.unwrap();
         let described = &response.mirrors[0];
         let holdup = "newer offsets of groups wait for partition invoices-1";
         assert!(format!("{:?}", described.syncs).contains(holdup), "{:?}", described.syncs);
-        let check = String::from_utf8_lossy(&described.readiness);
+        let request = CheckMirrorRequest { mirror_name: MIRROR.to_owned(), timeout_ms: 0 };
+        let checked: CheckMirrorResponse =
+            processing.pair.standby.call_any(request).await.unwrap();
+        let check = format!("{:?}", checked.findings);
         assert!(check.contains(&format!(" s old: {holdup}")), "{check}");
     });
 }

@@ -1,9 +1,9 @@
 //! Tests of the losses and warnings that a stop reports.
 
 use crate::mirrors::rows::row;
-use protocol::messages::describe_mirrors_response::{
-    AbortedMirrorTransaction, PartitionRemoval, SourcePartitionStatus, SourceStatus, StopRemovals,
-    TornTransaction,
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::count_stop_removals_response::{
+    AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
 
 use super::*;

@@ -1,0 +1,143 @@
+//! DescribeMirrors and DescribeMirrorDetails: which mirrors a caller may see, and what each
+//! response has of them. `describe.rs` collects the rows.
+
+use std::time::Duration;
+
+use protocol::error_code::MirrorErrorCode;
+use protocol::messages::describe_mirror_details_response as detailed;
+use protocol::messages::describe_mirrors_response::{
+    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+};
+use protocol::messages::{
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, DescribeMirrorsRequest,
+    DescribeMirrorsResponse,
+};
+use raft::acl::{Operation, ResourceType};
+use raft::{MetadataImage, MirrorDesired};
+
+use super::{bootstrap_ports, describe, is_writable, readiness};
+use crate::api::merging;
+use crate::request::context::RequestContext;
+
+/// Upper limit for the time that a description waits for stops.
+const AWAIT_STOPS_MAX: Duration = Duration::from_secs(5);
+
+/// The mirrors of a request, divided by the caller's right to describe them.
+struct RequestedMirrors {
+    allowed: Vec<String>,
+    denied: Vec<String>,
+}
+
+impl RequestedMirrors {
+    /// A request without names stands for all mirrors that the caller may describe.
+    fn new(context: &RequestContext, names: Vec<String>) -> RequestedMirrors {
+        let access = context.access();
+        let kind = ResourceType::ClusterMirror;
+        if names.is_empty() {
+            let image = context.broker.host.image();
+            let all = image.mirror_names().map(|name| name.to_string());
+            let allowed = all.filter(|name| access.allows(Operation::Describe, kind, name));
+            return RequestedMirrors { allowed: allowed.collect(), denied: Vec::new() };
+        }
+        let (allowed, denied) = merging::names(names)
+            .into_iter()
+            .partition(|name| access.check(Operation::Describe, kind, name).is_ok());
+        RequestedMirrors { allowed, denied }
+    }
+}
+
+/// Handles a DescribeMirrors request. Its sender queries every broker, and gets each partition
+/// from exactly one.
+pub async fn standard(
+    context: &RequestContext,
+    request: DescribeMirrorsRequest,
+) -> DescribeMirrorsResponse {
+    let RequestedMirrors { allowed, denied } =
+        RequestedMirrors::new(context, request.mirror_names);
+    let described = describe::own_share(&context.broker, allowed).await;
+    let mut mirrors = Vec::from_iter(described.into_iter().map(without_details));
+    if request.include_authorized_operations {
+        let access = context.access();
+        for mirror in &mut mirrors {
+            mirror.authorized_operations =
+                access.authorized_operations(ResourceType::ClusterMirror, &mirror.mirror_name);
+        }
+    }
+    mirrors.extend(denied.into_iter().map(denial).map(without_details));
+    DescribeMirrorsResponse { mirrors, ..DescribeMirrorsResponse::default() }
+}
+
+/// Handles a DescribeMirrorDetails request.
+pub async fn details(
+    context: &RequestContext,
+    request: DescribeMirrorDetailsRequest,
+) -> DescribeMirrorDetailsResponse {
+    let RequestedMirrors { allowed, denied } =
+        RequestedMirrors::new(context, request.mirror_names);
+    let request = DescribeMirrorDetailsRequest { mirror_names: allowed, ..request };
+    let mut response = if request.led_here {
+        describe::describe(&context.broker, request).await
+    } else {
+        describe_cluster(context, request).await
+    };
+    response.mirrors.extend(denied.into_iter().map(denial));
+    response
+}
+
+/// Describes all partitions, and adds each mirror's state and its bootstrap port.
+async fn describe_cluster(
+    context: &RequestContext,
+    request: DescribeMirrorDetailsRequest,
+) -> DescribeMirrorDetailsResponse {
+    let host = &context.broker.host;
+    if let Ok(wait_ms @ 1..) = u64::try_from(request.await_stops_ms)
+        && let [mirror] = &request.mirror_names[..]
+    {
+        let wait = Duration::from_millis(wait_ms).min(AWAIT_STOPS_MAX);
+        host.wait_for_image(wait, |image| !is_stopping(image, mirror)).await;
+    }
+    let DescribeMirrorDetailsRequest { only_protection, include_bootstrap_ports, .. } = request;
+    let mut response = describe::describe(&context.broker, request).await;
+    for mirror in response.mirrors.iter_mut().filter(|mirror| mirror.error_code == 0) {
+        mirror.protection = Some(readiness::protection(host, mirror).into_wire());
+        if only_protection {
+            mirror.topics.clear();
+        }
+    }
+    bootstrap_ports::add(host, &mut response.mirrors, include_bootstrap_ports).await;
+    response
+}
+
+fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {
+    image.mirror_topics(mirror).any(|topic| {
+        let desired = topic.mirror.as_ref().map(|membership| membership.desired);
+        desired == Some(MirrorDesired::Stopped) && !is_writable(topic)
+    })
+}
+
+fn denial(mirror_name: String) -> detailed::DescribedMirror {
+    let error_code = MirrorErrorCode::MirrorAuthorizationFailed.code();
+    detailed::DescribedMirror { error_code, mirror_name, ..Default::default() }
+}
+
+/// Keeps only the fields that KIP-1279 defines.
+fn without_details(mirror: detailed::DescribedMirror) -> DescribedMirror {
+    let standard_row = |row: detailed::DescribedMirrorPartition| DescribedMirrorPartition {
+        partition_index: row.partition_index,
+        source_offset: row.source_offset,
+        destination_offset: row.destination_offset,
+        lag: row.lag,
+        state: row.state,
+        last_mirror_epoch: row.last_mirror_epoch,
+    };
+    let topics = mirror.topics.into_iter().map(|topic| DescribedMirrorTopic {
+        topic_name: topic.topic_name,
+        partitions: topic.partitions.into_iter().map(standard_row).collect(),
+    });
+    DescribedMirror {
+        error_code: mirror.error_code,
+        mirror_name: mirror.mirror_name,
+        topics: topics.collect(),
+        ..DescribedMirror::default()
+    }
+}

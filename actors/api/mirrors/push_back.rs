@@ -1,0 +1,40 @@
+//! UpdatePushBack: the controller stores the checkpoints of a push-back.
+
+use protocol::ids::PartitionIndex;
+use protocol::messages::update_push_back_request::PushBackUpdate;
+use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
+use raft::{MetadataImage, StopState};
+
+use crate::api::admin;
+use crate::request::context::RequestContext;
+
+/// Handles an UpdatePushBack request.
+pub async fn update(
+    context: &RequestContext,
+    request: UpdatePushBackRequest,
+) -> UpdatePushBackResponse {
+    admin::forward(context, request).await
+}
+
+/// Whether a request moves a partition to another phase. Only such requests are audited, because
+/// a push-back stores many checkpoints a second.
+pub fn changes_phase(context: &RequestContext, request: &UpdatePushBackRequest) -> bool {
+    let image = context.broker.host.image();
+    request.topics.iter().any(|topic| {
+        topic.partitions.iter().any(|update| is_new_phase(&image, &topic.topic_name, update))
+    })
+}
+
+fn is_new_phase(image: &MetadataImage, topic: &str, update: &PushBackUpdate) -> bool {
+    let index = PartitionIndex(update.partition_index);
+    let partition = image.topics.by_name(topic).and_then(|topic| topic.partitions.get(&index));
+    let stored = partition.and_then(|partition| {
+        let StopState::Stopped(stop) = &partition.stop else { return None };
+        stop.push_back.as_ref()
+    });
+    // An update with an old version only reads.
+    match stored {
+        Some(stored) => update.version > stored.version && update.phase != stored.phase.code(),
+        None => update.version > 0,
+    }
+}

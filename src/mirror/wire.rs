@@ -1,0 +1,237 @@
+//! Converts a mirror's state and the result of a check to their messages, and back.
+
+use protocol::messages::CheckMirrorResponse;
+use protocol::messages::check_mirror_response::CheckFinding;
+use protocol::messages::describe_mirror_details_response::{
+    DirectProducer, MirrorProtection, RecoveryPoint,
+};
+
+use crate::protection::{Cause, Protection, ProtectionState};
+use crate::readiness::{Finding, Readiness, Severity, Subject};
+use crate::recovery_point::{DirectWriter, Forwarding};
+
+/// Gives each variant its number on the wire. The numbers never change, whereas the order of the
+/// variants may, because it ranks them.
+macro_rules! codes {
+    ($name:ident { $($variant:ident = $code:literal,)* }) => {
+        impl $name {
+            fn code(self) -> i8 {
+                match self {
+                    $(Self::$variant => $code,)*
+                }
+            }
+
+            fn from_code(code: i8) -> Option<Self> {
+                match code {
+                    $($code => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+codes!(ProtectionState {
+    NotProtected = 0,
+    Protected = 1,
+    FailedOver = 2,
+});
+
+codes!(Cause {
+    NoTopics = 0,
+    Stopping = 1,
+    SourceDown = 2,
+    Failed = 3,
+    Offline = 4,
+    SourceSilent = 5,
+    Paused = 6,
+    PartlyStopped = 7,
+    CatchingUp = 8,
+    SourceInUse = 9,
+    PushedBack = 10,
+});
+
+codes!(Subject {
+    Copy = 0,
+    Writes = 1,
+    Topics = 2,
+    Groups = 3,
+    Settings = 4,
+    Logins = 5,
+    Acls = 6,
+    Quotas = 7,
+    Transactions = 8,
+    Standby = 9,
+});
+
+codes!(Severity {
+    Blocker = 0,
+    Unknown = 1,
+    Warning = 2,
+    Ok = 3,
+});
+
+impl Protection {
+    /// Its form in a response.
+    #[must_use]
+    pub fn into_wire(self) -> MirrorProtection {
+        MirrorProtection {
+            state: self.state.code(),
+            cause: self.cause.map_or(-1, Cause::code),
+            reason: self.reason,
+            since_ms: self.since_ms.unwrap_or(-1),
+            behind_ms: self.behind_ms.unwrap_or(-1),
+            lag: self.lag.unwrap_or(-1),
+            topic_count: self.topics.try_into().unwrap_or(i32::MAX),
+            recovery_point: self.forwarding.map(Forwarding::into_wire),
+        }
+    }
+
+    /// `None` if this version does not know the state. An unknown cause still has its reason.
+    #[must_use]
+    pub fn from_wire(wire: MirrorProtection) -> Option<Protection> {
+        Some(Protection {
+            state: ProtectionState::from_code(wire.state)?,
+            cause: Cause::from_code(wire.cause),
+            reason: wire.reason,
+            since_ms: if_known(wire.since_ms),
+            behind_ms: if_known(wire.behind_ms),
+            lag: if_known(wire.lag),
+            topics: wire.topic_count.try_into().unwrap_or(0),
+            forwarding: wire.recovery_point.map(Forwarding::from_wire),
+        })
+    }
+}
+
+impl Forwarding {
+    fn into_wire(self) -> RecoveryPoint {
+        let convert = |DirectWriter { producer_id, records, age_ms }| DirectProducer {
+            producer_id,
+            records,
+            age_ms,
+        };
+        RecoveryPoint {
+            is_zero: self.zero_recovery_point,
+            observed_ms: self.observed_ms,
+            direct_writers: self.direct_writers.into_iter().map(convert).collect(),
+            direct_writer_count: self.direct_writer_count.try_into().unwrap_or(i32::MAX),
+            direct_records: self.direct_records,
+        }
+    }
+
+    fn from_wire(wire: RecoveryPoint) -> Forwarding {
+        let convert = |DirectProducer { producer_id, records, age_ms }| DirectWriter {
+            producer_id,
+            records,
+            age_ms,
+        };
+        Forwarding {
+            zero_recovery_point: wire.is_zero,
+            observed_ms: wire.observed_ms,
+            direct_writers: wire.direct_writers.into_iter().map(convert).collect(),
+            direct_writer_count: wire.direct_writer_count.try_into().unwrap_or(0),
+            direct_records: wire.direct_records,
+        }
+    }
+}
+
+impl Readiness {
+    /// The response that reports it.
+    #[must_use]
+    pub fn into_wire(self) -> CheckMirrorResponse {
+        CheckMirrorResponse {
+            is_ready: self.is_ready,
+            protection: self.protection.into_wire(),
+            checked_ms: self.checked_ms.unwrap_or(-1),
+            age_ms: self.age_ms.unwrap_or(-1),
+            last_error: self.source_error,
+            source_can_mirror: self.source_can_mirror.unwrap_or(false),
+            findings: self.findings.into_iter().map(Finding::into_wire).collect(),
+            ..CheckMirrorResponse::default()
+        }
+    }
+
+    /// `None` if the response is an error, or has a state or a kind of finding that this version
+    /// does not know.
+    #[must_use]
+    pub fn from_wire(wire: CheckMirrorResponse) -> Option<Readiness> {
+        if wire.error_code != 0 {
+            return None;
+        }
+        let checked_ms = if_known(wire.checked_ms);
+        Some(Readiness {
+            is_ready: wire.is_ready,
+            protection: Protection::from_wire(wire.protection)?,
+            checked_ms,
+            age_ms: if_known(wire.age_ms),
+            source_error: wire.last_error,
+            source_can_mirror: checked_ms.is_some().then_some(wire.source_can_mirror),
+            findings: wire.findings.into_iter().map(Finding::from_wire).collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl Finding {
+    fn into_wire(self) -> CheckFinding {
+        CheckFinding {
+            subject: self.subject.code(),
+            severity: self.severity.code(),
+            text: self.text,
+            names: self.names,
+            count: self.count.try_into().unwrap_or(i32::MAX),
+            advice: self.advice,
+        }
+    }
+
+    fn from_wire(wire: CheckFinding) -> Option<Finding> {
+        Some(Finding {
+            subject: Subject::from_code(wire.subject)?,
+            severity: Severity::from_code(wire.severity)?,
+            text: wire.text,
+            names: wire.names,
+            count: wire.count.try_into().unwrap_or(0),
+            advice: wire.advice,
+        })
+    }
+}
+
+fn if_known(value: i64) -> Option<i64> {
+    (value != -1).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Message;
+
+    use super::*;
+    use crate::readiness::Comparison;
+
+    #[test]
+    fn result_of_a_check_survives_encoding_with_and_without_a_comparison() {
+        let forwarding = Forwarding {
+            zero_recovery_point: false,
+            observed_ms: 1,
+            direct_writers: vec![DirectWriter { producer_id: -1, records: 2, age_ms: 3 }],
+            direct_writer_count: 4,
+            direct_records: 5,
+        };
+        let protection = Protection {
+            state: ProtectionState::NotProtected,
+            cause: Some(Cause::PartlyStopped),
+            reason: Some("some topics are stopped".to_owned()),
+            since_ms: Some(6),
+            behind_ms: Some(0),
+            lag: None,
+            topics: 7,
+            forwarding: Some(forwarding),
+        };
+        let compared = Comparison { time_ms: 8, source_can_mirror: false, findings: Vec::new() };
+        for comparison in [None, Some(compared)] {
+            let error = Some("no response".to_owned());
+            let sent = Readiness::new(protection.clone(), Vec::new(), comparison, error, 20);
+            let bytes = sent.clone().into_wire().to_bytes(0).unwrap();
+            let received = CheckMirrorResponse::from_bytes(bytes, 0).unwrap();
+            assert_eq!(Readiness::from_wire(received), Some(sent));
+        }
+    }
+}
