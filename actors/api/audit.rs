@@ -17,21 +17,43 @@ use crate::limits::audit_log::{self, AuditLine};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
-/// Lists end once a failed request's text, or that of the resources with one error, is this long.
+/// Limits the text of a failed request, and the list of the resources that have the same error.
 const LIST_BYTES_MAX: usize = 16 << 10;
 
 /// Enough for the name of any topic.
 const TEXT_CHARS_MAX: usize = 255;
 
 /// The text of a field is shown if its name ends with one of these words.
-const NAME_WORDS: &str =
-    "feature filter host id name names path patterns position principal topic type user";
+const NAME_WORDS: [&str; 13] = [
+    "feature",
+    "filter",
+    "host",
+    "id",
+    "name",
+    "names",
+    "path",
+    "patterns",
+    "position",
+    "principal",
+    "topic",
+    "type",
+    "user",
+];
 
 const HIDDEN: &str = "(hidden)";
 
-/// The line for a request, if it is an administrator's. The console's are logged by its HTTP port.
+/// Whether long lists and texts are shortened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Shortened,
+    Whole,
+}
+
+/// Begins the line for a request that needs an administrator's rights. The console's requests get
+/// none, because its HTTP port logs them.
 pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<AuditLine>> {
-    let (key, session) = (request.api_key(), &context.session);
+    let key = request.api_key();
+    let session = &context.session;
     let rule = super::rule(key);
     if !rule.administers()
         || session.internal
@@ -41,15 +63,15 @@ pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<A
         return None;
     }
     let mut text = String::new();
-    describe(&mut text, "", request, &[], false);
+    describe(&mut text, "", request, &[], Extent::Shortened);
     Some(Box::new(AuditLine::new(&session.principal, session.address, key.name(), text)))
 }
 
-/// Notes the part of the request that its caller has the rights for. None of that is left out, or
-/// padding could hide a change.
+/// Records the part of the request that its caller has the rights for. That part is never
+/// shortened, or a caller could hide a change behind a long list of harmless entries.
 pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
     let Value::Struct(fields) = rest.inspect() else { return };
-    let has_items = fields.iter().any(|it| matches!(it.1.inspect(), Value::List(1.., _)));
+    let has_items = fields.iter().any(|(_, value)| matches!(value.inspect(), Value::List(1.., _)));
     let checks_only_items = matches!(
         super::rule(rest.api_key()),
         Rule::Topics(_) | Rule::TopicsOrCluster(..) | Rule::Groups(_) | Rule::Resources(_)
@@ -57,8 +79,9 @@ pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
     if has_items || !checks_only_items {
         line.on_authorized();
     }
-    if line.request.len() > LIST_BYTES_MAX || line.request.contains("\"...") {
-        describe(line.whole_request.insert(String::new()), "", rest, &[], true);
+    let is_shortened = line.request.len() > LIST_BYTES_MAX || line.request.contains("\"...");
+    if is_shortened {
+        describe(line.whole_request.insert(String::new()), "", rest, &[], Extent::Whole);
     }
 }
 
@@ -95,7 +118,10 @@ pub(super) fn only_denials<R>(_: &RequestContext, _: &R) -> bool {
 }
 
 fn get<'a>(fields: &[Field<'a>], name: &str) -> Value<'a> {
-    fields.iter().find(|field| field.0 == name).map_or(Value::Null, |field| field.1.inspect())
+    fields
+        .iter()
+        .find(|(field_name, _)| *field_name == name)
+        .map_or(Value::Null, |(_, value)| value.inspect())
 }
 
 /// Appends the value of the field `name`, which is one of `siblings`.
@@ -104,7 +130,7 @@ fn describe(
     name: &str,
     value: &dyn Inspect,
     siblings: &[Field<'_>],
-    is_whole: bool,
+    extent: Extent,
 ) {
     match value.inspect() {
         Value::Null => *out += "null",
@@ -115,32 +141,33 @@ fn describe(
             *out += &constant_name(name, value, siblings).unwrap_or_else(|| value.to_string());
         }
         Value::Text(text) if is_public(name, text, siblings) => {
-            *out += &if is_whole { format!("{text:?}") } else { quoted(text) };
+            *out += &if extent == Extent::Whole { format!("{text:?}") } else { quoted(text) };
         }
         Value::Text(_) | Value::Bytes => *out += HIDDEN,
         Value::List(length, entry) => {
             out.push('[');
             for index in 0..length {
                 *out += if index == 0 { "" } else { ", " };
-                if !is_whole && out.len() > LIST_BYTES_MAX {
+                if extent == Extent::Shortened && out.len() > LIST_BYTES_MAX {
                     *out += &format!("{} more", length - index);
                     break;
                 }
-                describe(out, name, entry(index), siblings, is_whole);
+                describe(out, name, entry(index), siblings, extent);
             }
             out.push(']');
         }
         Value::Struct(fields) => {
             out.push('{');
-            for (index, (name, value)) in fields.iter().filter(|it| is_set(it)).enumerate() {
+            for (index, (name, value)) in fields.iter().filter(|field| is_set(field)).enumerate() {
                 out.extend([if index == 0 { "" } else { ", " }, *name, ": "]);
-                describe(out, name, *value, &fields, is_whole);
+                describe(out, name, *value, &fields, extent);
             }
             out.push('}');
         }
     }
 }
 
+/// Whether a field is worth showing. Empty fields and timeouts are not.
 fn is_set((name, value): &Field<'_>) -> bool {
     match value.inspect() {
         Value::Null | Value::Bool(false) | Value::List(0, _) => false,
@@ -149,17 +176,19 @@ fn is_set((name, value): &Field<'_>) -> bool {
     }
 }
 
+/// Whether a text is known not to be a secret.
 fn is_public(field: &str, text: &str, siblings: &[Field<'_>]) -> bool {
     match (field, get(siblings, "name"), get(siblings, "value")) {
         // No setting of a topic is a secret. Any other may be, such as a misspelled password.
         ("value", Value::Text(name), _) => config::topic_keys().iter().any(|key| key.name == name),
-        // A private key without line continuations turns into names of settings.
+        // If a private key in a properties file lacks its line continuations, its lines become
+        // names of settings. So a name is shown only if it looks like one.
         ("name", _, Value::Text(_)) => {
             text.contains('.') || text.bytes().all(|byte| byte.is_ascii_lowercase())
         }
-        // That of a quota.
+        // A key with a number as its value names a quota.
         ("key", _, Value::Float(_)) => true,
-        _ => NAME_WORDS.split(' ').any(|word| field.rsplit('_').next() == Some(word)),
+        _ => field.rsplit('_').next().is_some_and(|last_word| NAME_WORDS.contains(&last_word)),
     }
 }
 
@@ -173,7 +202,7 @@ fn quoted(text: &str) -> String {
 /// What a number in an ACL, or the type of a resource with settings, stands for.
 fn constant_name(field: &str, value: i64, siblings: &[Field<'_>]) -> Option<String> {
     let code = i8::try_from(value).ok()?;
-    let is_acl = siblings.iter().any(|field| field.0 == "permission_type");
+    let is_acl = siblings.iter().any(|(name, _)| *name == "permission_type");
     Some(match (field.trim_start_matches("resource_").trim_end_matches("_filter"), is_acl) {
         ("type", true) => format!("{:?}", acl::ResourceType::from_code(code)?),
         ("pattern_type", true) => format!("{:?}", acl::PatternType::from_code(code)?),
@@ -192,7 +221,8 @@ fn code_name(key: ApiKey, code: i16) -> String {
     }
 }
 
-/// Those with one error code. Each code has its own limit, so failures cannot crowd out a change.
+/// The resources that have the same error code. Each code has its own limit, so failures cannot
+/// crowd out a change.
 #[derive(Default)]
 struct Resources {
     names: String,
@@ -231,7 +261,7 @@ fn collect(
     true
 }
 
-/// Such as `"orders"/3`. A result without a name is numbered from 1.
+/// The name of a result, such as `"orders"/3`. A result without a name is numbered from 1.
 fn result_name(fields: &[Field<'_>], parent: &str, index: usize) -> String {
     let own = fields.iter().find_map(|(name, value)| match value.inspect() {
         Value::Text(text) if is_public(name, text, fields) => Some(quoted(text)),

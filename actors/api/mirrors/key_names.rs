@@ -11,10 +11,14 @@ pub fn normalize(request: &mut Request) {
     if let Request::CreateMirror(request) = request {
         request.config.iter_mut().for_each(|entry| rename(&mut entry.name));
     } else if let Request::IncrementalAlterConfigs(request) = request {
-        let mirrors = request.resources.iter_mut().filter(|it| it.resource_type == mirror);
-        mirrors.flat_map(|it| &mut it.configs).for_each(|entry| rename(&mut entry.name));
+        let resources = request.resources.iter_mut();
+        for resource in resources.filter(|resource| resource.resource_type == mirror) {
+            resource.configs.iter_mut().for_each(|entry| rename(&mut entry.name));
+        }
     } else if let Request::DescribeConfigs(request) = request {
-        let mirrors = request.resources.iter_mut().filter(|it| it.resource_type == mirror);
-        mirrors.flat_map(|it| &mut it.configuration_keys).flatten().for_each(rename);
+        let resources = request.resources.iter_mut();
+        for resource in resources.filter(|resource| resource.resource_type == mirror) {
+            resource.configuration_keys.iter_mut().flatten().for_each(rename);
+        }
     }
 }

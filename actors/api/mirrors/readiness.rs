@@ -11,7 +11,7 @@ use mirror::readiness::{
     Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_waiting_offsets,
 };
 use mirror::watermarks::OFFSETS_WAIT;
-use protocol::ids::PartitionIndex;
+use protocol::ids::{NodeId, PartitionIndex};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use protocol::messages::{
     CheckMirrorRequest, CheckMirrorResponse, DescribeMirrorDetailsRequest,
@@ -37,10 +37,25 @@ use crate::request::context::RequestContext;
 /// A comparison with the same findings is stored again only after this long.
 const STORE_INTERVAL_MS: i64 = 5_000;
 
-/// Problems of topics that a check lists; a description has all.
+/// A check lists at most this many problems of topics. A description lists all of them.
 const TOPIC_PROBLEMS_MAX: usize = 5;
 
 const ONLY_HERE: &str = "topics here are in no mirror, so their writes are not forwarded";
+
+/// Why the clusters could not be compared just now.
+#[derive(Debug, thiserror::Error)]
+pub enum ComparisonError {
+    #[error("mirrors are not administered over this listener")]
+    WrongListener,
+    #[error("the mirror is not running on broker {0}")]
+    NotRunning(NodeId),
+    #[error("another check is still waiting for it")]
+    Busy,
+    #[error(transparent)]
+    Settings(#[from] raft::Error),
+    #[error(transparent)]
+    Source(Box<dyn std::error::Error + Send + Sync>),
+}
 
 /// Handles a CheckMirror request.
 pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> CheckMirrorResponse {
@@ -71,7 +86,9 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
 
 /// The state of a mirror, from a description of all its partitions.
 pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection {
-    let (image, mirror) = (host.image(), &described.mirror_name);
+    let image = host.image();
+    let mirror = &described.mirror_name;
+    let now_ms = host.clock.wall_time().0;
     let excluded = comparison::patterns(&image, mirror, "mirror.topics.exclude");
     let mut partitions = Vec::new();
     for rows in &described.topics {
@@ -84,14 +101,18 @@ pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection
         let is_excluded = excluded.matches(&topic.name);
         partitions.extend(rows.partitions.iter().map(|row| {
             let partition = topic.partitions.get(&PartitionIndex(row.partition_index));
-            let stopped_ms = partition.map(|it| it.history.stopped_at.0).filter(|at| *at >= 0);
+            let stopped_ms = partition
+                .map(|partition| partition.history.stopped_at.0)
+                .filter(|time| *time >= 0);
             PartitionFacts { topic: &rows.topic_name, desired, is_excluded, stopped_ms, row }
         }));
     }
-    let problem =
-        described.problems.iter().map(String::as_str).find(|it| it.starts_with(ITS_SOURCE));
-    let found =
-        assess(&partitions, problem, image.mirrors.timeline(mirror), host.clock.wall_time().0);
+    let problem = described
+        .problems
+        .iter()
+        .map(String::as_str)
+        .find(|problem| problem.starts_with(ITS_SOURCE));
+    let found = assess(&partitions, problem, image.mirrors.timeline(mirror), now_ms);
     match config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror)) {
         true => found.with_forwarding(&partitions),
         false => found,
@@ -102,10 +123,12 @@ pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection
 pub fn readiness(
     host: &Host,
     described: &DescribedMirror,
-    fresh: Option<Result<Comparison, String>>,
+    fresh: Option<Result<Comparison, ComparisonError>>,
 ) -> Readiness {
-    let (image, mirror) = (host.image(), &described.mirror_name);
-    let error = fresh.as_ref().and_then(|fresh| fresh.as_ref().err().cloned());
+    let image = host.image();
+    let mirror = &described.mirror_name;
+    let now_ms = host.clock.wall_time().0;
+    let error = fresh.as_ref().and_then(|fresh| fresh.as_ref().err().map(ToString::to_string));
     let mut compared = fresh.and_then(Result::ok).or_else(|| comparison::stored(&image, mirror));
     if let Some(compared) = &mut compared {
         security::remove_created_users(host, &image, &mut compared.findings);
@@ -115,20 +138,19 @@ pub fn readiness(
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));
     findings.extend(only_here(&image, mirror));
-    let offsets = described.syncs.iter().find(|it| it.name == Step::Groups.name());
+    let offsets = described.syncs.iter().find(|sync| sync.name == Step::Groups.name());
     if protection.state != ProtectionState::FailedOver {
-        findings
-            .extend(offsets.and_then(|sync| of_waiting_offsets(sync, host.clock.wall_time().0)));
+        findings.extend(offsets.and_then(|sync| of_waiting_offsets(sync, now_ms)));
     }
-    // Otherwise most of these only repeat the reason.
+    // For a mirror that is not protected, most of these findings would only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
         findings.extend(failing_writes(described));
-        findings.extend(offsets.and_then(|it| of_offset_sync(it, host.clock.wall_time().0)));
+        findings.extend(offsets.and_then(|sync| of_offset_sync(sync, now_ms)));
         let text = "the source could not be checked now, so other findings may be out of date";
         findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
     }
-    Readiness::new(protection, findings, compared, error, host.clock.wall_time().0)
+    Readiness::new(protection, findings, compared, error, now_ms)
 }
 
 /// The topics that leave out older records on purpose, which their lag does not show.
@@ -136,15 +158,17 @@ fn partial_copies(image: &raft::MetadataImage, described: &DescribedMirror) -> O
     let partial = described.topics.iter().filter(|rows| {
         let Some(topic) = image.topics.by_name(&rows.topic_name) else { return false };
         let mut partitions = topic.partitions.values().zip(&rows.partitions);
-        let is_late = partitions
-            .any(|(it, row)| (1..=it.history.copy_start.0).contains(&row.log_start_offset));
+        let is_late = partitions.any(|(partition, row)| {
+            row.log_start_offset > 0 && row.log_start_offset <= partition.history.copy_start.0
+        });
         is_late || !image.suspends_retention(topic.id)
     });
     let text = "topics may lack older records, by their start position or local retention";
-    Subject::Topics.finding(Severity::Warning, text).about(partial.map(|it| &it.topic_name))
+    Subject::Topics.finding(Severity::Warning, text).about(partial.map(|topic| &topic.topic_name))
 }
 
-/// The topics that clients of a mirror that forwards writes may wrongly take for protected.
+/// If a mirror forwards writes, warns of topics that are in no mirror: their clients may wrongly
+/// assume that those writes reach the source too.
 fn only_here(image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
     if !image.mirror_topics(mirror).any(|topic| image.forwards_writes(topic.id)) {
         return None;
@@ -163,22 +187,23 @@ async fn compare(
     context: &RequestContext,
     mirror: &str,
     timeout: Duration,
-) -> Result<Comparison, String> {
+) -> Result<Comparison, ComparisonError> {
     if context.peer.is_none() && !context.is_from_node() && !context.administers_mirrors() {
-        return Err("mirrors are not administered over this listener".to_owned());
+        return Err(ComparisonError::WrongListener);
     }
-    let (host, until) = (&context.broker.host, Instant::now() + timeout);
-    let not_running = || format!("the mirror is not running on broker {}", host.node_id());
+    let host = &context.broker.host;
+    let until = Instant::now() + timeout;
+    let not_running = || ComparisonError::NotRunning(host.node_id());
     let handle = context.broker.mirrors.get(mirror).ok_or_else(not_running)?;
     let permit = timeout_at(until, handle.shared().comparisons.acquire()).await;
-    let _permit = permit.map_err(|_| "another check is still waiting for it")?;
-    // With connections of its own, a request that gets stuck does not hold up the mirror's.
-    let config = host.image().mirror_config(mirror).map_err(|error| error.to_string())?;
+    let _permit = permit.map_err(|_| ComparisonError::Busy)?;
+    // The check has its own connections, so that a stuck request cannot hold up the mirror.
+    let config = host.image().mirror_config(mirror)?;
     let client = source::client(host, &config, mirror);
     let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
     let fresh = comparison::run(&sync, until).await;
     sync.client.disconnect();
-    let fresh = fresh?;
+    let fresh = fresh.map_err(|error| ComparisonError::Source(error.into()))?;
     let is_stored = comparison::stored(&host.image(), mirror).is_some_and(|stored| {
         stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
     });
@@ -191,7 +216,7 @@ async fn compare(
     Ok(fresh)
 }
 
-/// What `standby.properties` recommends. A setting that the operator has chosen is left alone.
+/// Warns of the settings that `standby.properties` recommends and that are not set to any value.
 fn recommendations(settings: &ExplicitSettings) -> Option<Finding> {
     Subject::Standby
         .finding(Severity::Warning, "recommended settings are not set")
@@ -202,9 +227,11 @@ fn recommendations(settings: &ExplicitSettings) -> Option<Finding> {
 /// The problems that the periodic sync has found.
 fn problems(described: &DescribedMirror) -> Vec<Finding> {
     let mut topics: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let is_compared = |it: &str| it.starts_with(UNCOPIED_SETTINGS) || it == NEEDS_WRITE;
+    // The comparison with the source has findings of its own for these problems.
+    let is_compared =
+        |problem: &str| problem.starts_with(UNCOPIED_SETTINGS) || problem == NEEDS_WRITE;
     for topic in &described.topics {
-        for problem in topic.problems.iter().filter(|it| !is_compared(it)) {
+        for problem in topic.problems.iter().filter(|problem| !is_compared(problem)) {
             topics.entry(problem).or_default().push(&topic.topic_name);
         }
     }
@@ -228,7 +255,7 @@ fn failing_writes(described: &DescribedMirror) -> Option<Finding> {
     Subject::Writes.finding(Severity::Warning, "topics have had problems").about(failing)
 }
 
-/// Leaves the names that the caller could list if they existed here. The others are only counted.
+/// Removes the names that the caller has no right to see. The finding still counts them.
 fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
     // The preview of a stop shows the source's topics and groups to these callers too.
     let may_stop = access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror);

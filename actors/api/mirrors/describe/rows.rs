@@ -69,8 +69,8 @@ pub(super) fn row_of(
     };
     let stored_epoch = stored.map(|row| row.last_mirror_epoch.0).filter(|epoch| *epoch >= 0);
     let stored_offset = stored.map(|row| row.last_mirrored_offset.0).filter(|last| *last >= 0);
-    let (stop_epoch, stop_offset) = last_stop
-        .map_or((-1, -1), |stop| (stop.last_mirror_epoch.0, stop.last_mirrored_offset.0.max(-1)));
+    let stop_epoch = last_stop.map_or(-1, |stop| stop.last_mirror_epoch.0);
+    let stop_offset = last_stop.map_or(-1, |stop| stop.last_mirrored_offset.0.max(-1));
     DescribedMirrorPartition {
         partition_index: index.0,
         source_offset: lag.source_offset,
@@ -78,7 +78,7 @@ pub(super) fn row_of(
         lag: lag.lag,
         state: shown.name().to_owned(),
         last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch),
-        // Rows distinguish why a failure is not retried.
+        // Stored states have several negative values for "not retried"; clients see only -1.
         attempt: stored.map_or(0, |row| row.attempt.max(-1)),
         reason: stored.and_then(|row| row.reason.clone()),
         last_mirrored_offset: stored_offset.unwrap_or(stop_offset),
@@ -98,13 +98,13 @@ pub(super) fn row_of(
     }
 }
 
-/// What a partition lacked when it was stopped, if that was known: the leader of that time may
-/// have restarted.
+/// The lag that the controller has recorded with a stop, if it was known then. A leader that has
+/// restarted since no longer knows it.
 fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
     if stop.source_end == Offset::NONE || stop.last_mirrored_offset == NEVER_COMPARED {
         return lag;
     }
-    let lacks = stop.source_end.since(stop.missing_from()).max(0);
-    let lag_ms = if lacks == 0 { 0 } else { -1 };
-    Lag { source_offset: stop.source_end.0, lag: lacks, lag_ms, ..lag }
+    let missing = stop.source_end.since(stop.missing_from()).max(0);
+    let lag_ms = if missing == 0 { 0 } else { -1 };
+    Lag { source_offset: stop.source_end.0, lag: missing, lag_ms, ..lag }
 }

@@ -1,4 +1,4 @@
-//! Adds the groups that a start would set back to its preview.
+//! Completes the preview of a start with the groups whose offsets the start would lower.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPrevie
 use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
+use super::StartError;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::rewinds::{self, Rewinds, Start};
 use crate::request::context::RequestContext;
@@ -15,10 +16,25 @@ use crate::request::context::RequestContext;
 /// Time limit for reading the offsets on both clusters.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// `results` must have their truncations already. Groups that cannot be read prevent no start.
+/// Why it is not known which groups a start would set back.
+#[derive(Debug, thiserror::Error)]
+enum PredictionError {
+    #[error("{}", .0.message)]
+    NotRunning(StartError),
+    #[error("the mirror is restarting")]
+    Restarting,
+    #[error("the offsets were not read in time")]
+    TimedOut,
+    #[error(transparent)]
+    Offsets(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// Adds the groups to `results`, which must have their truncations already. If the offsets cannot
+/// be read, the results say so, but do not fail.
 pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
     let image = context.broker.host.image();
-    let (mut start, mut affected) = (Start::default(), Vec::new());
+    let mut start = Start::default();
+    let mut affected = Vec::new();
     for result in results.iter_mut().filter(|result| result.error_code == 0) {
         let Some(topic) = image.topics.by_name(&result.name) else { continue };
         if topic.is_active_in(mirror) && result.truncations.is_empty() {
@@ -36,7 +52,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
         return;
     }
     let predicted = timeout(DEADLINE, Box::pin(predict(context, mirror, &start))).await;
-    let predicted = predicted.unwrap_or_else(|_| Err("the offsets were not read in time".into()));
+    let predicted = predicted.unwrap_or(Err(PredictionError::TimedOut));
     let access = context.access();
     let describe = |(group, distance): (&String, &i64)| {
         let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
@@ -48,7 +64,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
             Ok(rewinds) => {
                 result.rewinds.extend(rewinds.get(&topic_id).into_iter().flatten().map(describe));
             }
-            Err(error) => result.rewinds_error = Some(error.clone()),
+            Err(error) => result.rewinds_error = Some(error.to_string()),
         }
     }
 }
@@ -57,9 +73,12 @@ async fn predict(
     context: &RequestContext,
     mirror: &str,
     start: &Start,
-) -> Result<Rewinds, String> {
-    let handle = super::handle(context, mirror).await.map_err(|error| error.message)?;
-    let client = handle.source_client(DEADLINE).await.ok_or("the mirror is restarting")?;
-    let (host, shared) = (Arc::clone(&context.broker.host), Arc::clone(handle.shared()));
-    rewinds::predict(&SyncContext { host, shared, client }, start).await
+) -> Result<Rewinds, PredictionError> {
+    let handle = super::handle(context, mirror).await.map_err(PredictionError::NotRunning)?;
+    let client = handle.source_client(DEADLINE).await.ok_or(PredictionError::Restarting)?;
+    let host = Arc::clone(&context.broker.host);
+    let shared = Arc::clone(handle.shared());
+    rewinds::predict(&SyncContext { host, shared, client }, start)
+        .await
+        .map_err(|error| PredictionError::Offsets(error.into()))
 }
