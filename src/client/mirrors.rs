@@ -9,6 +9,7 @@ pub mod export;
 pub mod push_back;
 pub mod start;
 pub mod stop;
+pub mod verify;
 pub mod wait;
 
 pub mod count;

@@ -254,7 +254,7 @@ impl<'a> Rehearsal<'a> {
         {
             let (partitions, ends) = (ends.len(), ends.into_iter().collect());
             let equal_offsets =
-                equal_offsets(&self.copy, standby, &topic, ends, rate, progress).await?;
+                equal_offsets(&self.copy, standby, &topic, &ends, rate, progress).await?;
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
         }
         let empty = self.report.topics.iter().filter(|topic| topic.equal_offsets == 0);

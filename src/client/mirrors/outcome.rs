@@ -40,6 +40,8 @@ pub enum OperationError {
     /// The cluster refused this topic.
     Topic(TopicOutcome),
     NoTopics,
+    /// This topic was selected by name, but the mirror does not have it.
+    NotInMirror(String),
     UnmatchedPattern(String),
     /// This pattern matches only stopped topics, which can neither be paused nor resumed.
     OnlyStoppedTopics(String),
@@ -117,6 +119,7 @@ impl OperationError {
         vec![match self {
             Self::Topic(topic) => topic.failure_line().unwrap_or_default(),
             Self::NoTopics => format!("No topic of mirror {mirror} matches."),
+            Self::NotInMirror(topic) => format!("Topic {topic} is not in mirror {mirror}."),
             Self::UnmatchedPattern(pattern) => {
                 format!("Pattern '{pattern}' matches no topic of mirror {mirror}.")
             }

@@ -7,15 +7,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, anyhow};
-use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 use protocol::error_code::ErrorCode;
+use tokio::time::Instant;
 
-use super::difference::{self, Difference};
+use super::difference::{Difference, Location, Mismatch};
+use super::error::Error;
 use super::shadowed::Shadowed;
 use super::side::{Rate, Side};
+use crate::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 
 /// A difference counts once it has been seen this many times in a row.
 const ATTEMPTS: u32 = 3;
@@ -33,8 +34,8 @@ pub struct Pair {
     pub here: Topic,
     /// Whether one side removes shadowed records.
     pub compacted: bool,
-    /// At the source, and here.
-    pub rates: [Rate; 2],
+    pub source_rate: Rate,
+    pub rate_here: Rate,
     /// Where the comparison ends, for partitions whose copy goes on with its own records.
     pub limits: BTreeMap<i32, i64>,
 }
@@ -60,10 +61,12 @@ pub struct Findings {
     pub difference: Option<Difference>,
 }
 
-/// The part of a partition that both sides have.
+/// Where a partition starts and ends in both clusters.
+#[derive(Clone, Copy)]
 struct Bounds {
-    starts: (i64, i64),
+    source_start: i64,
     source_end: i64,
+    start_here: i64,
     end_here: i64,
 }
 
@@ -87,24 +90,29 @@ enum PassEnd {
 
 impl Pair {
     /// Compares the partition up to its end at this moment, or to the first difference.
-    pub async fn verify(&self, partition: i32, progress: &mut Reporter<'_>) -> Result<Findings> {
+    pub async fn verify(
+        &self,
+        partition: i32,
+        progress: &mut Reporter<'_>,
+    ) -> Result<Findings, Error> {
         let mut findings = Findings::default();
         let mut next: Option<i64> = None;
-        let (mut attempts, slot) = (0, &self.source.read_slot());
+        let mut attempts = 0;
+        let slot = &self.source.read_slot();
         loop {
-            let Bounds { starts, source_end, end_here } = self.bounds(partition).await?;
-            let from = starts.0.max(starts.1).max(next.unwrap_or(0));
+            let bounds = self.bounds(partition).await?;
+            let Bounds { source_start, source_end, start_here, end_here } = bounds;
+            let from = source_start.max(start_here).max(next.unwrap_or(0));
             if source_end.min(end_here) - from > FEW_OFFSETS && !slot.try_acquire() {
                 // The bounds are outdated after this wait.
                 slot.acquire().await;
                 continue;
             }
-            let expired = next.unwrap_or(starts.0.min(starts.1))..from;
+            let expired = next.unwrap_or(source_start.min(start_here))..from;
             findings.add_expired(expired);
             let range = from..source_end.min(end_here).max(from);
-            let mut pass =
-                self.pass(partition, range, (source_end, end_here), slot, progress).await?;
-            let rest = source_end.max(starts.1)..end_here;
+            let mut pass = self.pass(partition, range, bounds, slot, progress).await?;
+            let rest = source_end.max(start_here)..end_here;
             if matches!(pass.ended, PassEnd::Complete)
                 && let Some(difference) = self.only_here(partition, rest, slot).await?
             {
@@ -119,19 +127,12 @@ impl Pair {
             next = Some(pass.end);
             match pass.ended {
                 PassEnd::Complete => {
-                    findings.behind = (source_end - end_here.max(starts.0)).max(0);
-                    let outside =
-                        [starts.0..starts.1.min(source_end), end_here.max(starts.0)..source_end];
-                    findings.starts_later = !outside[0].is_empty();
-                    findings.not_copied = outside.into_iter().find(|range| !range.is_empty());
+                    findings.note_uncopied(bounds);
                     return Ok(findings);
                 }
                 PassEnd::Unfinished => continue,
                 PassEnd::Deleted if attempts < ATTEMPTS => {}
-                PassEnd::Deleted => {
-                    let at = pass.end;
-                    return Err(anyhow!("offset {at} is in both logs but cannot be read"));
-                }
+                PassEnd::Deleted => return Err(Error::Unreadable { offset: pass.end }),
                 PassEnd::Different(_) if attempts < ATTEMPTS => {}
                 PassEnd::Different(difference) => {
                     findings.difference = Some(difference);
@@ -148,11 +149,11 @@ impl Pair {
         partition: i32,
         rest: Range<i64>,
         slot: &ReadSlot,
-    ) -> Result<Option<Difference>> {
-        let (offset, last) = (rest.start, rest.end - 1);
+    ) -> crate::Result<Option<Difference>> {
+        let offset = rest.start;
+        let extra = Mismatch::ExtraOffsets { location: Location::Here, last_offset: rest.end - 1 };
         let rest = PartitionReader::new(&self.here, partition, rest, Isolation::Committed);
-        let what = format!("offsets {offset} to {last} exist only here");
-        Ok(rest.with_slot(slot).next().await?.map(|_| Difference { offset, what }))
+        Ok(rest.with_slot(slot).next().await?.map(|_| Difference::new(offset, extra)))
     }
 
     fn isolation(&self) -> Isolation {
@@ -160,40 +161,46 @@ impl Pair {
         if self.compacted { Isolation::Committed } else { Isolation::Uncommitted }
     }
 
-    /// The copy's bounds come first: they are never beyond where the source's were later.
-    async fn bounds(&self, partition: i32) -> Result<Bounds> {
+    /// Reads the copy's bounds first, so that a growing copy never seems ahead of its source.
+    async fn bounds(&self, partition: i32) -> crate::Result<Bounds> {
         let isolation = self.isolation();
         let end_here = self.here.end(partition, isolation).await?;
         let end_here = self.limits.get(&partition).map_or(end_here, |end| end_here.min(*end));
         let start_here = self.here.start(partition).await?;
         let (source_end, source_start) =
             tokio::try_join!(self.source.end(partition, isolation), self.source.start(partition))?;
-        let starts = (source_start, start_here);
-        Ok(Bounds { starts, source_end, end_here })
+        Ok(Bounds { source_start, source_end, start_here, end_here })
     }
 
     async fn pass(
         &self,
         partition: i32,
         range: Range<i64>,
-        ends: (i64, i64),
+        bounds: Bounds,
         slot: &ReadSlot,
         progress: &mut Reporter<'_>,
-    ) -> Result<Pass> {
-        let read = |topic, range| Side::new(topic, partition, range, self.isolation(), slot);
-        let side = |topic| read(topic, range.clone());
-        let (source, here) = ((&self.source, &self.rates[0]), (&self.here, &self.rates[1]));
-        let sides = (side(source), side(here));
+    ) -> crate::Result<Pass> {
+        let isolation = self.isolation();
+        let read_source =
+            |range| Side::new(&self.source, &self.source_rate, partition, range, isolation, slot);
+        let read_here =
+            |range| Side::new(&self.here, &self.rate_here, partition, range, isolation, slot);
+        let source = read_source(range.clone());
+        let here = read_here(range.clone());
         progress.end = range.end;
         let mut at = range.start;
         let mut shadowed = Shadowed::new();
         let mut ended = match self.compacted {
-            true => compare_records(sides, &mut at, &mut shadowed, progress).await,
-            false => compare_batches(sides, &mut at, progress).await,
+            true => compare_records(source, here, &mut at, &mut shadowed, progress).await,
+            false => compare_batches(source, here, &mut at, progress).await,
         };
         if matches!(ended, Ok(None)) {
-            let longer = if ends.0 > ends.1 { source } else { here };
-            let rest = read(longer, range.end..ends.0.max(ends.1).max(range.end));
+            let rest = range.end..bounds.source_end.max(bounds.end_here).max(range.end);
+            let rest = if bounds.source_end > bounds.end_here {
+                read_source(rest)
+            } else {
+                read_here(rest)
+            };
             ended = find_later(rest, &mut shadowed).await.map(|()| None);
         }
         finish(ended, at, range, &shadowed)
@@ -202,7 +209,7 @@ impl Pair {
 
 /// Searches for later records of the keys that one side lacks where only one log continues: a copy
 /// that is behind does not have them yet, but compaction at the source has read them.
-async fn find_later(mut rest: Side, shadowed: &mut Shadowed) -> client::Result<()> {
+async fn find_later(mut rest: Side, shadowed: &mut Shadowed) -> crate::Result<()> {
     while shadowed.is_waiting()
         && let Some(record) = rest.record().await?
     {
@@ -214,18 +221,16 @@ async fn find_later(mut rest: Side, shadowed: &mut Shadowed) -> client::Result<(
 
 /// Sums up a pass that came to offset `at`.
 fn finish(
-    ended: client::Result<Option<Difference>>,
+    ended: crate::Result<Option<Difference>>,
     at: i64,
     range: Range<i64>,
     shadowed: &Shadowed,
-) -> Result<Pass> {
+) -> crate::Result<Pass> {
     let (end, ended) = match ended {
         Ok(Some(difference)) => (difference.offset, PassEnd::Different(difference)),
         Ok(None) => match (shadowed.unexplained(), shadowed.overflow()) {
             (Some(offset), _) => {
-                let what = "the record is missing on one side, and no later one has its key";
-                let what = what.to_owned();
-                (offset, PassEnd::Different(Difference { offset, what }))
+                (offset, PassEnd::Different(Difference::new(offset, Mismatch::MissingRecord)))
             }
             (None, Some(offset)) => (offset, PassEnd::Unfinished),
             (None, None) => (range.end, PassEnd::Complete),
@@ -233,7 +238,7 @@ fn finish(
         Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
             (shadowed.unexplained().unwrap_or(at), PassEnd::Deleted)
         }
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(error),
     };
     // A batch may begin below the range.
     let end = end.clamp(range.start, range.end);
@@ -244,18 +249,20 @@ fn finish(
 
 /// Compares batch by batch. `at` is the first offset that has not been compared.
 async fn compare_batches(
-    (mut source, mut here): (Side, Side),
+    mut source: Side,
+    mut here: Side,
     at: &mut i64,
     progress: &mut Reporter<'_>,
-) -> client::Result<Option<Difference>> {
+) -> crate::Result<Option<Difference>> {
     loop {
-        let (theirs, ours) = (source.batch().await?, here.batch().await?);
-        if let Some(difference) = difference::of_batches(theirs, ours) {
+        let theirs = source.batch().await?;
+        let ours = here.batch().await?;
+        if let Some(difference) = Difference::of_batches(theirs, ours) {
             return Ok(Some(difference));
         }
         let Some(batch) = theirs else { return Ok(None) };
         *at = batch.header.next_offset().0;
-        progress.show(*at);
+        progress.advance_to(*at);
         source.skip_batch();
         here.skip_batch();
     }
@@ -263,28 +270,31 @@ async fn compare_batches(
 
 /// Compares record by record, and collects those that only one side has.
 async fn compare_records(
-    (mut source, mut here): (Side, Side),
+    mut source: Side,
+    mut here: Side,
     at: &mut i64,
     shadowed: &mut Shadowed,
     progress: &mut Reporter<'_>,
-) -> client::Result<Option<Difference>> {
+) -> crate::Result<Option<Difference>> {
     loop {
-        let (theirs, ours) = (source.record().await?, here.record().await?);
+        let theirs = source.record().await?;
+        let ours = here.record().await?;
         let offsets = theirs.iter().chain(&ours).map(|record| record.offset.0);
         let Some(offset) = offsets.min() else { return Ok(None) };
         let theirs = theirs.filter(|record| record.offset.0 == offset);
         let ours = ours.filter(|record| record.offset.0 == offset);
         match (theirs, ours) {
             (Some(theirs), Some(ours)) => {
-                if let Some(what) = difference::of_records(theirs, ours) {
-                    return Ok(Some(Difference { offset, what }));
+                if let Some(difference) = Difference::of_records(theirs, ours) {
+                    return Ok(Some(difference));
                 }
                 shadowed.on_both(theirs);
             }
             (Some(only), None) | (None, Some(only)) => shadowed.on_one(only),
             (None, None) => {}
         }
-        let (at_source, is_here) = (theirs.is_some(), ours.is_some());
+        let at_source = theirs.is_some();
+        let is_here = ours.is_some();
         if at_source {
             source.skip_record();
         }
@@ -292,7 +302,7 @@ async fn compare_records(
             here.skip_record();
         }
         *at = offset + 1;
-        progress.show(*at);
+        progress.advance_to(*at);
     }
 }
 
@@ -300,9 +310,19 @@ impl Findings {
     /// Makes it a difference if the copy lacks offsets that the source has.
     pub fn require_complete(&mut self) {
         if let (None, Some(Range { start, end })) = (&self.difference, self.not_copied.clone()) {
-            let what = format!("offsets {start} to {} exist only at the source", end - 1);
-            self.difference = Some(Difference { offset: start, what });
+            let extra =
+                Mismatch::ExtraOffsets { location: Location::Source, last_offset: end - 1 };
+            self.difference = Some(Difference::new(start, extra));
         }
+    }
+
+    /// Records which offsets the source has before and after the copy.
+    fn note_uncopied(&mut self, bounds: Bounds) {
+        let before = bounds.source_start..bounds.start_here.min(bounds.source_end);
+        let after = bounds.end_here.max(bounds.source_start)..bounds.source_end;
+        self.behind = (after.end - after.start).max(0);
+        self.starts_later = !before.is_empty();
+        self.not_copied = [before, after].into_iter().find(|range| !range.is_empty());
     }
 
     fn add_equal(&mut self, range: Range<i64>) {
@@ -323,24 +343,23 @@ fn add(ranges: &mut Vec<Range<i64>>, range: Range<i64>) {
     }
 }
 
-/// Shows how far a partition is.
+/// Limits how often the progress of one partition is reported.
 pub struct Reporter<'a> {
-    overall: &'a dyn Fn(&str),
-    name: String,
+    on_progress: &'a dyn Fn(Range<i64>),
     end: i64,
-    last: Instant,
+    reported_at: Instant,
 }
 
 impl Reporter<'_> {
-    /// `overall` shows a text beside the progress of all partitions.
-    pub fn new(overall: &dyn Fn(&str), name: String) -> Reporter<'_> {
-        Reporter { overall, name, end: 0, last: Instant::now() }
+    /// `on_progress` receives the offsets that remain to be compared.
+    pub fn new(on_progress: &dyn Fn(Range<i64>)) -> Reporter<'_> {
+        Reporter { on_progress, end: 0, reported_at: Instant::now() }
     }
 
-    fn show(&mut self, offset: i64) {
-        if self.last.elapsed() >= PROGRESS_PERIOD {
-            self.last = Instant::now();
-            (self.overall)(&format!("{}: {offset} of {}", self.name, self.end));
+    fn advance_to(&mut self, offset: i64) {
+        if self.reported_at.elapsed() >= PROGRESS_PERIOD {
+            self.reported_at = Instant::now();
+            (self.on_progress)(offset..self.end);
         }
     }
 }

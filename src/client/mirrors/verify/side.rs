@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
-use client::{Error, Result};
 use protocol::batch::RecordBatch;
 use protocol::record::{Record, Records};
 use tokio::time::Instant;
+
+use crate::topic::{Isolation, PartitionReader, ReadSlot, Topic};
+use crate::{Error, Result};
 
 /// How much unused time a rate makes up for, such as that spent on the other cluster.
 const CREDIT: Duration = Duration::from_millis(500);
@@ -56,7 +57,8 @@ pub struct Side {
 impl Side {
     /// Reads the offsets in `range`.
     pub fn new(
-        (topic, rate): (&Topic, &Rate),
+        topic: &Topic,
+        rate: &Rate,
         partition: i32,
         range: Range<i64>,
         isolation: Isolation,
