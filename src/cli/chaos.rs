@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use chaos::ErrorKind;
-use client::text::printable;
 use net::JsonApi;
 use serde::Serialize;
 use terminal::Term;
 use tools::interrupt::Interrupt;
 use tools::progress::with_spinner;
 use tools::{say, terminal_width};
+use wording::text::printable;
 
 use self::action::Action;
 use self::processes::Processes;

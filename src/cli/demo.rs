@@ -27,12 +27,13 @@ use embedded::directory::{self, DataDirectory};
 use tools::interrupt::Interrupt;
 use tools::layout::fit;
 use tools::terminal_width;
+use wording::text::thousands;
 
 use self::application::Application;
 use self::checks::Verdict;
 use self::findings::Findings;
 use self::load::{Load, Pace};
-use self::report::{Figures, thousands};
+use self::report::Figures;
 use self::stage::Stage;
 use self::watch::Watch;
 use crate::logging;
@@ -162,10 +163,9 @@ async fn run_steps(stage: &mut Stage, names: [&str; 2]) -> Result<Verdict> {
     let began = Instant::now();
     let load = Load::start(&source);
     head_start(&load).await?;
-    let written = i64::try_from(load.records())?;
     say(&format!(
         "  {} records written before the mirror; steady load from here on\n",
-        thousands(written)
+        thousands(load.records())
     ));
 
     let standby_bootstrap = stage.standby_bootstrap();

@@ -1,5 +1,5 @@
 //! `heliograph drill`: rehearses a failover on a temporary cluster that mirrors the standby. This
-//! file has the options and that cluster's life; [`rehearsal`] has the steps.
+//! file has the options and starts and deletes that cluster; [`rehearsal`] has the steps.
 
 mod groups;
 mod page;
@@ -97,8 +97,8 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Prints a paragraph for people.
-    fn tell(&self, text: &str) {
+    /// Prints a paragraph, on standard error if standard output is reserved for JSON.
+    fn print(&self, text: &str) {
         let text = paragraph(text, terminal_width());
         if self.json { eprint!("{text}") } else { say(&text) }
     }
@@ -116,7 +116,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let directory = TemporaryDir::create(&parent, "drill").with_context(|| {
         format!("cannot write to {}: choose another --temp-dir", parent.display())
     })?;
-    let (runtime, path) = (main_runtime()?, directory.path().to_owned());
+    let runtime = main_runtime()?;
+    let path = directory.path().to_owned();
     let remove_data = move || {
         logging::silence();
         remove_at_once(&path);
@@ -127,7 +128,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let report = tokio::select! {
             biased;
             () = interrupt.received() => {
-                arguments.tell("Interrupted. Deleting the temporary cluster.");
+                arguments.print("Interrupted. Deleting the temporary cluster.");
                 return Ok(ExitCode::from(INTERRUPTED));
             }
             report = Box::pin(rehearse(arguments, &cluster, &parent)) => report?,
@@ -135,15 +136,15 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let Some(report) = report else { return Ok(ExitCode::SUCCESS) };
         publish(arguments, &report)?;
         if let Some(bootstrap) = &report.bootstrap {
-            arguments.tell(&format!("Applications can connect to {bootstrap}."));
-            arguments.tell("Ctrl-C deletes this cluster.");
+            arguments.print(&format!("Applications can connect to {bootstrap}."));
+            arguments.print("Ctrl-C deletes this cluster.");
             interrupt.received().await;
         }
         Ok(if report.passed { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
     })
 }
 
-/// A drill can take an hour, so this is checked first.
+/// Checks in advance that the report can be saved, because a drill can take an hour.
 fn check_report_path(page: &Path) -> Result<()> {
     let is_page = !page.is_dir() && page.with_extension("json") != page;
     ensure!(is_page, "--report names the HTML file, such as drill.html");
@@ -172,7 +173,7 @@ fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {
         builder = builder.user(&user.username, user.password.reveal());
     }
     if !arguments.keep {
-        // It holds the standby's records and login, which are not for this machine's other users.
+        // A random password keeps this machine's other users from the standby's records and login.
         builder = builder.user("drill", uuid::Uuid::new_v4().to_string());
     }
     builder.start().context("cannot start the temporary cluster")
@@ -195,11 +196,11 @@ fn publish(arguments: &Arguments, report: &Report) -> Result<()> {
     let json = (page.with_extension("json"), serde_json::to_string_pretty(report)? + "\n");
     for (path, text) in [(page, page::render(report)), json] {
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        arguments.tell(&format!("Saved {}", path.display()));
+        arguments.print(&format!("Saved {}", path.display()));
     }
     if arguments.json {
         say(&(serde_json::to_string(report)? + "\n"));
     }
-    arguments.tell(&format!("{}.", report.verdict()));
+    arguments.print(&format!("{}.", report.verdict()));
     Ok(())
 }

@@ -4,6 +4,7 @@
 pub mod configs;
 pub mod fetch;
 pub mod group;
+pub mod leaders;
 pub mod offsets;
 pub mod replicas;
 pub mod topics;

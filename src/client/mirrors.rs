@@ -17,15 +17,14 @@ pub mod dialect;
 pub mod gaps;
 mod growth;
 mod min_isr;
+pub mod note;
 pub mod outcome;
-pub mod problems;
 pub mod request;
 pub mod rewinds;
 pub mod rows;
 pub mod selection;
 pub mod source;
 pub mod syncs;
-pub mod timestamp;
 pub mod unmatched;
 
 use self::admin::MirrorAdmin;
@@ -67,44 +66,4 @@ async fn select_active(
         false => admin.describe(Some(mirror)).await?,
     };
     selection::select(topics, Scope::NotStopped, &rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::admin::TopicOutcome;
-    use super::*;
-
-    fn outcome(topic: &str, failure: Option<&str>) -> TopicOutcome {
-        let code = if failure.is_some() { 42 } else { 0 };
-        TopicOutcome {
-            topic: topic.to_owned(),
-            code,
-            failure: failure.map(str::to_owned),
-            ..TopicOutcome::default()
-        }
-    }
-
-    #[test]
-    fn success_lines_are_sorted() {
-        let outcomes = [outcome("orders-us", None), outcome("orders-eu", None)];
-        let topics = TopicSelector::default();
-        assert_eq!(
-            start::outcome(&topics, &outcomes).text("m"),
-            "Started 2 mirror topic(s) in mirror m: [orders-eu, orders-us]\n"
-        );
-        assert_eq!(
-            Outcome::of(Change::Stopped, &outcomes[..1]).text("m"),
-            "Stopped mirroring for 1 topic(s) in mirror m: [orders-us]\n"
-        );
-    }
-
-    #[test]
-    fn failed_topics_have_a_line_each_and_fail_the_command() {
-        let outcomes =
-            [outcome("b", Some("no")), outcome("a", None), outcome("aa", Some("never"))];
-        let result = Outcome::of(Change::Stopped, &outcomes);
-        assert_eq!(result.text("m"), "Stopped mirroring for 1 topic(s) in mirror m: [a]\n");
-        assert_eq!(result.failure_lines("m"), ["Topic aa failed: never", "Topic b failed: no"]);
-        assert_eq!(Outcome::of(Change::Stopped, &[]).failures.len(), 1);
-    }
 }

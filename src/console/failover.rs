@@ -94,7 +94,9 @@ pub async fn describe(
     let report = report?;
     Ok(Json(FinishedFailover {
         report: LossReport::from(&report),
-        warnings: abridged([report.warnings(), report.loss_warnings()].concat()),
+        warnings: abridged(
+            [wording::report::warnings(&report), wording::report::loss_warnings(&report)].concat(),
+        ),
         bootstrap_port: port.flatten().map(|port| port.servers),
         listeners: client_listeners(&survey),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
@@ -142,7 +144,7 @@ impl From<&Report> for LossReport {
             missing: topics.iter().map(|(_, missing, _)| *missing).sum::<Count>().into(),
             source_heard_ms: rows().map(|row| row.source_heard_ms).min().filter(|it| *it >= 0),
             offsets_copied_ms: copies.min().filter(|it| *it >= 0),
-            details: abridged(report.details()),
+            details: abridged(wording::report::details(report)),
         }
     }
 }

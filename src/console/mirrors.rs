@@ -13,14 +13,16 @@ use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::rows::{ListRow, PartitionRow};
 use client::mirrors::stop::Stopped;
 use client::mirrors::wait::WaitOptions;
-use client::mirrors::{check, pause, problems, resume, stop};
-use client::text::aligned;
+use client::mirrors::{check, pause, resume, stop};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use mirror::push_back::PushPhase;
 use raft::MetadataImage;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use wording::notes::Mode;
+use wording::problems;
+use wording::table::aligned;
 
 use crate::failover::LossReport;
 use crate::protection::{MirrorCheck, MirrorProtection};
@@ -247,32 +249,36 @@ async fn perform(
 ) -> client::Result<MirrorOutcome> {
     let TopicRequest { mirror, topics, .. } = *request;
     let plain = |outcome| (String::new(), Stopped { outcome, ..Stopped::default() });
-    let (below, Stopped { mut outcome, report, readiness, .. }) = match action {
+    let mode =
+        if matches!(action, MirrorAction::FailoverDryRun) { Mode::Preview } else { Mode::Real };
+    let (below, stopped) = match action {
         MirrorAction::Check => {
             let readiness = Box::pin(admin.check(mirror, check::TIMEOUT)).await?;
-            let (output, check) = (check::verdict(&readiness), Some(readiness.into()));
+            let (output, check) = (wording::check::verdict(&readiness), Some(readiness.into()));
             return Ok(MirrorOutcome { ok: true, output, check, ..MirrorOutcome::default() });
         }
         MirrorAction::Pause => plain(pause(admin, mirror, topics).await?),
         MirrorAction::Resume => plain(resume(admin, mirror, topics).await?),
         MirrorAction::FailoverDryRun => {
             let stopped = Box::pin(stop::preview(admin, request)).await?;
-            (stopped.forecast(), stopped)
+            (wording::stop::forecast(&stopped), stopped)
         }
         MirrorAction::Failover => {
             let stopped = stop::run(admin, request, WaitOptions::silent(STOP_DEADLINE)).await?;
-            let (table, details) = stopped.summary();
+            let (table, details) = wording::stop::summary(&stopped);
             (aligned(&table) + &details, stopped)
         }
     };
+    let mut notes = wording::stop::notes(&stopped, mode);
+    let Stopped { outcome, report, readiness, .. } = stopped;
     // The findings have a field of their own.
-    let of_check = Vec::from_iter(readiness.iter().flat_map(check::preview_notes));
-    outcome.notes.retain(|note| !of_check.contains(note));
+    let of_check = Vec::from_iter(readiness.iter().flat_map(wording::check::preview_notes));
+    notes.retain(|note| !of_check.contains(note));
     Ok(MirrorOutcome {
         ok: outcome.failures.is_empty(),
-        output: outcome.text(mirror) + &below,
-        errors: outcome.failure_lines(mirror),
-        notes: outcome.notes,
+        output: wording::outcome::text(&outcome, mirror) + &below,
+        errors: wording::outcome::failure_lines(&outcome, mirror),
+        notes,
         report: report.as_ref().map(LossReport::from),
         check: readiness.map(MirrorCheck::from),
     })

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use chaos::Error;
-use client::mirrors::check::{self, Cause, Protection, ProtectionState, Readiness, Severity};
+use client::mirrors::check::{Cause, Protection, ProtectionState, Readiness, Severity};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -81,7 +81,7 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
-        let recovery_point = check::recovery_point(&protection);
+        let recovery_point = wording::check::recovery_point(&protection);
         let zero_recovery_point = protection.forwarding.as_ref().map(|it| it.zero_recovery_point);
         let Protection { state, cause, reason, since_ms, behind_ms, .. } = protection;
         MirrorProtection {
@@ -98,7 +98,7 @@ impl From<Protection> for MirrorProtection {
 
 impl From<Readiness> for MirrorCheck {
     fn from(readiness: Readiness) -> MirrorCheck {
-        let verdict = check::verdict(&readiness);
+        let verdict = wording::check::verdict(&readiness);
         let findings = readiness.findings.into_iter().map(|finding| CheckFinding {
             subject: finding.subject.title().to_owned(),
             severity: finding.severity,

@@ -55,10 +55,10 @@ impl MirroredPair {
             let wait = catch_up::wait(admin, Self::MIRROR, &topics, WaitOptions::silent(DEADLINE));
             let Some(caught_up) = Box::pin(wait).await? else { return Ok(None) };
             let copy = catch_up::copy_group_offsets(admin, Self::MIRROR, &topics);
-            for warning in Box::pin(copy).await {
+            for warning in wording::wait::offset_warnings(&Box::pin(copy).await) {
                 tracing::warn!("{warning}");
             }
-            Ok(Some(caught_up.failures))
+            Ok(Some(wording::wait::failures(&caught_up)))
         })?;
         let late = || Error::TimedOut(format!("the mirror did not catch up within {DEADLINE:?}"));
         check(&failures.ok_or_else(late)?)
@@ -86,7 +86,7 @@ impl MirroredPair {
             } else {
                 stop::run(admin, &request, options).await?
             };
-            Ok(stopped.outcome.failure_lines(Self::MIRROR))
+            Ok(wording::outcome::failure_lines(&stopped.outcome, Self::MIRROR))
         })?;
         check(&failures)?;
         self.has_failed_over.store(true, Ordering::Relaxed);

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use client::admin::{Admin, versions_request};
-use client::text::printable;
 use futures_util::future::join_all;
 use net::{Dialect, PeerVersions};
 use protocol::api::ApiKey;
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use wording::text::printable;
 
 use crate::{cluster, say};
 

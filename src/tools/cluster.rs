@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use client::admin::{Admin, TIMEOUT};
 use client::settings::ClientSettings;
-use client::text::printable;
 use config::HostPort;
 use config::schema::split_list;
 use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
+use wording::text::printable;
 
 use crate::layout::paragraph;
 use crate::progress::with_spinner;

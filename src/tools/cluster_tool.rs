@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail, ensure};
 use client::admin::Admin;
 use client::check_code;
-use client::text::printable;
 use net::EndpointType;
 use protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 };
+use wording::text::printable;
 
 use crate::{api_versions, cluster, say};
 
@@ -88,9 +88,13 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
         Action::ApiVersions => return Ok(api_versions::print(&admin).await),
         Action::Unregister { id } => {
             let request = UnregisterBrokerRequest { broker_id: id };
-            cluster::call_controller(&admin, request.into(), |it: UnregisterBrokerResponse| {
-                check_code(it.error_code, it.error_message.as_deref())
-            })
+            cluster::call_controller(
+                &admin,
+                request.into(),
+                |response: UnregisterBrokerResponse| {
+                    check_code(response.error_code, response.error_message.as_deref())
+                },
+            )
             .await?;
             format!("Broker {id} is no longer registered.\n")
         }
@@ -114,12 +118,12 @@ async fn endpoints(admin: &Admin, include_fenced_brokers: bool) -> Result<String
     check_code(response.error_code, response.error_message.as_deref())?;
     let mut nodes = response.brokers;
     nodes.sort_unstable_by_key(|node| node.broker_id);
-    let hosts = nodes.iter().map(|node| node.host.len()).max().unwrap_or(0);
-    let racks = nodes.iter().filter_map(|node| Some(node.rack.as_ref()?.len())).max();
-    let racks = racks.unwrap_or(10);
+    let host_width = nodes.iter().map(|node| node.host.len()).max().unwrap_or(0);
+    let rack_width = nodes.iter().filter_map(|node| Some(node.rack.as_ref()?.len())).max();
+    let rack_width = rack_width.unwrap_or(10);
     let line = |[id, host, port, rack, state, kind]: [&str; 6]| {
         let state = if are_brokers { format!("{state:10} ") } else { String::new() };
-        format!("{id:10} {host:hosts$} {port:10} {rack:racks$} {state}{kind:15}\n")
+        format!("{id:10} {host:host_width$} {port:10} {rack:rack_width$} {state}{kind:15}\n")
     };
     let mut text = line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for node in nodes {

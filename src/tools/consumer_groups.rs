@@ -4,7 +4,6 @@
 mod delete;
 mod describe;
 mod reset;
-mod table;
 mod time;
 
 use std::collections::BTreeSet;
@@ -15,12 +14,12 @@ use anyhow::{Context, Result, bail};
 use clap::ArgGroup;
 use client::admin::Admin;
 use client::admin::group::GroupListing;
-use client::text::printable;
 use config::schema::split_list;
 use protocol::ids::TopicPartition;
+use wording::table::Table;
+use wording::text::printable;
 
 use self::describe::View;
-use self::table::Table;
 use crate::cluster::{self, warn};
 use crate::properties::unsupported;
 use crate::say;

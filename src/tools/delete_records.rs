@@ -6,14 +6,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
+use client::admin::leaders::LeaderResponse;
 use client::admin::offsets::{Offsets, by_topic};
-use client::text::printable;
+use client::check_code;
 use futures_util::FutureExt;
 use protocol::ids::TopicPartition;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use wording::text::printable;
 
-use crate::leaders::{LeaderResponse, call_leaders};
 use crate::{cluster, say};
 
 const EXAMPLES: &str = r#"Examples:
@@ -63,12 +64,14 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     let admin = arguments.connection.connect("kafka-delete-records", None).await?;
     say("Executing records delete operation\n");
     let call = |leader, led| delete(&admin, leader, led, &offsets).boxed_local();
-    let results = call_leaders(&admin, offsets.keys().cloned().collect(), &call).await?;
+    let results = admin.call_leaders(offsets.keys().cloned().collect(), &call).await?;
     say("Records delete operation completed:\n");
     for (partition, result) in results {
         say(&match result {
             Ok(offset) => format!("partition: {partition}\tlow_watermark: {offset}\n"),
-            Err(error) => format!("partition: {partition}\terror: {}\n", printable(&error)),
+            Err(error) => {
+                format!("partition: {partition}\terror: {}\n", printable(&error.to_string()))
+            }
         });
     }
     Ok(())
@@ -91,17 +94,17 @@ async fn delete(
     partitions: Vec<TopicPartition>,
     offsets: &Offsets,
 ) -> client::Result<LeaderResponse> {
-    let topics = by_topic(partitions.iter().map(|it| {
-        (it, DeleteRecordsPartition { partition_index: it.partition.0, offset: offsets[it] })
+    let topics = by_topic(partitions.iter().map(|name| {
+        (name, DeleteRecordsPartition { partition_index: name.partition.0, offset: offsets[name] })
     }));
     let topics = topics.map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
     let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms: 10_000 };
     let response: DeleteRecordsResponse = admin.call(leader, request).await?;
     let mut starts = LeaderResponse::new();
     for topic in response.topics {
-        starts.extend(topic.partitions.iter().map(|it| {
-            let partition = TopicPartition::new(&topic.name, it.partition_index);
-            (partition, (it.error_code, it.low_watermark))
+        starts.extend(topic.partitions.iter().map(|result| {
+            let partition = TopicPartition::new(&topic.name, result.partition_index);
+            (partition, check_code(result.error_code, None).map(|()| result.low_watermark))
         }));
     }
     Ok(starts)

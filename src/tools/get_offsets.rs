@@ -6,17 +6,17 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
-use client::admin::offsets::by_topic;
-use client::text::printable;
+use client::admin::leaders::LeaderResponse;
+use client::admin::offsets::{self, OffsetSpec};
+use client::check_code;
 use futures_util::FutureExt;
 use mirror::patterns::PatternSet;
 use protocol::api::ApiKey;
 use protocol::ids::TopicPartition;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use protocol::messages::ListOffsetsResponse;
+use wording::text::printable;
 
 use crate::cluster::{self, warn};
-use crate::leaders::{LeaderResponse, call_leaders};
 use crate::say;
 use crate::topics::topic_list_pattern;
 
@@ -33,14 +33,21 @@ Exit codes:
   0  done; as in Kafka, a partition that fails is only named on standard error
   1  invalid usage, no matching partition, or no response";
 
-/// The names for `--time`, each with its timestamp and the version of ListOffsets that it needs.
-const TIMES: [(&str, i64, i16); 6] = [
-    ("latest", -1, 0),
-    ("earliest", -2, 0),
-    ("max-timestamp", -3, 7),
-    ("earliest-local", -4, 8),
-    ("latest-tiered", -5, 9),
-    ("earliest-pending-upload", -6, 11),
+/// A name that `--time` accepts for one of the special timestamps.
+struct NamedTime {
+    name: &'static str,
+    timestamp: i64,
+    /// The first version of ListOffsets that knows the timestamp.
+    version_min: i16,
+}
+
+const TIMES: [NamedTime; 6] = [
+    NamedTime { name: "latest", timestamp: -1, version_min: 0 },
+    NamedTime { name: "earliest", timestamp: -2, version_min: 0 },
+    NamedTime { name: "max-timestamp", timestamp: -3, version_min: 7 },
+    NamedTime { name: "earliest-local", timestamp: -4, version_min: 8 },
+    NamedTime { name: "latest-tiered", timestamp: -5, version_min: 9 },
+    NamedTime { name: "earliest-pending-upload", timestamp: -6, version_min: 11 },
 ];
 
 /// Show the offsets of partitions.
@@ -92,20 +99,20 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     let pattern = topic_list_pattern(arguments.topic.as_deref().unwrap_or(".*"))?;
     let admin = arguments.connection.connect("kafka-get-offsets", None).await?;
     let mut topics = admin.all_topics().await?;
-    topics.retain(|it| !(it.is_internal && arguments.exclude_internal_topics));
+    topics.retain(|topic| !(topic.is_internal && arguments.exclude_internal_topics));
     let partitions: Vec<TopicPartition> = topics
         .iter()
         .filter(|topic| pattern.matches(&topic.name))
         .flat_map(|topic| topic.topic_partitions())
-        .filter(|it| ids.is_empty() || ids.contains(&it.partition.0))
-        .filter(|it| rules.is_empty() || rules.iter().any(|rule| rule.matches(it)))
+        .filter(|name| ids.is_empty() || ids.contains(&name.partition.0))
+        .filter(|name| rules.is_empty() || rules.iter().any(|rule| rule.matches(name)))
         .collect();
     ensure!(
         !partitions.is_empty(),
         "Could not match any topic-partitions with the specified filters"
     );
     let call = |leader, led| list_offsets(&admin, leader, led, arguments.time).boxed_local();
-    let results = call_leaders(&admin, partitions, &call).await?;
+    let results = admin.call_leaders(partitions, &call).await?;
     // Kafka sorts by the text, so partition 10 precedes partition 2.
     let mut lines = BTreeMap::new();
     for (name, result) in results {
@@ -132,30 +139,28 @@ async fn list_offsets(
 ) -> client::Result<LeaderResponse> {
     // An older broker would take the number for a time before 1970.
     let version = Box::pin(admin.version(leader, 0, ApiKey::ListOffsets)).await?;
-    if TIMES.iter().any(|(_, time, needed)| *time == timestamp && version < *needed) {
+    if TIMES.iter().any(|time| time.timestamp == timestamp && version < time.version_min) {
         return Err(client::Error::Failed(format!("Broker {leader} is too old for this --time.")));
     }
-    let topics = by_topic(partitions.iter().map(|it| {
-        let partition_index = it.partition.0;
-        (it, ListOffsetsPartition { partition_index, timestamp, ..Default::default() })
-    }));
-    let topics = topics.map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect();
-    let request =
-        ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 10_000, ..Default::default() };
+    let request = offsets::request(&Vec::from_iter(&partitions), OffsetSpec::Timestamp(timestamp));
     let response: ListOffsetsResponse = admin.call(leader, request).await?;
     let mut offsets = LeaderResponse::new();
     for topic in response.topics {
-        offsets.extend(topic.partitions.iter().map(|it| {
-            (TopicPartition::new(&topic.name, it.partition_index), (it.error_code, it.offset))
+        offsets.extend(topic.partitions.iter().map(|result| {
+            let partition = TopicPartition::new(&topic.name, result.partition_index);
+            (partition, check_code(result.error_code, None).map(|()| result.offset))
         }));
     }
     Ok(offsets)
 }
 
 fn parse_time(text: &str) -> Result<i64> {
-    let named = TIMES.iter().find(|(name, ..)| *name == text).map(|(_, time, _)| *time);
+    let named = TIMES.iter().find(|time| time.name == text).map(|time| time.timestamp);
     named.or(text.parse().ok()).with_context(|| {
-        format!("give milliseconds since 1970, or one of {}", TIMES.map(|it| it.0).join(", "))
+        format!(
+            "give milliseconds since 1970, or one of {}",
+            TIMES.map(|time| time.name).join(", ")
+        )
     })
 }
 
@@ -163,7 +168,7 @@ fn parse_rule(text: &str) -> Result<Rule> {
     let (topics, range) = text.split_once(':').unwrap_or((text, ""));
     let bound = |text: &str, default: i32| {
         let number = if text.is_empty() { Some(default) } else { text.parse().ok() };
-        number.filter(|it| *it >= 0).context("write partitions as 1, 1-3, 1- or -3")
+        number.filter(|number| *number >= 0).context("write partitions as 1, 1-3, 1- or -3")
     };
     let partitions = match range.split_once('-') {
         Some((start, end)) => bound(start, 0)?..bound(end, i32::MAX)?,

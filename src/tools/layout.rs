@@ -1,6 +1,7 @@
 //! Fits tables and paragraphs to the width of a terminal. Knows nothing about what it shows.
 
-use client::text::{aligned, printable, widths};
+use wording::table::{aligned, widths};
+use wording::text::printable;
 
 /// Names are never shortened below this width.
 const NAME_WIDTH_MIN: usize = 8;

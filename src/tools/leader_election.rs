@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::ArgGroup;
 use client::check;
-use client::text::printable;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ElectLeadersRequest;
 use protocol::messages::elect_leaders_request::TopicPartitions;
+use wording::text::printable;
 
 use crate::cluster::{self, warn};
 use crate::say;

@@ -21,7 +21,6 @@ pub mod topics;
 pub mod cluster;
 pub mod interrupt;
 pub mod layout;
-mod leaders;
 pub mod progress;
 pub mod properties;
 

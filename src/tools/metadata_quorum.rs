@@ -115,14 +115,16 @@ async fn add(connection: &NodeOptions, dry_run: bool) -> Result<String> {
     let path = path.context("Give the new controller's properties file as --command-config")?;
     let request =
         add_request(&read_properties(path)?).with_context(|| path.display().to_string())?;
-    let (id, directory) = (request.voter_id, DirectoryId(request.voter_directory_id));
+    let id = request.voter_id;
+    let directory = DirectoryId(request.voter_directory_id);
     let endpoints = request.listeners.iter();
-    let endpoints = endpoints.map(|it| describe::endpoint(&it.name, &it.host, it.port));
+    let endpoints = endpoints
+        .map(|listener| describe::endpoint(&listener.name, &listener.host, listener.port));
     let endpoints = Vec::from_iter(endpoints).join(", ");
     if !dry_run {
         let admin = connection.connect(TOOL).await?;
-        cluster::call_controller(&admin, request.into(), |it: AddRaftVoterResponse| {
-            check_code(it.error_code, it.error_message.as_deref())
+        cluster::call_controller(&admin, request.into(), |response: AddRaftVoterResponse| {
+            check_code(response.error_code, response.error_message.as_deref())
         })
         .await?;
     }
@@ -152,7 +154,7 @@ fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
     let mut listeners = Vec::new();
     for name in list("controller.listener.names").iter().map(|name| name.to_uppercase()) {
         let prefix = format!("{name}://");
-        let address = addresses.iter().find(|it| it.to_uppercase().starts_with(&prefix));
+        let address = addresses.iter().find(|address| address.to_uppercase().starts_with(&prefix));
         let address = address.with_context(|| format!("listeners has no address for {name}"))?;
         let HostPort { host, port } =
             HostPort::parse_server(address).map_err(anyhow::Error::msg)?;
@@ -171,13 +173,14 @@ fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
 
 async fn remove(connection: &NodeOptions, removal: &Removal) -> Result<String> {
     ensure!(!removal.unregister, NO_CONTROLLER_REGISTRATIONS);
-    let (voter_id, directory) = (removal.controller_id, removal.controller_directory_id);
+    let voter_id = removal.controller_id;
+    let directory = removal.controller_directory_id;
     if !removal.dry_run {
         let admin = connection.connect(TOOL).await?;
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id: directory.0 };
-        cluster::call_controller(&admin, request.into(), |it: RemoveRaftVoterResponse| {
-            check_code(it.error_code, it.error_message.as_deref())
+        cluster::call_controller(&admin, request.into(), |response: RemoveRaftVoterResponse| {
+            check_code(response.error_code, response.error_message.as_deref())
         })
         .await?;
     }

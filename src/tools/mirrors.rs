@@ -24,8 +24,10 @@ use anyhow::Result;
 use client::mirrors::admin::{Description, MirrorAdmin};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::selection::Filter;
-use client::mirrors::{bootstrap, pause, problems, resume, start, syncs};
-use client::text::printable;
+use client::mirrors::{bootstrap, pause, resume, start};
+use wording::notes::Mode;
+use wording::text::printable;
+use wording::{problems, syncs};
 
 pub use self::arguments::Arguments;
 use self::plan::{Action, Plan, StartMode, UsageError};
@@ -170,10 +172,12 @@ async fn start_topics(
     }
     if request.redirect_clients || !outcome.started.is_empty() {
         let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
-        outcome.notes.extend(bootstrap::start_notes(admin, request, &started, false).await);
+        let port_notes = bootstrap::start_notes(admin, request, &started, false).await;
+        outcome.notes.extend(port_notes.iter().map(wording::bootstrap::note));
     }
     if !outcome.started.is_empty() {
-        outcome.notes.extend(start::to_be_stopped(admin, request, "are").await);
+        let excluded = start::to_be_stopped(admin, request).await;
+        outcome.notes.extend(wording::notes::lines(excluded.as_slice(), Mode::Real));
         if waits {
             outcome = Box::pin(wait::until_caught_up(admin, mirror, outcome)).await?;
         }
@@ -201,7 +205,8 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
 }
 
 async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
-    let (mut description, failures) = filter.describe(admin).await?;
+    let (mut description, unmatched) = filter.describe(admin).await?;
+    let failures = wording::outcome::unmatched_filters(&unmatched);
     client::mirrors::gaps::add_groups(admin, &mut description.rows).await;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
@@ -213,7 +218,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     if filter.only_failed && description.rows.is_empty() {
         return Ok(Printout { failures, ..success("No partition is FAILED\n".to_owned()) });
     }
-    if let Some(warning) = admin.state_topic_warning().await? {
+    if let Some(warning) = problems::state_topic_warning(admin.state_topic_replicas().await?) {
         eprint!("{}", paragraph(&warning, terminal_width()));
     }
     let terminal = terminal_width();
@@ -224,8 +229,8 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         states = admin.protection(filter.mirror).await?;
     }
     let below = [
-        client::mirrors::check::lines(&states),
-        bootstrap::lines(&description),
+        wording::check::lines(&states),
+        wording::bootstrap::lines(&description),
         render::round_trips(&description.rows),
         syncs::lines(&description.syncs),
         syncs::offset_copies(&description.rows),

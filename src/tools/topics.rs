@@ -11,7 +11,6 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, value_parser};
 use client::admin::Admin;
 use client::admin::topics::TopicDescription;
-use client::text::printable;
 use futures_util::future::join_all;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
@@ -22,6 +21,7 @@ use protocol::messages::create_partitions_request::{
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
+use wording::text::printable;
 
 use crate::properties::unsupported;
 use crate::{cluster, say};

@@ -43,7 +43,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 16] = [
+const DIRECTION: [(&str, &[&str]); 17] = [
     ("chaos", &[]),
     ("protocol", &[]),
     ("config", &[]),
@@ -57,20 +57,24 @@ const DIRECTION: [(&str, &[&str]); 16] = [
         &["protocol", "config", "storage", "mirror", "coordinator", "chaos", "net", "raft"],
     ),
     ("client", &["protocol", "config", "mirror", "net"]),
-    ("tools", &["protocol", "config", "storage", "mirror", "coordinator", "net", "client"]),
-    ("console", &["protocol", "config", "mirror", "chaos", "raft", "actors", "client"]),
+    ("wording", &["protocol", "mirror", "client"]),
+    (
+        "tools",
+        &["protocol", "config", "storage", "mirror", "coordinator", "net", "client", "wording"],
+    ),
+    ("console", &["protocol", "config", "mirror", "chaos", "raft", "actors", "client", "wording"]),
     (
         "embedded",
         &[
             "protocol", "config", "storage", "mirror", "chaos", "net", "actors", "client",
-            "console",
+            "wording", "console",
         ],
     ),
     (
         "cli",
         &[
             "protocol", "config", "storage", "mirror", "chaos", "net", "actors", "client",
-            "tools", "console", "embedded",
+            "wording", "tools", "console", "embedded",
         ],
     ),
     ("fuzz", &["protocol", "config", "storage", "mirror"]),

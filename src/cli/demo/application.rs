@@ -18,7 +18,7 @@ use net::{BoxFuture, BoxedStream, Client, ClientOptions, Connector, TcpConnector
 use protocol::compression::Compression;
 use tokio::sync::watch;
 
-use super::consumer::{Consumer, Polled};
+use super::consumer::{Consumer, PollResult};
 use crate::workload;
 
 /// The pause between writes, between polls, and before a write is retried.
@@ -55,11 +55,11 @@ pub struct Progress {
     written: u64,
     /// The last record that the consumer has committed.
     pub committed: u64,
-    /// The records that it has read.
+    /// The records that the consumer has read.
     pub read: BTreeSet<u64>,
-    /// Between acknowledged writes.
+    /// The time between acknowledged writes.
     pub producer_pause: Pause,
-    /// Between commits of records.
+    /// The time between commits of records.
     pub consumer_pause: Pause,
 }
 
@@ -98,16 +98,16 @@ impl<'a> Application<'a> {
     pub async fn until_working(&self) -> Result<Progress> {
         let mut progress = self.progress.subscribe();
         let in_flight = progress.borrow().written;
-        let working = progress.wait_for(|now| now.committed > in_flight);
+        let working = progress.wait_for(|progress| progress.committed > in_flight);
         let working = tokio::time::timeout(TIMEOUT, working).await;
         Ok(working.context("no record gets from the producer to the consumer")??.clone())
     }
 
     /// Forgets the pauses so far.
     pub fn reset_pauses(&self) {
-        self.progress.send_modify(|it| {
-            it.producer_pause.longest = Duration::ZERO;
-            it.consumer_pause.longest = Duration::ZERO;
+        self.progress.send_modify(|progress| {
+            progress.producer_pause.longest = Duration::ZERO;
+            progress.consumer_pause.longest = Duration::ZERO;
         });
     }
 
@@ -124,16 +124,17 @@ impl<'a> Application<'a> {
         let mut producer = Producer::new(admin, self.topic, PRODUCER);
         loop {
             let value = Some(workload::value(0, self.progress.borrow().written, 0).into());
-            let (timestamp, headers) = (tools::now(), Vec::new());
+            let timestamp = tools::now();
+            let headers = Vec::new();
             producer
                 .enqueue(vec![ProducerRecord { timestamp, headers, key: None, value }])
                 .await?;
             while !producer.is_empty() {
                 producer.send().await?;
             }
-            self.progress.send_modify(|it| {
-                it.written += 1;
-                it.producer_pause.end();
+            self.progress.send_modify(|progress| {
+                progress.written += 1;
+                progress.producer_pause.end();
             });
             tokio::time::sleep(PERIOD).await;
         }
@@ -148,12 +149,16 @@ impl<'a> Application<'a> {
         });
         let admin = Admin::new(self.client.clone(), TIMEOUT);
         let consumer = Consumer { admin, group: self.topic, topic: self.topic, period: PERIOD };
-        consumer.run(protocol, |polled| self.progress.send_modify(|it| it.on_poll(&polled))).await
+        consumer
+            .run(protocol, |polled| {
+                self.progress.send_modify(|progress| progress.on_poll(&polled))
+            })
+            .await
     }
 }
 
 impl Progress {
-    fn on_poll(&mut self, polled: &Polled) {
+    fn on_poll(&mut self, polled: &PollResult) {
         for (_, number) in polled.batches.iter().flat_map(|batch| workload::entries(0, 0, batch)) {
             self.read.insert(number);
             if polled.is_committed {

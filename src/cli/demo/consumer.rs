@@ -30,21 +30,22 @@ pub struct Consumer<'a> {
 }
 
 /// What one poll has read.
-pub struct Polled {
+pub struct PollResult {
     pub batches: Vec<RecordBatch>,
-    /// If not, the batches may be read again.
+    /// Whether the commit succeeded. If not, the batches may be read again.
     pub is_committed: bool,
 }
 
 impl Consumer<'_> {
     /// Joins the group, and polls until an error ends the membership.
-    pub async fn run(&self, protocol: Protocol, on_poll: impl Fn(Polled)) -> Error {
+    pub async fn run(&self, protocol: Protocol, on_poll: impl Fn(PollResult)) -> Error {
         let subscription = Subscription::Topic { name: self.topic.to_owned(), auto_create: false };
         let id = self.group.to_owned();
         let settings = GroupSettings { id, rebalance_timeout: REBALANCE_TIMEOUT, protocol };
         let (member, mut assignments) =
             Member::new(self.admin.clone(), subscription, Some(settings));
-        let (group, mut assigned) = (self.admin.group(self.group), Vec::new());
+        let group = self.admin.group(self.group);
+        let mut assigned = Vec::new();
         let read = async {
             loop {
                 match tokio::time::timeout(self.period, assignments.recv()).await {
@@ -76,15 +77,16 @@ impl Consumer<'_> {
         group: &Group,
         committer: &Committer,
         assigned: &[TopicPartition],
-    ) -> Result<Polled> {
-        let (admin, mut batches) = (&self.admin, Vec::new());
+    ) -> Result<PollResult> {
+        let admin = &self.admin;
+        let mut batches = Vec::new();
         let starts = admin.offsets(assigned, OffsetSpec::Earliest).await?;
         let topic = client::only(self.topic, admin.topics(&[self.topic.to_owned()]).await?)?;
         let mut commits = group.committed(false).await?;
         commits.retain(|partition, _| starts.contains_key(partition));
         for (partition, start) in starts {
             let Some(leader) = topic.leader(partition.partition.0) else { continue };
-            let offset = commits.get(&partition).map_or(start, |it| it.offset.max(start));
+            let offset = commits.get(&partition).map_or(start, |commit| commit.offset.max(start));
             let position = [Position { partition, topic_id: topic.id, offset }];
             for (position, fetched) in admin.fetch(leader, &position, FETCH).await? {
                 let fetched = fetched?;
@@ -93,6 +95,6 @@ impl Consumer<'_> {
                 commits.insert(position.partition, commit);
             }
         }
-        Ok(Polled { batches, is_committed: group.commit(committer, &commits).await.is_ok() })
+        Ok(PollResult { batches, is_committed: group.commit(committer, &commits).await.is_ok() })
     }
 }

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
+use wording::text::thousands;
 
 use super::checks::{Check, Outcome};
 use super::findings::Missing;
@@ -39,18 +40,19 @@ impl Figures {
         let copied = u64::try_from(copied).unwrap_or(0);
         let (lag_max, lag_steady) = self.lags;
         let (first, all) = self.writable_after;
-        let count = |value: u64| thousands(i64::try_from(value).unwrap_or(i64::MAX));
-        let flow =
-            |records, bytes, took| format!("{} records, {}", count(records), rate(bytes, took));
+
+        let flow = |records, bytes, took| {
+            format!("{} records, {}", thousands(records), rate(bytes, took))
+        };
         let Missing { before_the_loss, after_the_loss } = self.missing;
-        let (batches, compared) = (count(self.equal.batches), count(self.equal.bytes));
+        let (batches, compared) = (thousands(self.equal.batches), thousands(self.equal.bytes));
         vec![
             ("acknowledged by the source", flow(records, bytes, self.load_took)),
             ("copied until the lag reached zero", flow(copied, copied * record_bytes, copy_took)),
             ("largest lag while catching up", format!("{} records", thousands(lag_max))),
             ("largest lag under steady load", format!("{} records", thousands(lag_steady))),
-            ("lag when the source was lost", format!("{} records", count(before_the_loss))),
-            ("written to the source after that", format!("{} records", count(after_the_loss))),
+            ("lag when the source was lost", format!("{} records", thousands(before_the_loss))),
+            ("written to the source after that", format!("{} records", thousands(after_the_loss))),
             ("compared with the source", format!("{batches} batches, {compared} bytes")),
             ("from stop to the first accepted write", millis(first)),
             ("from stop to writes on every partition", millis(all)),
@@ -102,29 +104,12 @@ fn millis(span: Duration) -> String {
     format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100)
 }
 
-/// A number with thousands separators.
-pub fn thousands(number: i64) -> String {
-    let digits = number.unsigned_abs().to_string();
-    let mut out = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    if number < 0 { format!("-{out}") } else { out }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_formatted_readably() {
-        assert_eq!(thousands(0), "0");
-        assert_eq!(thousands(999), "999");
-        assert_eq!(thousands(1_000), "1,000");
-        assert_eq!(thousands(-1_234_567), "-1,234,567");
+    fn rates_and_durations_have_units() {
         assert_eq!(rate(12_345_678, Duration::from_secs(1)), "12.3 MB/s");
         assert_eq!(rate(0, Duration::ZERO), "0.0 MB/s");
         assert_eq!(millis(Duration::from_micros(12_345)), "12.3 ms");

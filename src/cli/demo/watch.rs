@@ -10,8 +10,7 @@ use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
 use tools::progress::Progress;
 use tools::say;
-
-use super::report::thousands;
+use wording::text::thousands;
 
 /// Time limit for the copy to catch up.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(60);
@@ -192,7 +191,7 @@ fn summary(rows: &[PartitionRow]) -> String {
 }
 
 fn show(progress: &mut Progress, lag: Option<i64>, lag_max: i64, rows: &[PartitionRow]) {
-    let copied = thousands(rows.iter().map(|row| row.destination_offset.max(0)).sum());
+    let copied = thousands(rows.iter().map(|row| row.destination_offset.max(0)).sum::<i64>());
     let text = match lag {
         Some(lag) => format!("lag {} records, {copied} copied", thousands(lag)),
         None => format!("lag unknown yet, {copied} copied"),

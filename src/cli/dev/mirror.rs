@@ -105,7 +105,7 @@ pub async fn start_topics(
                     previews.iter().find(|one| one.outcome.code == NOT_COMPARABLE_NOW.code());
                 let Some(problem) = passing.and_then(|one| one.outcome.failure_line()) else {
                     // The cluster keeps running: the suggested remedies need it.
-                    let why = start::obstacles(&previews, policy).join("\n");
+                    let why = wording::start::obstacles(&previews, policy).join("\n");
                     eprintln!("heliograph dev: --mirror-from {source}:\n{why}");
                     return Ok(String::new());
                 };

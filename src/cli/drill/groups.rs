@@ -1,8 +1,8 @@
 //! Checks that the standby's groups resume at the right offsets in the drill's copy, although
-//! those keep moving on the standby.
+//! their offsets keep moving on the standby.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
@@ -27,14 +27,16 @@ pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
     Ok(groups)
 }
 
-/// `before` are the standby's offsets, and `ends` the copy's, from before the last sync.
+/// Fails if a group would resume at a wrong offset. `before` has the standby's committed offsets
+/// and `ends` the copy's end offsets, both read before the last sync.
 pub async fn compare(
     standby: &Admin,
     copy: &Admin,
     before: &GroupOffsets,
     ends: &Offsets,
 ) -> Result<Vec<GroupResult>> {
-    let (after, copied) = (read(standby, ends).await?, read(copy, ends).await?);
+    let after = read(standby, ends).await?;
+    let copied = read(copy, ends).await?;
     let starts = copy.offsets(&Vec::from_iter(ends.keys().cloned()), OffsetSpec::Earliest).await?;
     let mut results = Vec::new();
     for (group, offsets) in before {
@@ -43,10 +45,11 @@ pub async fn compare(
             let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
             let found = find(&copied)
                 .with_context(|| format!("Group {group} has lost its offset in {partition}."))?;
-            let (start, end) = (starts.get(partition).copied().unwrap_or(0), ends[partition]);
+            let start = starts.get(partition).copied().unwrap_or(0);
+            let end = ends[partition];
             let last = find(&after).unwrap_or(first);
             ensure!(
-                expected([first, last], start, end).contains(&found.max(start)),
+                expected(first, last, start..end).contains(&found.max(start)),
                 "Group {group} resumes {partition} at {found}, but on the standby at {last}."
             );
             result.partitions += 1;
@@ -58,8 +61,9 @@ pub async fn compare(
     Ok(results)
 }
 
-/// Where a group may resume that moved between two offsets, in a log that reached `end` at least.
-fn expected([first, last]: [i64; 2], start: i64, end: i64) -> RangeInclusive<i64> {
+/// The offsets at which a group may resume in the copy, if it has moved from `first` to `last` on
+/// the standby. The copy's log begins at `start`, and reaches at least `end`.
+fn expected(first: i64, last: i64, Range { start, end }: Range<i64>) -> RangeInclusive<i64> {
     first.min(last).min(end).max(start)..=first.max(last).max(start)
 }
 
@@ -69,9 +73,9 @@ mod tests {
 
     #[test]
     fn offsets_may_differ_only_by_movement_or_by_the_bounds_of_the_copy() {
-        assert_eq!(expected([5, 5], 0, 9), 5..=5);
-        assert_eq!(expected([5, 7], 0, 9), 5..=7);
-        assert_eq!(expected([2, 2], 4, 9), 4..=4);
-        assert_eq!(expected([12, 12], 0, 9), 9..=12);
+        assert_eq!(expected(5, 5, 0..9), 5..=5);
+        assert_eq!(expected(5, 7, 0..9), 5..=7);
+        assert_eq!(expected(2, 2, 4..9), 4..=4);
+        assert_eq!(expected(12, 12, 0..9), 9..=12);
     }
 }

@@ -2,14 +2,17 @@
 
 use std::fmt::Display;
 
-use client::mirrors::check::{self, ProtectionState, Severity};
-use client::mirrors::timestamp::utc;
+use client::mirrors::check::{ProtectionState, Severity};
 use client::text::plural;
+use wording::text::thousands;
+use wording::timestamp::utc;
 
 use super::report::{Report, span};
 
 pub fn render(report: &Report) -> String {
-    let [mirror, source, standby] = [&report.mirror, &report.source, &report.standby].map(escape);
+    let mirror = escape(&report.mirror);
+    let source = escape(&report.source);
+    let standby = escape(&report.standby);
     let time = readable(&report.started_at);
     let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
     format!(
@@ -43,19 +46,19 @@ fn figures(report: &Report) -> String {
     };
     let equal: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
     let figures = [
-        (
+        figure(
             "Recovery point",
             behind,
-            format!("When the drill began, the mirror was {}", check::headline(point)),
+            format!("When the drill began, the mirror was {}", wording::check::headline(point)),
         ),
-        (
+        figure(
             "Failover time",
             report.failover_ms.map(span),
             "From the command until every partition of the temporary copy was writable".to_owned(),
         ),
-        (
+        figure(
             "Equal to the standby",
-            (!report.topics.is_empty()).then(|| plural(number(equal), "offset")),
+            (!report.topics.is_empty()).then(|| plural(thousands(equal), "offset")),
             format!(
                 "In {}, with the positions of {}",
                 plural(report.topics.len(), "topic"),
@@ -63,15 +66,21 @@ fn figures(report: &Report) -> String {
             ),
         ),
     ];
-    String::from_iter(figures.map(|(name, value, text)| {
-        let value = value.as_deref().unwrap_or("Unknown");
-        format!("<div><h2>{name}</h2><strong>{value}</strong><p>{}</p></div>", escape(text))
-    }))
+    figures.concat()
+}
+
+fn figure(name: &str, value: Option<String>, caption: String) -> String {
+    let value = value.unwrap_or_else(|| "Unknown".to_owned());
+    format!("<div><h2>{name}</h2><strong>{value}</strong><p>{}</p></div>", escape(caption))
 }
 
 fn steps(report: &Report) -> String {
     String::from_iter(report.steps.iter().map(|step| {
-        let status = if step.passed { ("good", "Passed") } else { ("bad", "Failed") };
+        let status = if step.passed {
+            Badge { tone: "good", label: "Passed" }
+        } else {
+            Badge { tone: "bad", label: "Failed" }
+        };
         status_row(status, step.name, &step.detail)
     }))
 }
@@ -86,31 +95,47 @@ fn findings(report: &Report) -> String {
     let age = Vec::from_iter(time.into_iter().chain(silent)).join(" ");
     let rows = String::from_iter(check.findings.iter().map(|finding| {
         let status = match finding.severity {
-            Severity::Blocker => ("bad", "Blocker"),
-            Severity::Unknown => ("warn", "Unknown"),
-            Severity::Warning => ("warn", "Warning"),
-            Severity::Ok => ("good", "OK"),
+            Severity::Blocker => Badge { tone: "bad", label: "Blocker" },
+            Severity::Unknown => Badge { tone: "warn", label: "Unknown" },
+            Severity::Warning => Badge { tone: "warn", label: "Warning" },
+            Severity::Ok => Badge { tone: "good", label: "OK" },
         };
         status_row(status, finding.subject.title(), finding)
     }));
     format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(age))
 }
 
-fn status_row((tone, status): (&str, &str), name: &str, text: impl Display) -> String {
-    let badge = format!("<span class='badge {tone}'>{status}</span>");
+/// The coloured label in front of a step or a finding.
+#[derive(Clone, Copy)]
+struct Badge {
+    /// A class in the style sheet.
+    tone: &'static str,
+    label: &'static str,
+}
+
+fn status_row(Badge { tone, label }: Badge, name: &str, text: impl Display) -> String {
+    let badge = format!("<span class='badge {tone}'>{label}</span>");
     format!("<tr><td>{badge}<th scope=row>{name}<td>{}</tr>\n", escape(text))
 }
 
 fn topics(report: &Report) -> String {
     let rows = report.topics.iter();
-    let rows = rows.map(|it| [escape(&it.topic), number(it.partitions), number(it.equal_offsets)]);
+    let rows = rows.map(|topic| {
+        [escape(&topic.topic), thousands(topic.partitions), thousands(topic.equal_offsets)]
+    });
     table("Topics", ["Name", "Partitions", "Equal offsets"], rows)
 }
 
 fn groups(report: &Report) -> String {
     let rows = report.groups.iter();
-    let rows = rows
-        .map(|it| [escape(&it.group), number(it.partitions), number(it.skipped), number(it.lag)]);
+    let rows = rows.map(|group| {
+        [
+            escape(&group.group),
+            thousands(group.partitions),
+            thousands(group.skipped),
+            thousands(group.lag),
+        ]
+    });
     table("Consumer groups", ["Name", "Partitions", "Skipped by the drill", "Left to read"], rows)
 }
 
@@ -132,13 +157,7 @@ fn readable(time: &str) -> String {
     time.replace('T', " ").replace('Z', " UTC")
 }
 
-/// A count with commas between thousands.
-fn number(count: impl Display) -> String {
-    let digits = count.to_string();
-    Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",")
-}
-
-/// For the text of an element. Any client of the source can choose the name of a group.
+/// Escapes the text of an element: any client of the source can choose the name of a group.
 fn escape(text: impl Display) -> String {
     text.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use client::admin::configs::{self, Resource};
 use client::admin::offsets::{OffsetSpec, Offsets, by_topic};
+use client::admin::topics::new_topic;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::check::{self, Severity};
-use client::mirrors::problems::some_of;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::selection::{Scope, select};
-use client::mirrors::timestamp::utc;
 use client::mirrors::wait::{WaitOptions, WaitStatus};
 use client::mirrors::{catch_up, stop};
 use client::text::plural;
@@ -21,14 +20,16 @@ use client::topic::{self, Isolation, PartitionReader, Topic};
 use embedded::cluster::Cluster;
 use indicatif::DecimalBytes;
 use protocol::batch::BatchBuilder;
-use protocol::ids::{TimestampMs, TopicPartition};
-use protocol::messages::create_topics_request::CreatableTopic;
+use protocol::ids::TopicPartition;
 use storage::disk::Disk;
 use tools::cluster::{bootstrap_servers, read_settings};
 use tools::mirrors::verify::equal_offsets;
 use tools::mirrors::wait::with_progress;
+use tools::now;
 use tools::progress::Progress;
 use tools::properties::Properties;
+use wording::text::some_of;
+use wording::timestamp::utc;
 
 use super::Arguments;
 use super::groups::{self, GroupOffsets};
@@ -65,10 +66,15 @@ impl<'a> Rehearsal<'a> {
         let all = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
         let selection =
             select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
-        none_of(selection.failures.iter().flat_map(|failure| failure.lines(mirror)))?;
+        fail_if_any(
+            selection
+                .failures
+                .iter()
+                .flat_map(|failure| wording::outcome::error_lines(failure, mirror)),
+        )?;
         let names = selection.names;
         let unknown = names.iter().filter(|name| !all.contains(name));
-        none_of(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")))?;
+        fail_if_any(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")))?;
         ensure!(!names.is_empty(), "--topics names no topic");
         let listed = standby.list().await?.into_iter().find(|row| row.mirror == *mirror);
         let check = match standby.check(mirror, check::TIMEOUT).await {
@@ -94,10 +100,19 @@ impl<'a> Rehearsal<'a> {
             bootstrap: None,
         };
         let copy = cluster.mirror_admin(cluster.bootstrap(), NAME);
-        let (topics, (ends, groups)) = (TopicSelector::names(names), Default::default());
-        let new = Rehearsal { arguments, cluster, standby, copy, topics, ends, groups, report };
-        new.create_mirror().await.context("cannot mirror the standby")?;
-        Ok(new)
+
+        let rehearsal = Rehearsal {
+            arguments,
+            cluster,
+            standby,
+            copy,
+            topics: TopicSelector::names(names),
+            ends: Offsets::new(),
+            groups: GroupOffsets::new(),
+            report,
+        };
+        rehearsal.create_mirror().await.context("cannot mirror the standby")?;
+        Ok(rehearsal)
     }
 
     async fn create_mirror(&self) -> Result<()> {
@@ -114,8 +129,8 @@ impl<'a> Rehearsal<'a> {
             self.copy.admin.ensure_configs(&[(Resource::broker(1), vec![change])]).await?;
         }
         let mirror = Resource { kind: configs::MIRROR, name: mirror.clone() };
-        let of_stop = self.standby.admin.settings(&mirror, &["mirror.pid.reset"]).await;
-        settings.extend(of_stop.unwrap_or_default());
+        let stop_settings = self.standby.admin.settings(&mirror, &["mirror.pid.reset"]).await;
+        settings.extend(stop_settings.unwrap_or_default());
         Ok(self.copy.create(NAME, &settings).await.map(drop)?)
     }
 
@@ -126,7 +141,7 @@ impl<'a> Rehearsal<'a> {
     /// Says how much will be copied to `disk`, and fails if that does not fit.
     pub async fn check_space(&self, disk: &Path) -> Result<()> {
         let previews = self.copy.estimate_start(&self.request()).await?;
-        none_of(previews.iter().filter_map(|preview| preview.outcome.failure_line()))
+        fail_if_any(previews.iter().filter_map(|preview| preview.outcome.failure_line()))
             .context("cannot mirror the standby")?;
         let bytes: Option<u64> = previews.iter().map(|preview| preview.bytes_to_copy).sum();
         let free = Disk::os().free_bytes(disk)?;
@@ -134,7 +149,7 @@ impl<'a> Rehearsal<'a> {
             Some(bytes) => format!("about {}", DecimalBytes(bytes)),
             None => "of unknown size (that needs DESCRIBE on the cluster)".to_owned(),
         };
-        self.arguments.tell(&format!(
+        self.arguments.print(&format!(
             "The drill copies {}, {size}, to {}, where {} are free.",
             plural(previews.len(), "topic"),
             disk.display(),
@@ -149,7 +164,7 @@ impl<'a> Rehearsal<'a> {
 
     /// Runs each step, unless one has failed that it depends on.
     pub async fn run(mut self) -> Report {
-        self.step("Check the standby", async |it| it.judge_standby()).await;
+        self.step("Check the standby", async |rehearsal| rehearsal.check_standby()).await;
         if self.step("Copy the topics", Self::copy_topics).await
             && self.step("Fail over", Self::fail_over).await
         {
@@ -161,57 +176,64 @@ impl<'a> Rehearsal<'a> {
         Report { passed: self.report.steps.iter().all(|step| step.passed), ..self.report }
     }
 
+    /// Runs one step within the time limit, records its result, and returns whether it passed.
     async fn step(
         &mut self,
         name: &'static str,
         work: impl AsyncFnOnce(&mut Self) -> Result<String>,
     ) -> bool {
-        let (began, limit) = (Instant::now(), self.arguments.timeout);
-        let late = |_| anyhow!("Not done after {}; see --timeout.", span(millis(limit)));
+        let began = Instant::now();
+        let limit = self.arguments.timeout;
+        let timed_out = |_| anyhow!("Not done after {}; see --timeout.", span(millis(limit)));
         let result = tokio::time::timeout(limit, Box::pin(work(self))).await;
-        let result = result.map_err(late).flatten();
-        let (passed, detail) = (result.is_ok(), result.unwrap_or_else(|it| format!("{it:#}")));
+        let result = result.map_err(timed_out).flatten();
+        let passed = result.is_ok();
+        let detail = result.unwrap_or_else(|error| format!("{error:#}"));
         self.arguments
-            .tell(&format!("{name}: {}. {detail}", if passed { "ok" } else { "FAILED" }));
+            .print(&format!("{name}: {}. {detail}", if passed { "ok" } else { "FAILED" }));
         self.report.steps.push(Step { name, passed, ms: millis(began.elapsed()), detail });
         passed
     }
 
-    fn judge_standby(&self) -> Result<String> {
+    fn check_standby(&self) -> Result<String> {
         let Report { check, mirror, .. } = &self.report;
-        let verdict = check::verdict(check);
+        let verdict = wording::check::verdict(check);
         if !check.is_ready {
-            let blockers = check.findings.iter().filter(|it| it.severity == Severity::Blocker);
-            let lines = blockers.map(|it| format!(" {}: {it}", it.subject.title()));
+            let blockers =
+                check.findings.iter().filter(|finding| finding.severity == Severity::Blocker);
+            let lines = blockers.map(|finding| format!(" {}: {finding}", finding.subject.title()));
             bail!("{verdict}{}", String::from_iter(lines));
         }
-        Ok(format!("{} {verdict}", check::state_line(mirror, &check.protection)))
+        Ok(format!("{} {verdict}", wording::check::state_line(mirror, &check.protection)))
     }
 
     async fn copy_topics(&mut self) -> Result<String> {
         let outcomes = self.copy.start(&self.request(), LocalRecordsPolicy::Keep).await?;
-        none_of(outcomes.iter().filter_map(|outcome| outcome.failure_line()))?;
+        fail_if_any(outcomes.iter().filter_map(|outcome| outcome.failure_line()))?;
         // Ctrl-C ends the whole drill.
         let cancelled = Box::pin(std::future::pending());
         let options = WaitOptions { cancelled, ..with_progress("copied", Duration::MAX) };
         let names = &self.topics.literals;
         let caught_up = catch_up::wait(&self.copy, NAME, names, options).await?;
         let caught_up = caught_up.context("The copy did not catch up.")?;
-        none_of(caught_up.failures)?;
+        fail_if_any(wording::wait::failures(&caught_up))?;
         let rows = caught_up.rows.iter();
         let all = Vec::from_iter(rows.map(|row| TopicPartition::new(&row.topic, row.partition)));
         self.ends =
             self.copy.admin.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
         ensure!(self.ends.len() == all.len(), "Some partitions of the copy are offline.");
         self.groups = groups::read(&self.standby.admin, &self.ends).await?;
-        none_of(catch_up::copy_group_offsets(&self.copy, NAME, names).await)?;
-        let (partitions, topics) = (plural(all.len(), "partition"), plural(names.len(), "topic"));
+        let errors = catch_up::copy_group_offsets(&self.copy, NAME, names).await;
+        fail_if_any(wording::wait::offset_warnings(&errors))?;
+        let partitions = plural(all.len(), "partition");
+        let topics = plural(names.len(), "topic");
         Ok(format!("{partitions} of {topics} caught up with the standby."))
     }
 
     async fn fail_over(&mut self) -> Result<String> {
-        let (began, writable) = (Instant::now(), Arc::new(OnceLock::new()));
-        // The stop returns later than that, because it goes on to watch its source.
+        let began = Instant::now();
+        let writable = Arc::new(OnceLock::new());
+        // The time is taken here: the stop itself returns later, after watching its source.
         let noted = Arc::clone(&writable);
         let on_progress = Box::new(move |status: WaitStatus| {
             if status.is_over {
@@ -220,16 +242,17 @@ impl<'a> Rehearsal<'a> {
         });
         let options = WaitOptions { on_progress, ..WaitOptions::silent(Duration::MAX) };
         let stopped = stop::run(&self.copy, &self.request(), options).await?;
-        none_of(stopped.outcome.failure_lines(NAME))?;
+        fail_if_any(wording::outcome::failure_lines(&stopped.outcome, NAME))?;
         let took = *writable.get().context("No topic was stopped.")?;
         self.report.failover_ms = Some(took);
-        // The users of a kept cluster must not reach the standby with our login.
+        // Delete the mirror, so that the users of a kept cluster cannot use its login.
         self.copy.delete(NAME).await?;
         Ok(format!("Every partition of the copy was writable after {}.", span(took)))
     }
 
     async fn compare_groups(&mut self) -> Result<String> {
-        let (standby, copy) = (&self.standby.admin, &self.copy.admin);
+        let standby = &self.standby.admin;
+        let copy = &self.copy.admin;
         let groups = groups::compare(standby, copy, &self.groups, &self.ends).await?;
         let all = plural(groups.len(), "group");
         let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
@@ -247,12 +270,14 @@ impl<'a> Rehearsal<'a> {
     }
 
     async fn compare_records(&mut self) -> Result<String> {
-        let (standby, rate) = (self.standby.client(), self.arguments.rate.unwrap_or(u32::MAX));
+        let standby = self.standby.client();
+        let rate = self.arguments.rate.unwrap_or(u32::MAX);
         let progress = &mut Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
         for (topic, ends) in
-            by_topic(self.ends.iter().map(|(at, end)| (at, (at.partition.0, *end))))
+            by_topic(self.ends.iter().map(|(name, end)| (name, (name.partition.0, *end))))
         {
-            let (partitions, ends) = (ends.len(), ends.into_iter().collect());
+            let partitions = ends.len();
+            let ends = ends.into_iter().collect();
             let equal_offsets =
                 equal_offsets(&self.copy, standby, &topic, &ends, rate, progress).await?;
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
@@ -273,10 +298,7 @@ impl<'a> Rehearsal<'a> {
     async fn write_and_read(&mut self) -> Result<String> {
         let client = self.copy.client();
         if self.arguments.keep {
-            let (name, num_partitions, replication_factor) = (NAME.to_owned(), 1, 1);
-            let new =
-                CreatableTopic { name, num_partitions, replication_factor, ..Default::default() };
-            self.probe(&Topic::create(client, new).await?).await?;
+            self.probe(&Topic::create(client, new_topic(NAME, 1, 1, &[])).await?).await?;
             topic::delete(client, NAME).await?;
             return Ok("A new topic took a record and returned it. The copied topics got none, \
                        because applications would read it."
@@ -288,16 +310,18 @@ impl<'a> Rehearsal<'a> {
         Ok("Every partition took a record and returned it.".to_owned())
     }
 
-    /// Reads only committed records, so a transaction that the failover left open would show.
+    /// Writes a record to each partition and reads it back. It reads only committed records, so
+    /// it fails if the failover has left a transaction open.
     async fn probe(&self, topic: &Topic) -> Result<()> {
         let text = Some(NAME.as_bytes());
         for &index in topic.listed_partitions() {
             let name = format!("{}-{index}", topic.name());
             let batch = BatchBuilder::new().record(now(), text, text).build();
             let written = self.copy.admin.retry(|| topic.write(index, batch.clone())).await;
-            let at = written.with_context(|| format!("Cannot write to {name}"))?;
-            let mut reader = PartitionReader::new(topic, index, at..at + 1, Isolation::Committed);
-            let lost = || format!("{name} did not return the record at offset {at}.");
+            let offset = written.with_context(|| format!("Cannot write to {name}"))?;
+            let mut reader =
+                PartitionReader::new(topic, index, offset..offset + 1, Isolation::Committed);
+            let lost = || format!("{name} did not return the record at offset {offset}.");
             let batch = reader.next().await?.with_context(lost)?;
             let record = batch.records()?.next().with_context(lost)??;
             ensure!(record.value.as_deref() == text, lost());
@@ -307,7 +331,7 @@ impl<'a> Rehearsal<'a> {
 }
 
 /// Fails with the lines, if there are any.
-fn none_of(failures: impl IntoIterator<Item = String>) -> Result<()> {
+fn fail_if_any(failures: impl IntoIterator<Item = String>) -> Result<()> {
     let lines = Vec::from_iter(failures);
     ensure!(lines.is_empty(), lines.join("\n"));
     Ok(())
@@ -315,8 +339,4 @@ fn none_of(failures: impl IntoIterator<Item = String>) -> Result<()> {
 
 fn millis(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
-}
-
-fn now() -> TimestampMs {
-    TimestampMs(UNIX_EPOCH.elapsed().map_or(0, millis).cast_signed())
 }

@@ -1,4 +1,4 @@
-//! The result of a drill, as its JSON has it.
+//! The result of a drill, in the shape of its JSON file.
 
 use client::mirrors::check::{Protection, Readiness};
 use config::StartPosition;
@@ -54,7 +54,7 @@ pub struct GroupResult {
     pub partitions: usize,
     /// The offsets that it has yet to read.
     pub lag: i64,
-    /// Those that it skips, because the drill's copy begins later.
+    /// The offsets that it skips, because the drill's copy begins later.
     pub skipped: i64,
 }
 
@@ -68,7 +68,8 @@ impl Report {
     }
 }
 
-/// What a reader must not conclude from a drill that leaves out some of the mirror's topics.
+/// What a reader must not conclude from the drill. `left_out` is the number of the mirror's topics
+/// that the drill does not copy.
 pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     let always = [
         "That applications reach the standby, log in and resume. The drill ran none, and tested \

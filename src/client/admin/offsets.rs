@@ -9,7 +9,7 @@ use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::Admin;
 use super::fetch::Isolation;
-use super::topics::find;
+use super::leaders::Routes;
 use crate::{Result, check};
 
 /// An offset for each of some partitions.
@@ -46,15 +46,9 @@ impl Admin {
         spec: OffsetSpec,
     ) -> Result<Offsets> {
         let topics = self.topics_once(&topic_names(partitions), false).await?;
-        let mut by_leader: BTreeMap<i32, Vec<&TopicPartition>> = BTreeMap::new();
-        for partition in partitions {
-            let topic = find(&topics, &partition.topic);
-            if let Some(leader) = topic.and_then(|topic| topic.leader(partition.partition.0)) {
-                by_leader.entry(leader).or_default().push(partition);
-            }
-        }
+        let routes = Routes::new(&topics, partitions);
         let mut queries = Vec::new();
-        for (leader, led) in &by_leader {
+        for (leader, led) in &routes.by_leader {
             queries.push(self.offsets_at(*leader, led, spec));
         }
         Ok(try_join_all(queries).await?.into_iter().flatten().collect())
@@ -81,7 +75,8 @@ impl Admin {
     }
 }
 
-pub(crate) fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListOffsetsRequest {
+/// The request for the offsets of partitions that have the same leader.
+pub fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListOffsetsRequest {
     let (timestamp, isolation) = match spec {
         OffsetSpec::Earliest => (-2, Isolation::Uncommitted),
         OffsetSpec::Latest(isolation) => (-1, isolation),

@@ -31,14 +31,12 @@ use tokio::time::Instant;
 use super::check::Protection;
 use super::count::Count;
 use super::dialect::{is_foreign, only_heliograph};
-use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{BootstrapPort, DelayedDeletion, Gaps, ListRow, PartitionRow};
 use super::syncs::{MirrorSyncs, SyncRow};
 use crate::admin::Admin;
 use crate::admin::topics::metadata_request;
 use crate::error::check_mirror;
-use crate::text::plural;
 use crate::{Error, Result};
 
 /// How long a preview is repeated while partitions elect leaders, here or at the source.
@@ -49,11 +47,12 @@ const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 const AWAIT_STOPS_MS: i32 = 1_000;
 /// The wait for a large mirror is a millisecond for this many partitions.
 const AWAITED_PARTITIONS_PER_MS: usize = 2;
-/// With fewer replicas than this, the mirrors' state is worth a warning.
-const STATE_REPLICAS_MIN: usize = 3;
-const STATE_TOPIC: &str = "__mirror_state";
+pub const STATE_TOPIC: &str = "__mirror_state";
 /// The code of a topic that cannot be compared with the source's at the moment.
 pub const NOT_COMPARABLE_NOW: ErrorCode = ErrorCode::LeaderNotAvailable;
+
+/// Problems of whole mirrors, by mirror name.
+pub type MirrorProblems = BTreeMap<String, Vec<String>>;
 
 /// Manages the mirrors of a cluster over the wire.
 pub struct MirrorAdmin {
@@ -419,19 +418,11 @@ impl MirrorAdmin {
         self.admin.client()
     }
 
-    /// A warning, if the mirrors' state has too few replicas.
-    pub async fn state_topic_warning(&self) -> Result<Option<String>> {
+    /// The fewest replicas that a partition of the mirrors' state has; `None` without that topic.
+    pub async fn state_topic_replicas(&self) -> Result<Option<usize>> {
         let response = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let fewest = partitions.map(|partition| partition.replica_nodes.len()).min();
-        Ok(fewest.filter(|count| *count < STATE_REPLICAS_MIN).map(|count| {
-            format!(
-                "Warning: {STATE_TOPIC} has {}, fewer than {STATE_REPLICAS_MIN}: losing {} loses \
-                 the mirrors' state. If the cluster has grown, run 'heliograph rebalance'.",
-                plural(count, "replica"),
-                plural(count, "node")
-            )
-        }))
+        Ok(partitions.map(|partition| partition.replica_nodes.len()).min())
     }
 
     /// Those of the topics that exist here.

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 use super::admin::MirrorAdmin;
 use super::count::Count;
-use super::problems;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
@@ -29,16 +28,25 @@ const HOLDUP_PATIENCE: Duration = Duration::from_secs(10);
 /// The partitions at the end of the wait.
 pub struct CaughtUp {
     pub rows: Vec<PartitionRow>,
-    /// A line for each topic or partition that does not catch up.
-    pub failures: Vec<String>,
-    progress: CatchUp,
+    pub topics: Vec<TopicSummary>,
+    /// The topics that have left the mirror during the wait.
+    pub removed_topics: Vec<String>,
 }
 
 impl CaughtUp {
-    /// A table with a row per topic.
-    pub fn summary(&self) -> Vec<[String; 5]> {
-        self.progress.summary(&self.rows)
+    /// The partitions that do not catch up, because they are FAILED, paused or stopped.
+    pub fn ended(&self) -> impl Iterator<Item = &PartitionRow> {
+        self.rows.iter().filter(|row| has_ended(row))
     }
+}
+
+/// How many partitions of a topic have caught up or failed.
+pub struct TopicSummary {
+    pub topic: String,
+    pub partitions: usize,
+    pub caught_up: usize,
+    pub failed: usize,
+    pub lag: Count,
 }
 
 /// Waits for topics that have just been started; `None` if the caller gives up first.
@@ -56,20 +64,13 @@ pub async fn wait(
         Err(WaitError::Cancelled | WaitError::TimedOut(_)) => return Ok(None),
         Err(WaitError::Refused(error)) => return Err(error),
     };
-    let left = names.iter().filter(|name| !rows.iter().any(|row| row.topic == **name));
-    let mut failures = Vec::from_iter(left.map(|it| format!("Topic {it} is no longer mirrored.")));
-    let (failed, ended): (Vec<_>, Vec<_>) = rows
-        .iter()
-        .filter(|row| has_ended(row))
-        .cloned()
-        .partition(|row| row.is(MirroringState::Failed));
-    let ended = BTreeSet::from_iter(ended.iter().map(|row| (&row.topic, &row.state)));
-    failures.extend(ended.into_iter().map(|(topic, state)| format!("Topic {topic} is {state}.")));
-    failures.extend(problems::lines(&failed, &BTreeMap::new()));
-    Ok(Some(CaughtUp { rows, failures, progress }))
+    let removed = topics.iter().filter(|name| !rows.iter().any(|row| row.topic == **name));
+    let removed_topics = removed.cloned().collect();
+    Ok(Some(CaughtUp { topics: progress.summary(&rows), removed_topics, rows }))
 }
 
-/// Copies the offsets of groups once more, so that a failover finds them. Returns warnings.
+/// Copies the offsets of groups once more, so that a failover finds them. Returns the server's
+/// error messages.
 pub async fn copy_group_offsets(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -79,8 +80,7 @@ pub async fn copy_group_offsets(
     let request = TopicRequest::new(mirror, &topics);
     let check =
         SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, copy_offsets: true, ..Default::default() };
-    let errors = admin.check_source(&request, check).await.unwrap_or_default().errors;
-    errors.iter().map(|error| format!("Warning: {error}")).collect()
+    admin.check_source(&request, check).await.unwrap_or_default().errors
 }
 
 /// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or
@@ -156,17 +156,10 @@ impl CatchUp {
         self.ended_since = is_settled.then_some(ended_since);
         let is_final =
             (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_PATIENCE;
-        let behind = lag(rows);
-        let text = wait::text(done, rows, |row| self.is_done(row));
         WaitStatus {
-            done,
-            total: rows.len(),
             is_over: is_settled && is_final,
-            text: if behind.minimum() > 0 {
-                format!("{behind} records behind; {text}")
-            } else {
-                text
-            },
+            lag: lag(rows),
+            ..WaitStatus::of(rows, |row| self.is_done(row))
         }
     }
 
@@ -183,19 +176,15 @@ impl CatchUp {
             && target.is_some_and(|target| !(0..*target).contains(&row.high_watermark))
     }
 
-    /// A header, and a row per topic.
-    fn summary(&self, rows: &[PartitionRow]) -> Vec<[String; 5]> {
-        let cells = |rows: &[PartitionRow]| {
-            [
-                rows[0].topic.clone(),
-                rows.len().to_string(),
-                rows.iter().filter(|row| self.is_done(row)).count().to_string(),
-                rows.iter().filter(|row| row.is(MirroringState::Failed)).count().to_string(),
-                lag(rows).to_string(),
-            ]
+    fn summary(&self, rows: &[PartitionRow]) -> Vec<TopicSummary> {
+        let of_topic = |rows: &[PartitionRow]| TopicSummary {
+            topic: rows[0].topic.clone(),
+            partitions: rows.len(),
+            caught_up: rows.iter().filter(|row| self.is_done(row)).count(),
+            failed: rows.iter().filter(|row| row.is(MirroringState::Failed)).count(),
+            lag: lag(rows),
         };
-        let header = ["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"].map(str::to_owned);
-        [header].into_iter().chain(rows.chunk_by(|a, b| a.topic == b.topic).map(cells)).collect()
+        rows.chunk_by(|a, b| a.topic == b.topic).map(of_topic).collect()
     }
 }
 
@@ -203,7 +192,6 @@ impl CatchUp {
 mod tests {
     use super::*;
     use crate::mirrors::rows::row;
-    use crate::text::aligned;
 
     fn failed(topic: &str, partition: i32) -> PartitionRow {
         let reason = Some("the user lacks READ".to_owned());
@@ -215,13 +203,12 @@ mod tests {
         let (mut progress, now) = (CatchUp::default(), Instant::now());
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);
-        assert_eq!(status.text, "7 records behind; 1 of 2 partitions");
+        assert_eq!((status.lag, status.done, status.total), (Count::Exact(7), 1, 2));
         let rows = [PartitionRow { lag: 3, ..row("a", 0, 0) }, row("a", 1, 0)];
         assert!(progress.status(&["a"], &rows, now).is_over);
-        let text = aligned(&progress.summary(&rows));
-        let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
-        assert_eq!(lines[0], ["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"]);
-        assert_eq!(lines[1], ["a", "2", "2", "0", "3"]);
+        let topic = progress.summary(&rows).remove(0);
+        assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 2, 0));
+        assert_eq!((topic.topic.as_str(), topic.lag), ("a", Count::Exact(3)));
     }
 
     #[test]
@@ -247,13 +234,16 @@ mod tests {
         let rows = [row("a", 0, 0), failed("a", 1)];
         let status = progress.status(&["a"], &rows, now);
         assert!(!status.is_over);
-        assert_eq!(status.text, "1 of 2 partitions; a-1: the user lacks READ");
+        assert_eq!((status.lag, status.done, status.total), (Count::Unknown, 1, 2));
+        assert_eq!(status.blocker.unwrap().reason, rows[1].reason);
         // A retry restarts the wait.
         assert!(!progress.status(&["a"], &[row("a", 0, 0), row("a", 1, -1)], now).is_over);
         let later = now + FAILURE_PATIENCE;
         assert!(!progress.status(&["a"], &rows, later).is_over);
         assert!(progress.status(&["a"], &rows, later + FAILURE_PATIENCE).is_over);
-        assert!(aligned(&progress.summary(&rows)).contains("a     2          1         1      ?"));
+        let topic = progress.summary(&rows).remove(0);
+        assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 1, 1));
+        assert_eq!((topic.topic.as_str(), topic.lag), ("a", Count::Unknown));
     }
 
     #[test]

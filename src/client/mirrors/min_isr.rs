@@ -5,44 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use protocol::messages::check_mirror_source_request::SourceCheck;
-use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
+use protocol::messages::check_mirror_source_response::SourceStatus;
 
 use super::admin::MirrorAdmin;
-use super::problems::places;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 
 /// An operator is waiting for the description.
 pub(super) const TIMEOUT_MS: i32 = 850;
-
-/// What is wrong with such partitions.
-pub const PROBLEM: &str = "the source has fewer in-sync replicas than its min.insync.replicas, so \
-    what is written there with acks=1 cannot be copied";
-
-/// The same if that could not be found out.
-pub const UNKNOWN: &str = "replicas at the source are out of sync, and its min.insync.replicas \
-    cannot be read, so it may have records that cannot be copied. Check that the mirror's user \
-    has DESCRIBE_CONFIGS on the topic";
-
-/// A sentence that names the partitions whose minimum the mirror may not read, if there are any.
-pub fn denial(partitions: &[SourcePartitionStatus]) -> Option<String> {
-    let why = "replicas at the source are out of sync, and the mirror's user lacks \
-               DESCRIBE_CONFIGS on the topic there to read its min.insync.replicas";
-    sentence(partitions.iter().filter(|partition| partition.is_min_isr_denied), why)
-}
-
-/// A sentence that names those of `partitions` that are affected, if there are any.
-pub fn problem(partitions: &[SourcePartitionStatus]) -> Option<String> {
-    sentence(partitions.iter().filter(|partition| partition.is_below_min_isr), PROBLEM)
-}
-
-fn sentence<'a>(
-    partitions: impl Iterator<Item = &'a SourcePartitionStatus>,
-    problem: &str,
-) -> Option<String> {
-    let named = places(partitions.map(|it| (it.topic_name.as_str(), it.partition_index)));
-    (!named.is_empty()).then(|| format!("{named}: {problem}"))
-}
 
 /// Marks the affected rows, and adds the records that the source holds back to their lag.
 pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
@@ -74,7 +44,7 @@ fn mark_rows(status: &SourceStatus, rows: &mut [PartitionRow]) {
     let found: BTreeMap<_, _> = status
         .partitions
         .iter()
-        .map(|it| ((it.topic_name.as_str(), it.partition_index), it))
+        .map(|status| ((status.topic_name.as_str(), status.partition_index), status))
         .collect();
     for row in rows.iter_mut().filter(|row| is_current(row)) {
         if let Some(&there) = found.get(&(row.topic.as_str(), row.partition)) {
@@ -89,8 +59,9 @@ fn mark_rows(status: &SourceStatus, rows: &mut [PartitionRow]) {
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
+
     use super::*;
-    use crate::mirrors::problems;
     use crate::mirrors::rows::row;
 
     #[test]
@@ -104,6 +75,6 @@ mod tests {
         let mut rows = [row("a", 0, 0)];
         mark_rows(&SourceStatus { partitions, ..SourceStatus::default() }, &mut rows);
         assert_eq!((rows[0].lag, rows[0].is_lag_exact()), (7, false));
-        assert!(problems::lines(&rows, &BTreeMap::new()).concat().ends_with(UNKNOWN));
+        assert!(rows[0].source_min_isr_unknown && !rows[0].source_below_min_isr);
     }
 }

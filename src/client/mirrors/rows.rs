@@ -203,9 +203,9 @@ impl PartitionRow {
     }
 }
 
-/// A row for tests: MIRRORING, with 100 records at the source.
-#[cfg(test)]
-pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
+/// A row for the tests of this crate and its users: MIRRORING, with 100 records at the source.
+#[doc(hidden)]
+pub fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
     PartitionRow {
         mirror: "my-mirror".to_owned(),
         topic: topic.to_owned(),

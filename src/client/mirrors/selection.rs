@@ -67,7 +67,7 @@ pub struct Filter<'a> {
 }
 
 impl Filter<'_> {
-    /// The matching partitions, and a line for each name or pattern that matches none.
+    /// The matching partitions, and the names and patterns that match none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
         let (mut description, unmatched) = self.describe_topics(admin).await?;
         description.rows.retain(|row| !self.only_failed || row.is(MirroringState::Failed));
@@ -87,35 +87,13 @@ impl Filter<'_> {
             let set = PatternSet::new(&[pattern])?;
             unmatched.extend((!rows.iter().any(|row| set.matches(&row.topic))).then_some(pattern));
         }
-        let lines = unmatched.iter().map(|item| format!("No mirror topic matches '{item}'."));
-        Ok((description, lines.collect()))
+        Ok((description, unmatched.into_iter().cloned().collect()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirrors::rows::row;
-
-    #[test]
-    fn patterns_match_only_the_mirrors_own_topics() {
-        let stopped = PartitionRow { state: "STOPPED".to_owned(), ..row("old-1", 0, 0) };
-        let rows = [row("new-1", 0, 0), row("new-1", 1, 0), row("new-2", 0, 0), stopped];
-        let select =
-            |list: &str, scope| select(&TopicSelector::parse(list), scope, &rows).unwrap();
-        assert_eq!(select("new-.*,x", Scope::NotStopped).names, ["new-1", "new-2", "x"]);
-        assert_eq!(select(".*", Scope::NotStopped).names, ["new-1", "new-2"]);
-        assert_eq!(select(".*", Scope::All).names, ["new-1", "new-2", "old-1"]);
-        let none = select("old.*,y.*", Scope::NotStopped);
-        assert_eq!(none.names, [""; 0]);
-        assert_eq!(
-            Vec::from_iter(none.failures.iter().flat_map(|failure| failure.lines("m"))),
-            [
-                "Pattern 'old.*' matches only stopped topics of m.",
-                "Pattern 'y.*' matches no topic of mirror m."
-            ]
-        );
-    }
 
     #[test]
     fn an_invalid_pattern_is_named() {

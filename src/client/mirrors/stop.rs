@@ -1,20 +1,22 @@
 //! Makes topics writable, waits until they are, and reports what they lack. A recorded stop
 //! continues without this client.
 
+pub mod activity;
 mod discovery;
 pub mod drain;
 mod groups;
 mod lease;
 mod quiet_periods;
-mod removals;
+pub mod removals;
 pub mod report;
-mod source;
+pub mod source;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
 
+pub use self::discovery::INCLUDE;
 use self::drain::DrainProgress;
 use self::removals::Removals;
 use self::report::Report;
@@ -22,13 +24,12 @@ use super::admin::{Description, MirrorAdmin, TopicOutcome};
 use super::bootstrap::stop_notes;
 use super::check::{self, Readiness};
 use super::gaps;
+use super::note::Note;
 use super::outcome::{OperationError, Outcome, succeeded};
-use super::problems::some_of;
 use super::request::TopicRequest;
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
-use crate::Result;
-use crate::text::printable;
+use crate::{Error, Result};
 
 /// The shortest time that a drain waits for more activity, unless the caller chooses one.
 pub const QUIET_PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -42,26 +43,14 @@ pub struct Stopped {
     pub outcome: Outcome,
     /// Those of the topics that had been stopped before.
     pub earlier: Vec<String>,
+    /// Whether any of the topics had not been stopped before.
+    pub has_running_topics: bool,
     /// What the topics lack; `None` unless the operation got that far.
     pub report: Option<Report>,
     /// Whether applications would work here; only in a preview.
     pub readiness: Option<Readiness>,
-}
-
-impl Stopped {
-    /// The report's table, and the details to show below it.
-    pub fn summary(&self) -> (Vec<[String; 5]>, String) {
-        let Some(report) = &self.report else { return (Vec::new(), String::new()) };
-        (report.table(), report.details().iter().map(|line| printable(line) + "\n").collect())
-    }
-
-    /// What a stop would do, for a preview.
-    pub fn forecast(&self) -> String {
-        let Some(report) = &self.report else { return String::new() };
-        let earlier = self.earlier.iter().map(|name| format!("Topic {name} is stopped already."));
-        let lines = earlier.chain(report.forecast()).chain(report.details());
-        lines.map(|line| printable(&line).into_owned() + "\n").collect()
-    }
+    /// Why a preview has no `readiness`.
+    pub check_error: Option<Error>,
 }
 
 /// Stops topics at once, whether or not the source is alive.
@@ -98,7 +87,7 @@ async fn stop(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     options: WaitOptions<WaitStatus>,
-    drain_notes: Option<Vec<String>>,
+    drain_notes: Option<Vec<Note>>,
 ) -> Result<Stopped> {
     let is_drained = drain_notes.is_some();
     // After a drain the source has just been watched, and the clients are waiting.
@@ -110,7 +99,7 @@ async fn stop(
         false => admin.stop(request).await?,
     };
     let names = succeeded(&outcomes);
-    let mut outcome = discovery::outcome(request, &outcomes, included, "are");
+    let mut outcome = discovery::outcome(request, &outcomes, included);
     outcome.notes.extend(drain_notes.unwrap_or_default());
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
@@ -123,12 +112,12 @@ async fn stop(
         }
     };
     let running = running(&outcomes);
-    let earlier: Vec<&str> = names.iter().copied().filter(|it| !running.contains(it)).collect();
+    let earlier = names.iter().copied().filter(|name| !running.contains(name));
+    let earlier = Vec::from_iter(earlier.map(str::to_owned));
     if !earlier.is_empty() {
-        outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
+        outcome.notes.push(Note::AlreadyStopped(earlier.clone()));
         outcome.notes.extend(super::start::notes(&outcomes));
     }
-    let earlier = earlier.into_iter().map(str::to_owned).collect();
     let names = names.into_iter().collect();
     let (mut source, removals) = tokio::join!(
         source::observe(admin, request, &names, window),
@@ -136,35 +125,41 @@ async fn stop(
     );
     source.note_logs(&before, &description.rows, &running);
     let is_alive = source.status.heard_ms >= 0;
-    outcome.notes.extend(stop_notes(admin, request, &description, false, is_alive).await);
+    let port_notes = stop_notes(admin, request, &description, false, is_alive).await;
+    outcome.notes.extend(port_notes.into_iter().map(Note::Port));
     let grown = source.remove_moved_ends(&description.rows, &running);
     let is_undrained = is_drained && running.is_empty();
     if is_undrained && !is_alive {
         outcome.failures.push(OperationError::SourceUnavailable);
     }
     if !grown.is_empty() {
-        let ahead = OperationError::SourceAhead(grown);
         match is_undrained {
-            true => outcome.failures.push(ahead),
-            false => outcome.notes.extend(ahead.lines(request.mirror)),
+            true => outcome.failures.push(OperationError::SourceAhead(grown)),
+            false => outcome.notes.push(Note::SourceAhead(grown)),
         }
     }
     gaps::add_groups(admin, &mut description.rows).await;
     let report = Report::new(description, source, removals);
-    outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
     if is_drained && report.source_has_more() {
         outcome.failures.push(OperationError::WrittenAfterDrain);
     }
-    Ok(Stopped { outcome, earlier, report: Some(report), readiness: None })
+    Ok(Stopped {
+        outcome,
+        earlier,
+        has_running_topics: !running.is_empty(),
+        report: Some(report),
+        ..Stopped::default()
+    })
 }
 
 /// What [`run`] would do. Changes nothing.
 pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
     let outcomes = admin.preview_stop(request).await?;
     let included = discovery::included(admin, request.mirror).await;
-    let mut outcome = discovery::outcome(request, &outcomes, included, "would be");
+    let mut outcome = discovery::outcome(request, &outcomes, included);
     outcome.change = None;
-    let (names, running) = (succeeded(&outcomes), running(&outcomes));
+    let names = succeeded(&outcomes);
+    let running = running(&outcomes);
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
     }
@@ -173,26 +168,31 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let mut description = admin.describe_all(Some(request.mirror)).await?;
     description.rows.retain(|row| running.contains(row.topic.as_str()));
     let is_alive = source.status.heard_ms >= 0;
-    outcome.notes.extend(stop_notes(admin, request, &description, true, is_alive).await);
+    let port_notes = stop_notes(admin, request, &description, true, is_alive).await;
+    outcome.notes.extend(port_notes.into_iter().map(Note::Port));
     source.compared = source::mirroring(&description.rows);
     gaps::add_groups(admin, &mut description.rows).await;
     let report = Report::new(description, source, removals);
     let earlier = names.into_iter().filter(|name| !running.contains(*name));
     let earlier = earlier.map(str::to_owned).collect();
-    outcome.notes.extend(report.warnings());
     let timeout = if is_alive { check::TIMEOUT } else { Duration::ZERO };
-    let mut readiness = admin.check(request.mirror, timeout).await;
-    match &mut readiness {
-        Ok(_) if running.is_empty() => {}
-        Ok(readiness) => {
-            if !is_alive {
+    let mut stopped = Stopped {
+        outcome,
+        earlier,
+        has_running_topics: !running.is_empty(),
+        report: Some(report),
+        ..Stopped::default()
+    };
+    match admin.check(request.mirror, timeout).await {
+        Ok(mut readiness) => {
+            if stopped.has_running_topics && !is_alive {
                 readiness.source_error = Some("it does not answer".to_owned());
             }
-            outcome.notes.extend(check::preview_notes(readiness));
+            stopped.readiness = Some(readiness);
         }
-        Err(error) => outcome.notes.push(format!("Warning: logins were not checked: {error}")),
+        Err(error) => stopped.check_error = Some(error),
     }
-    Ok(Stopped { outcome, earlier, report: Some(report), readiness: readiness.ok() })
+    Ok(stopped)
 }
 
 /// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
@@ -221,28 +221,6 @@ async fn await_writable(
     options: WaitOptions<WaitStatus>,
 ) -> Result<Description, WaitError> {
     let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
-    let status = |rows: &[PartitionRow]| {
-        let done = rows.iter().filter(|row| is_stopped(row)).count();
-        let text = wait::text(done, rows, is_stopped);
-        WaitStatus { done, total: rows.len(), is_over: done == rows.len(), text }
-    };
+    let status = |rows: &[PartitionRow]| WaitStatus::of(rows, is_stopped);
     wait::follow(admin, mirror, topics, options, status).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::mirrors::rows::row;
-
-    #[test]
-    fn progress_shows_what_blocks_the_stop() {
-        let held = PartitionRow {
-            state: "STOPPING".to_owned(),
-            reason: Some("too few replicas".to_owned()),
-            ..row("orders", 1, 0)
-        };
-        let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
-        let text = wait::text(0, &[held], is_stopped);
-        assert_eq!(text, "0 of 1 partitions; orders-1: too few replicas");
-    }
 }

@@ -1,15 +1,10 @@
-//! Formats the status of mirrors' periodic syncs for `--describe`. The mirror's coordinator runs
-//! the syncs and keeps the last error only until the next success.
+//! The status of mirrors' periodic syncs. The mirror's coordinator runs the syncs and keeps the
+//! last error only until the next success.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use mirror::describe::NO_GROUPS;
 use protocol::messages::describe_mirror_details_response::MirrorSync;
 use serde::Serialize;
-
-use super::problems::some_of;
-use super::rows::PartitionRow;
-use super::timestamp::utc;
 
 /// The name of the sync of committed offsets.
 pub const GROUP_OFFSETS: &str = "group offsets";
@@ -38,104 +33,5 @@ impl From<MirrorSync> for SyncRow {
             last_error: sync.last_error,
             errors: sync.errors,
         }
-    }
-}
-
-impl SyncRow {
-    fn last_success(&self) -> String {
-        if self.last_success_ms < 0 { "?".to_owned() } else { utc(self.last_success_ms) }
-    }
-}
-
-/// A line per mirror: when each sync last succeeded. Most share the time of their neighbours.
-pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
-    let with_syncs = mirrors.iter().filter(|(_, syncs)| !syncs.is_empty());
-    let together = |a: &SyncRow, b: &SyncRow| a.last_success() == b.last_success();
-    let line = |(mirror, syncs): (&String, &Vec<SyncRow>)| {
-        let group = |group: &[SyncRow]| format!("{} {}", names(group), group[0].last_success());
-        let groups: Vec<String> = syncs.chunk_by(together).map(group).collect();
-        format!("Mirror {mirror}, last syncs: {}", groups.join("; "))
-    };
-    with_syncs.map(line).collect()
-}
-
-/// How old the copied offsets of groups are, by topic: consumers read again here what they
-/// committed later.
-pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
-    let mut topics: BTreeMap<i64, BTreeSet<&str>> = BTreeMap::new();
-    for row in rows {
-        let time = row.offsets_copied_ms;
-        let whole_seconds = if time < 0 { time } else { time - time % 1_000 };
-        topics.entry(whole_seconds).or_default().insert(&row.topic);
-    }
-    let lines = topics.into_iter().map(|(time, topics)| {
-        let topics = some_of(&Vec::from_iter(topics));
-        match time {
-            0.. => format!("The offsets of consumer groups in {topics} are as of {}.", utc(time)),
-            _ if time == NO_GROUPS.0 => {
-                format!("The last sync found no offsets of consumer groups to copy in {topics}.")
-            }
-            _ => format!(
-                "No copy of consumer groups' offsets is on record for {topics}. A restart clears \
-                 that record, but not the offsets."
-            ),
-        }
-    });
-    lines.collect()
-}
-
-/// The problems of syncs whose latest run failed. Neighbours with the same error share one.
-pub fn problems(syncs: &[SyncRow]) -> Vec<String> {
-    let problem = |group: &[SyncRow]| {
-        let error = group[0].last_error.as_deref()?;
-        Some(format!("sync of {}: {error}", names(group)))
-    };
-    syncs.chunk_by(|a, b| a.last_error == b.last_error).filter_map(problem).collect()
-}
-
-fn names(syncs: &[SyncRow]) -> String {
-    syncs.iter().map(|sync| sync.name.as_str()).collect::<Vec<_>>().join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::mirrors::rows::row;
-
-    #[test]
-    fn offset_sync_time_is_shown_per_topic() {
-        let copied = PartitionRow { offsets_copied_ms: 1_798_059_845_000, ..row("a", 0, 0) };
-        let unread = PartitionRow { offsets_copied_ms: NO_GROUPS.0, ..row("c", 0, 0) };
-        assert_eq!(
-            offset_copies(&[copied, row("b", 0, 0), unread]),
-            [
-                "The last sync found no offsets of consumer groups to copy in c.",
-                "No copy of consumer groups' offsets is on record for b. A restart clears that \
-                 record, but not the offsets.",
-                "The offsets of consumer groups in a are as of 2026-12-23T21:04:05Z."
-            ]
-        );
-    }
-
-    #[test]
-    fn failing_sync_is_reported_and_every_sync_shows_its_last_success() {
-        let sync = |name: &str, last_success_ms, last_error: Option<&str>| SyncRow {
-            name: name.to_owned(),
-            last_success_ms,
-            last_error: last_error.map(str::to_owned),
-            errors: 3,
-        };
-        let syncs = vec![
-            sync("topics", 1_798_059_845_000, None),
-            sync("settings", 1_798_059_845_300, None),
-            sync("groups", -1, Some("no right")),
-            sync("acls", -1, Some("no right")),
-        ];
-        assert_eq!(problems(&syncs), ["sync of groups, acls: no right"]);
-        let mirrors = MirrorSyncs::from([("m".to_owned(), syncs), ("n".to_owned(), Vec::new())]);
-        assert_eq!(
-            lines(&mirrors),
-            ["Mirror m, last syncs: topics, settings 2026-12-23T21:04:05Z; groups, acls ?"]
-        );
     }
 }

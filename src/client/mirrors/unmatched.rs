@@ -1,5 +1,4 @@
-//! Explains the patterns of a start that match no topic. They are often written for a shell, where
-//! `order*` would match `orders`.
+//! Finds the patterns of a start that match no topic, and the topics that may have been meant.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +8,16 @@ use protocol::messages::check_mirror_source_request::SourceCheck;
 use super::admin::MirrorAdmin;
 use super::dialect;
 use super::min_isr::TIMEOUT_MS;
-use super::problems::some_of;
 use super::request::{TopicRequest, TopicSelector};
 use crate::Result;
 
 /// A pattern that matches no topic of a start.
 pub struct UnmatchedPattern {
     pub pattern: String,
-    /// Says so, and suggests what may have been meant.
-    pub explanation: String,
+    /// The source's topics that may have been meant.
+    pub similar_topics: BTreeSet<String>,
+    /// Whether the pattern does match topics of the source, which are all excluded.
+    pub matches_excluded_topics: bool,
 }
 
 /// The patterns of `request` that match none of the `topics` in its response. `.*` cannot be
@@ -36,11 +36,11 @@ pub async fn find(
             continue;
         }
         let similar = similar_topics(admin, request.mirror, pattern).await;
-        let explanation = match similar.iter().any(|topic| set.matches(topic)) {
-            true => format!("Pattern '{pattern}' matches only topics that are excluded."),
-            false => explain(pattern, &Vec::from_iter(similar.iter().map(String::as_str))),
-        };
-        unmatched.push(UnmatchedPattern { pattern: pattern.clone(), explanation });
+        unmatched.push(UnmatchedPattern {
+            pattern: pattern.clone(),
+            matches_excluded_topics: similar.iter().any(|topic| set.matches(topic)),
+            similar_topics: similar,
+        });
     }
     Ok(unmatched)
 }
@@ -57,32 +57,4 @@ async fn similar_topics(admin: &MirrorAdmin, mirror: &str, pattern: &str) -> BTr
     let status = status.unwrap_or_default();
     let mirrored = status.partitions.into_iter().map(|partition| partition.topic_name);
     mirrored.chain(status.unmirrored_topics.into_iter().map(|topic| topic.topic_name)).collect()
-}
-
-fn explain(pattern: &str, similar: &[&str]) -> String {
-    let mut sentences = vec![format!("Pattern '{pattern}' matches no topic of the source.")];
-    if !similar.is_empty() {
-        sentences.push(format!("Did you mean {}?", some_of(similar)));
-    }
-    let is_for_shell = !pattern.contains(['(', '[', '\\']);
-    let as_regex = pattern.replace(".*", "*").replace('*', ".*");
-    if is_for_shell && as_regex != pattern {
-        sentences.push(format!("Patterns are regular expressions, so try '{as_regex}'."));
-    }
-    sentences.join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_shell_pattern_is_translated() {
-        assert!(explain("order*", &["orders"]).ends_with(
-            "Did you mean orders? Patterns are regular expressions, so try 'order.*'."
-        ));
-        for pattern in ["order.*", "order[0-9]*"] {
-            assert!(explain(pattern, &[]).ends_with("matches no topic of the source."));
-        }
-    }
 }

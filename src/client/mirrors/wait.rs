@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::admin::{Description, MirrorAdmin};
+use super::count::Count;
 use super::rows::PartitionRow;
 use crate::{Error, Result};
 
@@ -36,8 +37,38 @@ pub struct WaitStatus {
     pub total: usize,
     /// Whether there is nothing more to wait for.
     pub is_over: bool,
-    /// One line for the operator.
-    pub text: String,
+    /// The first partition that is not done and reports a reason.
+    pub blocker: Option<PartitionRow>,
+    /// How many records the partitions are behind; known only in a wait for them to catch up.
+    pub lag: Count,
+    /// Why the cluster did not respond to the latest poll.
+    pub error: Option<Error>,
+}
+
+impl WaitStatus {
+    /// The status of a wait that is over once all of `rows` are done.
+    pub fn of(rows: &[PartitionRow], is_done: impl Fn(&PartitionRow) -> bool) -> WaitStatus {
+        let done = rows.iter().filter(|row| is_done(row)).count();
+        WaitStatus {
+            done,
+            total: rows.len(),
+            is_over: done == rows.len(),
+            blocker: rows.iter().find(|row| row.reason.is_some() && !is_done(row)).cloned(),
+            lag: Count::Unknown,
+            error: None,
+        }
+    }
+
+    fn without_response(error: Error) -> WaitStatus {
+        WaitStatus {
+            done: 0,
+            total: 1,
+            is_over: false,
+            blocker: None,
+            lag: Count::Unknown,
+            error: Some(error),
+        }
+    }
 }
 
 /// Why a wait ended before the target state was reached.
@@ -77,10 +108,7 @@ pub(super) async fn follow(
                 }
                 // The mirror was deleted meanwhile, or its rights changed.
                 Err(error) if error.refusal_code().is_some() => return Err(error),
-                Err(error) => {
-                    let text = format!("the cluster does not answer: {error}");
-                    on_progress(WaitStatus { done: 0, total: 1, is_over: false, text });
-                }
+                Err(error) => on_progress(WaitStatus::without_response(error)),
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -90,17 +118,4 @@ pub(super) async fn follow(
         () = cancelled => Err(WaitError::Cancelled),
         () = tokio::time::sleep(timeout) => Err(WaitError::TimedOut(pending)),
     }
-}
-
-/// How many partitions are done, and the first reason given by one that is not.
-pub(super) fn text(
-    done: usize,
-    rows: &[PartitionRow],
-    is_done: impl Fn(&PartitionRow) -> bool,
-) -> String {
-    let mut waiting = rows.iter().filter(|row| !is_done(row));
-    let reason = waiting.find_map(|row| {
-        Some(format!("; {}-{}: {}", row.topic, row.partition, row.reason.as_ref()?))
-    });
-    format!("{done} of {} partitions{}", rows.len(), reason.unwrap_or_default())
 }

@@ -17,30 +17,33 @@ impl Topic {
         coordinator_epoch: i32,
         count: usize,
     ) -> Result<()> {
-        let marker = WritableTxnMarker { producer_id, coordinator_epoch, ..self.abort(partition) };
+        let marker =
+            WritableTxnMarker { producer_id, coordinator_epoch, ..self.abort_marker(partition) };
         let request = WriteTxnMarkersRequest { markers: vec![marker; count] };
         let response = self.call_leader(partition, request.into(), READ_DEADLINE).await?;
-        codes(response.try_into()?).try_for_each(|code| check("", code, None))
+        error_codes(response.try_into()?).try_for_each(|code| check("", code, None))
     }
 
-    /// Whether the cluster takes markers from this user. Tries a partition that does not exist.
+    /// Whether the cluster accepts markers from this user. The test writes nothing, because it
+    /// names a partition that does not exist.
     pub async fn may_write_markers(&self) -> Result<bool> {
-        let request = WriteTxnMarkersRequest { markers: vec![self.abort(i32::MAX)] };
+        let request = WriteTxnMarkersRequest { markers: vec![self.abort_marker(i32::MAX)] };
         let denied = ErrorCode::ClusterAuthorizationFailed.code();
         match self.admin.send(request).await {
             Err(Error::Net(net::Error::Unsupported { .. })) => Ok(false),
-            response => Ok(codes(response?).all(|code| code != denied)),
+            response => Ok(error_codes(response?).all(|code| code != denied)),
         }
     }
 
-    fn abort(&self, partition: i32) -> WritableTxnMarker {
-        let (name, partition_indexes) = (self.name.to_string(), vec![partition]);
+    fn abort_marker(&self, partition: i32) -> WritableTxnMarker {
+        let name = self.name.to_string();
+        let partition_indexes = vec![partition];
         let topics = vec![WritableTxnMarkerTopic { name, partition_indexes }];
         WritableTxnMarker { topics, ..WritableTxnMarker::default() }
     }
 }
 
-fn codes(response: WriteTxnMarkersResponse) -> impl Iterator<Item = i16> {
+fn error_codes(response: WriteTxnMarkersResponse) -> impl Iterator<Item = i16> {
     let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
     topics.flat_map(|topic| topic.partitions).map(|partition| partition.error_code)
 }

@@ -1,11 +1,11 @@
-//! Bounds the memory of many concurrent readers. Only those with a slot fetch by themselves. The
-//! others peek, and wait for a slot if they need more than that.
+//! Bounds the memory of many concurrent readers. Only a reader with a slot may send full-sized
+//! fetches. The others read a few small batches (a peek), and wait for a slot if they need more.
 
 use std::sync::Arc;
 
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-/// Slots of topics that were opened together.
+/// The number of slots that topics share if they were opened together.
 const SLOTS: usize = 16;
 
 pub(super) fn pool() -> Arc<Semaphore> {
@@ -25,7 +25,7 @@ impl ReadSlot {
         ReadSlot { pool, permit: Arc::default() }
     }
 
-    /// Whether the slot is held now.
+    /// Takes a free slot without waiting, and returns whether the slot is now held.
     pub fn try_acquire(&self) -> bool {
         let free = || Arc::clone(&self.pool).try_acquire_owned();
         self.permit.initialized() || free().is_ok_and(|permit| self.permit.set(permit).is_ok())
@@ -37,7 +37,8 @@ impl ReadSlot {
         permit.await.expect("the semaphore is never closed");
     }
 
-    /// Divides bytes among the slots in use, so that more readers queue no more on a slow link.
+    /// Divides a fetch size among the slots in use, so that the bytes in flight on a slow link do
+    /// not grow with the number of readers.
     pub(super) fn share_of(&self, bytes: i32) -> i32 {
         let in_use = i32::try_from(SLOTS - self.pool.available_permits()).unwrap_or(1);
         (bytes / in_use.max(1)).max(1)

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
 use clap::ValueEnum;
-use client::text::printable;
 use client::upper_snake_case;
+use wording::text::printable;
 
 /// The entries of each resource.
 pub type Acls = BTreeMap<Resource, BTreeSet<Entry>>;

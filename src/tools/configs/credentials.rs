@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use client::admin::Admin;
 use client::check_code;
-use client::text::printable;
 use config::{SaltedPassword, ScramMechanism};
 use protocol::error_code::ErrorCode;
 use protocol::messages::alter_user_scram_credentials_request::{
@@ -17,6 +16,7 @@ use protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
+use wording::text::printable;
 
 use crate::cluster::call;
 

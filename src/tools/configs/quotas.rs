@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow, bail};
 use client::admin::Admin;
 use client::check_code;
-use client::text::printable;
 use protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use protocol::messages::describe_client_quotas_request::ComponentData;
 use protocol::messages::describe_client_quotas_response::EntryData as Described;
@@ -13,6 +12,7 @@ use protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
 };
+use wording::text::printable;
 
 use crate::cluster::call;
 use crate::java_double;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::{Error, Result, anyhow};
 use client::admin::Admin;
 use client::admin::offsets::by_topic;
-use client::text::printable;
 use client::{check, only};
 use protocol::ids::TopicPartition;
 use protocol::messages::offset_delete_request::{
@@ -14,8 +13,9 @@ use protocol::messages::offset_delete_request::{
 use protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, OffsetDeleteRequest, OffsetDeleteResponse,
 };
+use wording::table::Table;
+use wording::text::printable;
 
-use super::table::Table;
 use crate::say;
 
 /// Deletes each group, prints which were deleted, and returns why the others were not.

@@ -8,8 +8,8 @@ use client::admin::Admin;
 use client::admin::group::description::{GroupDescription, Member, PartitionLag};
 use client::admin::offsets::by_topic;
 use protocol::ids::TopicPartition;
+use wording::table::{MISSING, Table, or_missing};
 
-use super::table::{MISSING, Table, or_missing};
 use crate::cluster::warn;
 use crate::say;
 

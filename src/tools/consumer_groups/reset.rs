@@ -10,8 +10,8 @@ use client::admin::fetch::Isolation;
 use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::offsets::{OffsetSpec, Offsets};
 use protocol::ids::TopicPartition;
+use wording::table::Table;
 
-use super::table::Table;
 use super::time::{datetime_ms, duration_ms};
 use crate::cluster::warn;
 use crate::say;

@@ -51,11 +51,11 @@ fn update(value: ShareUpdateValue) -> Object {
 }
 
 fn batches(batches: &[StateBatch]) -> String {
-    array(batches.iter().map(|it| {
+    array(batches.iter().map(|batch| {
         Object::new()
-            .field("firstOffset", it.first_offset)
-            .field("lastOffset", it.last_offset)
-            .field("deliveryState", it.delivery_state)
-            .field("deliveryCount", it.delivery_count)
+            .field("firstOffset", batch.first_offset)
+            .field("lastOffset", batch.last_offset)
+            .field("deliveryState", batch.delivery_state)
+            .field("deliveryCount", batch.delivery_count)
     }))
 }

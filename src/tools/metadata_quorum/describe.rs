@@ -2,12 +2,13 @@
 
 use anyhow::{Context, Result};
 use client::admin::Admin;
-use client::text::{printable, widths};
 use client::{check_code, only};
 use config::HostPort;
 use protocol::ids::DirectoryId;
 use protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
 use protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, describe_quorum_request};
+use wording::table::widths;
+use wording::text::printable;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -47,7 +48,7 @@ impl Quorum {
         let (log, nodes) = admin.retry(attempt).await?;
         // A leader that is removing itself is an observer.
         let mut replicas = log.current_voters.iter().chain(&log.observers);
-        let leader = replicas.find(|it| it.replica_id == log.leader_id).cloned();
+        let leader = replicas.find(|replica| replica.replica_id == log.leader_id).cloned();
         let leader = leader.context("The quorum's leader is changing: try again.")?;
         let cluster_id = admin.client().view().cluster_id.unwrap_or_default();
         Ok(Quorum { cluster_id, log, leader, nodes })
@@ -56,7 +57,8 @@ impl Quorum {
     /// The output of `--status`.
     pub fn status(&self) -> String {
         let Quorum { log, leader, .. } = self;
-        let last = log.current_voters.iter().min_by_key(|it| it.log_end_offset).unwrap_or(leader);
+        let last =
+            log.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(leader);
         let lag_ms = match (leader.last_caught_up_timestamp, last.last_caught_up_timestamp) {
             _ if last == leader => 0,
             (..0, _) | (_, ..0) => -1,
@@ -98,7 +100,10 @@ impl Quorum {
             [(&self.log.current_voters, "Follower"), (&self.log.observers, "Observer")]
         {
             rows.extend(
-                replicas.iter().filter(|it| **it != self.leader).map(|it| row(it, status)),
+                replicas
+                    .iter()
+                    .filter(|replica| **replica != self.leader)
+                    .map(|replica| row(replica, status)),
             );
         }
         let widths = widths(&rows);
@@ -124,8 +129,9 @@ impl Quorum {
             }
             let node = self.nodes.iter().filter(|node| node.node_id == replica.replica_id);
             let listeners = node.flat_map(|node| &node.listeners);
-            let endpoints =
-                Vec::from_iter(listeners.map(|it| endpoint(&it.name, &it.host, it.port)));
+            let endpoints = Vec::from_iter(
+                listeners.map(|listener| endpoint(&listener.name, &listener.host, listener.port)),
+            );
             if !endpoints.is_empty() {
                 fields += &format!(", \"endpoints\": {endpoints:?}");
             }

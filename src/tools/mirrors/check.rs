@@ -21,15 +21,16 @@ const STOP_STILL_WORKS: &str = "If the source is lost, --stop still fails over, 
 
 /// Says whether applications could fail over now.
 pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
-    let (readiness, width) = (admin.check(mirror, check::TIMEOUT).await?, terminal_width());
-    let mut above = vec![check::state_line(mirror, &readiness.protection)];
+    let readiness = admin.check(mirror, check::TIMEOUT).await?;
+    let width = terminal_width();
+    let mut above = vec![wording::check::state_line(mirror, &readiness.protection)];
     if let Some(error) = &readiness.source_error {
         above.push(format!("The source could not be checked now: {error}"));
-        above.extend(check::age_line(&readiness));
+        above.extend(wording::check::age_line(&readiness));
     }
     let above: String = above.iter().map(|line| paragraph(line, width)).collect();
-    let list: String = readiness.findings.iter().map(|it| entry(it, width)).collect();
-    let mut output = format!("{above}\n{list}\n{}\n", check::verdict(&readiness));
+    let list: String = readiness.findings.iter().map(|finding| entry(finding, width)).collect();
+    let mut output = format!("{above}\n{list}\n{}\n", wording::check::verdict(&readiness));
     let has_failed_over = readiness.protection.state == ProtectionState::FailedOver;
     if readiness.source_error.is_some() && !readiness.is_ready && !has_failed_over {
         output += &paragraph(STOP_STILL_WORKS, width);
@@ -53,16 +54,18 @@ fn entry(finding: &Finding, width: Option<usize>) -> String {
 
 /// KIP-1279's table, and each mirror's state below it.
 pub(super) async fn list(admin: &MirrorAdmin) -> Result<Printout> {
-    let (mut rows, width) = (admin.list().await?, terminal_width());
+    let mut rows = admin.list().await?;
+    let width = terminal_width();
     if rows.is_empty() || dialect::is_foreign(admin.client()).await? {
         return Ok(success(render::list(&rows, width)));
     }
     let states = admin.protection(None).await?;
     for row in &mut rows {
         // ListMirrors counts neither paused nor stopped topics.
-        let topics = states.get(&row.mirror).and_then(|it| i32::try_from(it.topics).ok());
+        let topics = states.get(&row.mirror).and_then(|state| i32::try_from(state.topics).ok());
         row.topics = topics.unwrap_or(row.topics);
     }
-    let below: String = check::lines(&states).iter().map(|it| paragraph(it, width)).collect();
+    let below: String =
+        wording::check::lines(&states).iter().map(|line| paragraph(line, width)).collect();
     Ok(success(format!("{}\n{below}", render::list(&rows, width))))
 }

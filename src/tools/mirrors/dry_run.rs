@@ -7,11 +7,13 @@ use client::mirrors::bootstrap::start_notes;
 use client::mirrors::count::Count;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::rewinds;
-use client::mirrors::start::{in_the_way, notes, obstacles, to_be_stopped};
+use client::mirrors::start::{is_blocked, notes, to_be_stopped};
 use client::mirrors::unmatched;
 use client::text::plural;
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
+use wording::notes::Mode;
+use wording::start::in_the_way;
 
 use super::printout::Printout;
 
@@ -32,7 +34,9 @@ pub(super) async fn start(
         start_line(preview, exists, discard)
     });
     add_total(&previews, &mut outcome);
-    let topics = previews.iter().map(|it| topic_json(it, existing.contains(&it.outcome.topic)));
+    let topics = previews
+        .iter()
+        .map(|preview| topic_json(preview, existing.contains(&preview.outcome.topic)));
     outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
         let mirror = request.mirror;
@@ -46,38 +50,41 @@ pub(super) async fn start(
         });
     }
     let unmatched = Box::pin(unmatched::find(admin, request, &names)).await?;
-    outcome.notes.extend(unmatched.into_iter().map(|found| found.explanation));
-    outcome.notes.extend(notes(previews.iter().map(|preview| &preview.outcome)));
-    outcome.notes.extend(rewinds::notes(&previews, "would set"));
+    outcome.notes.extend(unmatched.iter().map(wording::unmatched::explanation));
+    let mut notes = notes(previews.iter().map(|preview| &preview.outcome));
+    notes.extend(rewinds::notes(&previews));
+    outcome.notes.extend(wording::notes::lines(&notes, Mode::Preview));
     if !existing.is_empty() {
         outcome.notes.push(FOLLOWS_DELETIONS.to_owned());
     }
-    outcome.notes.extend(to_be_stopped(admin, request, "would be").await);
+    let excluded = to_be_stopped(admin, request).await;
+    outcome.notes.extend(wording::notes::lines(excluded.as_slice(), Mode::Preview));
     let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
-    if !obstacles(&previews, policy).is_empty() {
+    if is_blocked(&previews, policy) {
         outcome.output.clear();
         outcome.failures.push("Nothing would be started.".to_owned());
     } else if request.redirect_clients && outcome.failures.is_empty() && !previews.is_empty() {
-        outcome.notes.extend(start_notes(admin, request, &names, true).await);
+        let port_notes = start_notes(admin, request, &names, true).await;
+        outcome.notes.extend(port_notes.iter().map(wording::bootstrap::note));
     }
     Ok(outcome)
 }
 
 /// What there is to copy of new topics, as far as that is known for all of them.
 fn size(previews: &[&TopicPreview]) -> Option<String> {
-    let offsets: Option<u64> = previews.iter().map(|it| it.offsets_to_copy).sum();
-    let bytes: Option<u64> = previews.iter().map(|it| it.bytes_to_copy).sum();
+    let offsets: Option<u64> = previews.iter().map(|preview| preview.offsets_to_copy).sum();
+    let bytes: Option<u64> = previews.iter().map(|preview| preview.bytes_to_copy).sum();
     let bytes = bytes.map(|bytes| format!(", about {}", DecimalBytes(bytes)));
     Some(plural(offsets?, "offset") + &bytes.unwrap_or_default())
 }
 
 fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
-    let new = Vec::from_iter(previews.iter().filter(|it| it.offsets_to_copy.is_some()));
+    let new = Vec::from_iter(previews.iter().filter(|preview| preview.offsets_to_copy.is_some()));
     if let Some(size) = size(&new).filter(|_| new.len() > 1) {
         outcome.output +=
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
-    if new.iter().any(|it| it.bytes_to_copy.is_none()) {
+    if new.iter().any(|preview| preview.bytes_to_copy.is_none()) {
         let note = "The source did not show all sizes. They need DESCRIBE on its cluster.";
         outcome.notes.push(note.to_owned());
     }

@@ -1,6 +1,7 @@
 //! What an action of `kafka-mirrors` returns to be printed.
 
 use client::mirrors::outcome::{Change, Outcome};
+use wording::notes::{self, Mode};
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
 #[derive(Default)]
@@ -18,10 +19,12 @@ pub(super) struct Printout {
 
 impl Printout {
     pub fn new(mirror: &str, outcome: Outcome) -> Printout {
-        let (output, failures) = (outcome.text(mirror), outcome.failure_lines(mirror));
+        let output = wording::outcome::text(&outcome, mirror);
+        let failures = wording::outcome::failure_lines(&outcome, mirror);
+        let notes = notes::lines(&outcome.notes, Mode::Real);
         let started =
             if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
-        Printout { started, output, notes: outcome.notes, failures, ..Printout::default() }
+        Printout { started, output, notes, failures, ..Printout::default() }
     }
 
     pub fn into_json(mut self) -> Printout {

@@ -1,5 +1,5 @@
-//! `--recover`: makes FAILED partitions retry now. That is what a resume does to a topic that is
-//! not paused, and unlike a start it cannot carry consent to discard records.
+//! `--recover`: makes FAILED partitions retry now. It sends a resume, which has that effect on a
+//! topic that is not paused. Unlike a start, a resume can never discard records.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ pub(super) async fn run(
     topics: Option<&TopicSelector>,
 ) -> Result<Printout> {
     let filter = Filter { mirror: Some(mirror), topics, only_failed: false };
-    let (description, failures) = filter.describe(admin).await?;
+    let (description, unmatched) = filter.describe(admin).await?;
+    let failures = wording::outcome::unmatched_filters(&unmatched);
     let mut printout = Printout { failures, ..Printout::default() };
     let rows_in = |state| description.rows.iter().filter(move |row| row.is(state));
     let mut names = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
@@ -36,7 +37,8 @@ pub(super) async fn run(
     let names = succeeded(&outcomes);
     if !names.is_empty() {
         let count = rows_in(Failed).filter(|row| names.contains(&&*row.topic)).count();
-        let (count, names) = (plural(count, "FAILED partition"), names.join(", "));
+        let count = plural(count, "FAILED partition");
+        let names = names.join(", ");
         printout.output = format!("Retrying {count} in mirror {mirror}: [{names}]\n");
         printout.notes.push("--describe --failed shows those that fail again, and why.".into());
     }

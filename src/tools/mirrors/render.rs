@@ -105,31 +105,10 @@ pub(super) fn known(number: i64) -> String {
     if number == -1 { "?".to_owned() } else { number.to_string() }
 }
 
-/// A row for tests: MIRRORING, with 100 records at the source.
-#[cfg(test)]
-pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
-    PartitionRow {
-        mirror: "my-mirror".to_owned(),
-        topic: topic.to_owned(),
-        partition,
-        source_offset: 100,
-        destination_offset: 100 - lag,
-        lag,
-        state: "MIRRORING".to_owned(),
-        last_mirror_epoch: 5,
-        last_mirrored_offset: -1,
-        source_offset_age_ms: 12,
-        truncation_offset: -1,
-        write_gap_ms: -1,
-        high_watermark: 100 - lag,
-        source_heard_ms: -1,
-        offsets_copied_ms: -1,
-        ..PartitionRow::default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use client::mirrors::rows::row;
+
     use super::*;
 
     #[test]

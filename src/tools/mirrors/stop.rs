@@ -7,6 +7,7 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::TopicRequest;
 use client::mirrors::stop;
 use client::mirrors::stop::drain::DrainProgress;
+use wording::notes::Mode;
 
 use super::plan::StopMode;
 use super::printout::Printout;
@@ -25,7 +26,7 @@ pub(super) async fn run(
 ) -> Result<Printout> {
     let patience = if mode == StopMode::Briefly { PATIENCE } else { Duration::MAX };
     let options = wait::with_progress("stopped", patience);
-    let mut stopped = match mode {
+    let stopped = match mode {
         StopMode::DryRun => Box::pin(stop::preview(admin, request)).await?,
         StopMode::Briefly | StopMode::UntilStopped => stop::run(admin, request, options).await?,
         StopMode::Drain { quiet_period, timeout } => {
@@ -37,19 +38,21 @@ pub(super) async fn run(
     if let Some(readiness) = &stopped.readiness {
         json["check"] = serde_json::to_value(readiness)?;
     }
+    let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
+    let mut notes = wording::stop::notes(&stopped, note_mode);
     let below = match mode {
         StopMode::UntilStopped | StopMode::Drain { .. } => {
-            let (lines, details) = stopped.summary();
+            let (lines, details) = wording::stop::summary(&stopped);
             table(lines, &[0], terminal_width()) + &fit(&details, terminal_width())
         }
-        StopMode::DryRun => fit(&stopped.forecast(), terminal_width()),
+        StopMode::DryRun => fit(&wording::stop::forecast(&stopped), terminal_width()),
         StopMode::Briefly => {
-            stopped.outcome.notes.extend(stopped.report.iter().flat_map(|it| it.details()));
+            notes.extend(stopped.report.iter().flat_map(wording::report::details));
             String::new()
         }
     };
     let printout = Printout::new(request.mirror, stopped.outcome);
-    Ok(Printout { json, output: format!("{}{below}", printout.output), ..printout })
+    Ok(Printout { json, notes, output: format!("{}{below}", printout.output), ..printout })
 }
 
 fn show_drain(progress: DrainProgress) {
@@ -63,8 +66,10 @@ fn show_drain(progress: DrainProgress) {
             eprintln!("The mirror forwards writes, so clients of this cluster can keep running.");
         }
         DrainProgress::WaitingFor(active) => {
-            let lines =
-                active.iter().map(|line| paragraph(&format!("- {line}"), terminal_width()));
+            let lines = active
+                .iter()
+                .map(wording::drain::activity)
+                .map(|line| paragraph(&format!("- {line}"), terminal_width()));
             eprint!("Waiting for:\n{}", lines.collect::<String>());
         }
     }

@@ -53,7 +53,11 @@ pub(super) async fn run(
     if complete {
         found.require_complete();
     }
-    let failures = found.failures.iter().flat_map(|failure| failure.lines(mirror)).collect();
+    let failures = found
+        .failures
+        .iter()
+        .flat_map(|failure| wording::outcome::error_lines(failure, mirror))
+        .collect();
     Ok(report(&found.partitions, failures, terminal_width()))
 }
 
@@ -208,10 +212,10 @@ fn ranges(ranges: &[Range<i64>]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use client::mirrors::rows::row;
     use client::mirrors::verify::{Difference, Mismatch};
 
     use super::*;
-    use crate::mirrors::render::row;
 
     #[test]
     fn copy_that_starts_after_its_source_is_not_equal() {

@@ -29,14 +29,15 @@ pub(super) async fn report_unmatched(
 ) -> Result<()> {
     let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
     for found in unmatched::find(admin, request, &started).await? {
+        let explanation = wording::unmatched::explanation(&found);
         if !waits {
-            outcome.notes.push(found.explanation);
+            outcome.notes.push(explanation);
             continue;
         }
         outcome.failures.push(format!(
             "{} Nothing was copied for this pattern. It is saved for future topics; to remove \
              it, run --stop --topics '{}'.",
-            found.explanation, found.pattern
+            explanation, found.pattern
         ));
     }
     Ok(())
@@ -48,7 +49,8 @@ pub(super) async fn until_caught_up(
     mirror: &str,
     mut outcome: Printout,
 ) -> Result<Printout> {
-    let (topics, options) = (&outcome.started, with_progress("caught up", Duration::MAX));
+    let topics = &outcome.started;
+    let options = with_progress("caught up", Duration::MAX);
     let Some(caught_up) = catch_up::wait(admin, mirror, topics, options).await? else {
         let failure =
             "Interrupted. Mirroring continues by itself; --describe shows how far it is.";
@@ -57,11 +59,17 @@ pub(super) async fn until_caught_up(
     };
     tokio::select! {
         // Best effort: the topics have already caught up.
-        notes = catch_up::copy_group_offsets(admin, mirror, topics) => outcome.notes.extend(notes),
+        errors = catch_up::copy_group_offsets(admin, mirror, topics) => {
+            outcome.notes.extend(wording::wait::offset_warnings(&errors));
+        }
         () = interrupted() => {}
     }
-    outcome.output.push_str(&table(caught_up.summary(), &[0], terminal_width()));
-    outcome.failures.extend(caught_up.failures);
+    outcome.output.push_str(&table(
+        wording::wait::summary(&caught_up.topics),
+        &[0],
+        terminal_width(),
+    ));
+    outcome.failures.extend(wording::wait::failures(&caught_up));
     Ok(outcome)
 }
 
@@ -71,8 +79,8 @@ pub fn with_progress(label: &'static str, timeout: Duration) -> WaitOptions<Wait
     interruptible(timeout, move |status: WaitStatus| {
         let begin = || Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
         let [done, total] =
-            [status.done, status.total].map(|it| it.try_into().unwrap_or(i64::MAX));
-        progress.get_or_insert_with(begin).show(done, total, &status.text);
+            [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
+        progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));
         if let Some(progress) = progress.take_if(|_| status.is_over) {
             progress.finish();
         }

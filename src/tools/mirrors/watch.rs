@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use client::mirrors::admin::{Description, MirrorAdmin};
 use client::mirrors::selection::Filter;
-use client::mirrors::timestamp::utc;
 use terminal::Term;
+use wording::timestamp::utc;
 
 use self::rates::Rates;
 use self::view::Size;
@@ -41,6 +41,7 @@ async fn watch(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<()
         let next = tokio::time::Instant::now() + PERIOD;
         let problem = match filter.describe(admin).await {
             Ok((description, unmatched)) => {
+                let unmatched = wording::outcome::unmatched_filters(&unmatched);
                 anyhow::ensure!(last.is_some() || unmatched.is_empty(), unmatched.join(" "));
                 responded_at = Instant::now();
                 rates.add(Instant::now(), &description.rows);

@@ -40,13 +40,14 @@ pub fn resolve(mut settings: Properties) -> Result<Properties> {
     Ok(settings)
 }
 
-/// What a provider returns is not searched for further placeholders.
+/// Replaces the placeholders in a value. A replacement is not searched for further placeholders.
 fn substitute(mut rest: &str, providers: &BTreeMap<String, Provider>) -> Result<String> {
     let mut resolved = String::new();
     while let Some((before, after)) = rest.split_once("${")
         && let Some((inside, after)) = after.split_once('}')
     {
-        let found = inside.split_once(':').and_then(|(name, at)| Some((providers.get(name)?, at)));
+        let found =
+            inside.split_once(':').and_then(|(name, place)| Some((providers.get(name)?, place)));
         let value = match found {
             Some((provider, place)) => provider.read(place)?,
             None => format!("${{{inside}}}"),
@@ -58,18 +59,21 @@ fn substitute(mut rest: &str, providers: &BTreeMap<String, Provider>) -> Result<
 }
 
 impl Provider {
+    /// Builds the provider called `name`, and removes its keys from `settings`.
     fn take(name: &str, settings: &mut Properties) -> Result<Provider> {
         let prefix = format!("{PROVIDERS}.{name}.");
         let mut take = |key: &str| settings.remove(&format!("{prefix}{key}"));
-        let paths =
-            |list: Option<String>| list.map(|it| split_list(&it)).filter(|it| !it.is_empty());
+        let paths = |list: Option<String>| {
+            list.map(|paths| split_list(&paths)).filter(|paths| !paths.is_empty())
+        };
         let provider = match take("class").unwrap_or_default().trim().strip_prefix(PACKAGE) {
             Some("FileConfigProvider") => Provider::File(paths(take("param.allowed.paths"))),
             Some("DirectoryConfigProvider") => {
                 Provider::Directory(paths(take("param.allowed.paths")))
             }
             Some("EnvVarConfigProvider") => {
-                let allowed = take("param.allowlist.pattern").map(|it| PatternSet::new(&[it]));
+                let allowed =
+                    take("param.allowlist.pattern").map(|pattern| PatternSet::new(&[pattern]));
                 Provider::Environment(allowed.transpose()?)
             }
             _ => bail!(
@@ -77,7 +81,7 @@ impl Provider {
                  or EnvVarConfigProvider of that package: other Java classes cannot run here"
             ),
         };
-        // It may be a misspelt restriction.
+        // An unknown key may be a misspelt restriction, so it must not be ignored.
         if let Some(key) = settings.keys().find(|key| key.starts_with(&prefix)) {
             bail!("'{key}' is not a setting of that provider: correct or remove it");
         }
@@ -90,28 +94,29 @@ impl Provider {
         match self {
             Provider::Environment(allowed) => {
                 ensure!(path.is_empty(), "a variable has no path: remove '{path}:'");
-                let is_allowed = allowed.as_ref().is_none_or(|it| it.matches(key));
+                let is_allowed = allowed.as_ref().is_none_or(|patterns| patterns.matches(key));
                 ensure!(is_allowed, "{key} does not match the provider's allowlist.pattern");
                 std::env::var(key).map_err(|_| anyhow!("{key} is not set, or is not valid UTF-8"))
             }
             _ if path.is_empty() => bail!("its placeholder needs the form ${{provider:path:key}}"),
             Provider::File(allowed) => {
-                let file = admit(Path::new(path), allowed.as_deref())?;
+                let file = allowed_path(Path::new(path), allowed.as_deref())?;
                 let value = super::read_unresolved(&file)?.remove(key);
                 value.with_context(|| format!("{path} has no key '{key}'"))
             }
             Provider::Directory(allowed) => {
                 ensure!(!key.contains('/'), "'{key}' is not the name of a file in {path}");
-                super::read_text(&admit(&Path::new(path).join(key), allowed.as_deref())?)
+                super::read_text(&allowed_path(&Path::new(path).join(key), allowed.as_deref())?)
             }
         }
     }
 }
 
 /// The file's real path, if that is below an allowed one.
-fn admit(file: &Path, allowed: Option<&[String]>) -> Result<PathBuf> {
+fn allowed_path(file: &Path, allowed: Option<&[String]>) -> Result<PathBuf> {
     let real = file.canonicalize().with_context(|| format!("cannot read {}", file.display()))?;
-    let covers = |path: &String| std::fs::canonicalize(path).is_ok_and(|it| real.starts_with(it));
+    let covers =
+        |path: &String| std::fs::canonicalize(path).is_ok_and(|root| real.starts_with(root));
     let is_allowed = allowed.is_none_or(|paths| paths.iter().any(covers));
     ensure!(is_allowed, "{} is outside of the provider's allowed.paths", file.display());
     Ok(real)

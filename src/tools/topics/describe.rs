@@ -7,7 +7,6 @@ use client::admin::Admin;
 use client::admin::configs::Setting;
 use client::admin::topics::{PartitionDescription, TopicDescription};
 use client::check;
-use client::text::printable;
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
@@ -15,6 +14,7 @@ use protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
+use wording::text::printable;
 
 /// What `--describe` shows.
 #[derive(clap::Args, Debug, Default)]

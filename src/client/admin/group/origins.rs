@@ -4,12 +4,8 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{TopicId, TopicPartition};
-use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use protocol::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
-};
+use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::offset_origin::OffsetOrigin;
 
 use super::Group;
@@ -50,21 +46,9 @@ impl Group {
     }
 
     async fn origins_of_start_offsets(&self) -> Result<Origins> {
-        let all = requested::DescribeShareGroupOffsetsRequestGroup {
-            group_id: self.id.clone(),
-            topics: None,
-        };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![all], include_origins: true };
-        let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
-        let (group, mut origins) = (only(&self.id, response.groups)?, Origins::new());
-        self.check(group.error_code, group.error_message.as_deref())?;
-        for topic in &group.topics {
-            for partition in &topic.partitions {
-                self.check(partition.error_code, partition.error_message.as_deref())?;
-                let id = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                origins.insert(id, OffsetOrigin::decode(&partition.origin));
-            }
+        let mut origins = Origins::new();
+        for (id, partition) in self.describe_start_offsets(true).await? {
+            origins.insert(id, OffsetOrigin::decode(&partition.origin));
         }
         Ok(origins)
     }

@@ -6,6 +6,7 @@ use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestTopic as Topic,
 };
 use protocol::messages::describe_share_group_offsets_request as requested;
+use protocol::messages::describe_share_group_offsets_response as described;
 use protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
@@ -18,25 +19,37 @@ use crate::{Result, only};
 
 impl Group {
     pub(super) async fn start_offsets(&self) -> Result<Commits> {
-        let all = requested::DescribeShareGroupOffsetsRequestGroup {
-            group_id: self.id.clone(),
-            topics: None,
-        };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![all], include_origins: false };
-        let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
-        let (group, mut starts) = (only(&self.id, response.groups)?, Commits::new());
-        self.check(group.error_code, group.error_message.as_deref())?;
-        for topic in &group.topics {
-            for it in &topic.partitions {
-                self.check(it.error_code, it.error_message.as_deref())?;
-                if it.start_offset >= 0 {
-                    let id = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
-                    starts.insert(id, Commit { offset: it.start_offset, leader_epoch: -1 });
-                }
+        let mut starts = Commits::new();
+        for (id, partition) in self.describe_start_offsets(false).await? {
+            if partition.start_offset >= 0 {
+                starts.insert(id, Commit { offset: partition.start_offset, leader_epoch: -1 });
             }
         }
         Ok(starts)
+    }
+
+    /// Describes all partitions of the share group. An error of any partition fails the call.
+    pub(super) async fn describe_start_offsets(
+        &self,
+        include_origins: bool,
+    ) -> Result<Vec<(TopicPartition, described::DescribeShareGroupOffsetsResponsePartition)>> {
+        let group = requested::DescribeShareGroupOffsetsRequestGroup {
+            group_id: self.id.clone(),
+            topics: None,
+        };
+        let request = DescribeShareGroupOffsetsRequest { groups: vec![group], include_origins };
+        let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, group.error_message.as_deref())?;
+        let mut partitions = Vec::new();
+        for topic in group.topics {
+            for partition in topic.partitions {
+                self.check(partition.error_code, partition.error_message.as_deref())?;
+                let id = TopicPartition::new(&topic.topic_name, partition.partition_index);
+                partitions.push((id, partition));
+            }
+        }
+        Ok(partitions)
     }
 
     pub(super) async fn set_start_offsets(&self, starts: &Commits) -> Result<()> {
@@ -50,6 +63,7 @@ impl Group {
         let response: AlterShareGroupOffsetsResponse = self.call(request).await?;
         self.check(response.error_code, response.error_message.as_deref())?;
         let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
-        results.try_for_each(|it| self.check(it.error_code, it.error_message.as_deref()))
+        results
+            .try_for_each(|result| self.check(result.error_code, result.error_message.as_deref()))
     }
 }

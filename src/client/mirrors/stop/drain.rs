@@ -6,19 +6,21 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::ends_discovery;
+use protocol::ids::TopicPartition;
 use protocol::messages::DescribeMirrorDetailsRequest;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::activity::{Activity, GroupActivity, PartitionActivity};
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
 use super::source::{end, ends};
 use crate::Result;
 use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::note::Note;
 use crate::mirrors::outcome::{OperationError, Outcome};
-use crate::mirrors::problems::{places, some_of};
 use crate::mirrors::request::TopicRequest;
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::selection::{Scope, select};
@@ -49,7 +51,7 @@ pub enum DrainProgress {
     /// The mirror forwards writes, so this cluster's clients can stay. Reported once.
     Forwards,
     /// What is still active. Reported every few seconds, and sooner after a change.
-    WaitingFor(Vec<String>),
+    WaitingFor(Vec<Activity>),
 }
 
 /// Returns without failures once the topics may be stopped.
@@ -61,13 +63,15 @@ pub(super) async fn wait(
     options: WaitOptions<DrainProgress>,
 ) -> Result<Outcome> {
     let WaitOptions { timeout, on_progress, cancelled } = options;
-    let mut active = vec!["the source's first response".to_owned()];
+    let mut active = vec![Activity::FirstResponse];
     let draining = async {
         let outcomes = admin.preview_stop(request).await?;
         let included = discovery::included(admin, request.mirror).await;
-        let discovers =
-            included.iter().flatten().any(|it| ends_discovery(&request.topics.patterns, it));
-        let mut failures = discovery::outcome(request, &outcomes, included, "would be").failures;
+        let discovers = included
+            .iter()
+            .flatten()
+            .any(|pattern| ends_discovery(&request.topics.patterns, pattern));
+        let mut failures = discovery::outcome(request, &outcomes, included).failures;
         if !failures.is_empty() {
             failures.push(OperationError::DrainRefused);
         } else if discovers || outcomes.is_empty() || !super::running(&outcomes).is_empty() {
@@ -93,12 +97,14 @@ async fn poll(
     quiet_period: Option<Duration>,
     hold_writes: &watch::Sender<bool>,
     mut on_progress: Box<dyn FnMut(DrainProgress) + Send>,
-    active: &mut Vec<String>,
+    active: &mut Vec<Activity>,
 ) -> Result<Outcome> {
     on_progress(DrainProgress::Began);
     let mut drain = Drain { periods: QuietPeriods::new(quiet_period), ..Drain::default() };
-    let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
-    let (mut copy_offsets, mut forwards_reported) = (false, false);
+    let mut reported = Vec::new();
+    let mut reported_at = Instant::now();
+    let mut copy_offsets = false;
+    let mut forwards_reported = false;
     loop {
         let sent = Instant::now();
         let gap_topics = drain.periods.topics_to_measure();
@@ -119,7 +125,7 @@ async fn poll(
             on_progress(DrainProgress::Forwards);
         }
         if found.is_empty() && copy_offsets && forwards {
-            *active = vec!["the last forwarded writes".to_owned()];
+            *active = vec![Activity::LastForwardedWrites];
             hold_writes.send_replace(true);
             let held_at = Instant::now();
             found = Box::pin(settle(admin, request, &mut drain)).await;
@@ -130,19 +136,18 @@ async fn poll(
             }
         }
         if found.is_empty() && copy_offsets {
-            let waited = format!("The drain has waited for {}.", drain.periods.describe());
-            let held = forwards.then(|| "Forwarded writes were held for the stop.".to_owned());
-            let notes = [waited].into_iter().chain(held).chain(drain.periods.warning()).collect();
+            let notes = drain.notes(forwards);
             return Ok(Outcome { notes, ..Outcome::default() });
         }
         if found.is_empty() {
             copy_offsets = true;
-            *active = vec!["the last copy of the groups' offsets".to_owned()];
+            *active = vec![Activity::LastOffsetCopy];
             continue;
         }
         // An incomplete copy is repeated. Its errors are not necessarily the source's.
         copy_offsets &= !status.errors.is_empty();
-        *active = if copy_offsets { status.errors.clone() } else { found };
+        let copy_errors = status.errors.iter().cloned().map(Activity::StepFailed);
+        *active = if copy_offsets { copy_errors.collect() } else { found };
         let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
         if reported_at.elapsed() >= period {
             on_progress(DrainProgress::WaitingFor(active.clone()));
@@ -159,14 +164,14 @@ async fn settle(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     drain: &mut Drain,
-) -> Vec<String> {
+) -> Vec<Activity> {
     let began = Instant::now();
     loop {
         tokio::time::sleep(HOLD_PAUSE).await;
         let sent = Instant::now();
         let (status, rows) = match sample(admin, request, Vec::new(), false).await {
             Ok(sample) => sample,
-            Err(error) => return vec![format!("{error:#}")],
+            Err(error) => return vec![Activity::StepFailed(error.to_string())],
         };
         let active = drain.update(&status, &rows, sent, Instant::now());
         if !active.is_empty() {
@@ -182,8 +187,9 @@ async fn settle(
 /// Waiting would not help: the source stays like this until its operator repairs it.
 fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<OperationError> {
     let stopped = stopped_topics(rows);
-    let below = status.partitions.iter().filter(|it| {
-        it.is_min_isr_denied || it.is_below_min_isr && !stopped.contains(it.topic_name.as_str())
+    let below = status.partitions.iter().filter(|partition| {
+        partition.is_min_isr_denied
+            || partition.is_below_min_isr && !stopped.contains(partition.topic_name.as_str())
     });
     let below: Vec<SourcePartitionStatus> = below.cloned().collect();
     (!below.is_empty()).then_some(OperationError::BelowMinIsr(below))
@@ -237,9 +243,9 @@ impl Drain {
         rows: &[PartitionRow],
         sent: Instant,
         received: Instant,
-    ) -> Vec<String> {
+    ) -> Vec<Activity> {
         if !status.errors.is_empty() {
-            return status.errors.iter().map(|error| format!("the source: {error}")).collect();
+            return status.errors.iter().cloned().map(Activity::SourceError).collect();
         }
         let first_at = self.note_changes(status, received);
         let stopped = stopped_topics(rows);
@@ -257,37 +263,51 @@ impl Drain {
             }
         };
         let mut active = active_partitions(status, rows, |there, here| match &here.forwarding {
-            Some(_) if is_written(here) => Some("that are written to directly"),
-            Some(it) if is_within(it.observed_ms, period(here)) => Some("with a new leader here"),
+            Some(_) if is_written(here) => Some(PartitionActivity::WrittenDirectly),
+            Some(forwarding) if is_within(forwarding.observed_ms, period(here)) => {
+                Some(PartitionActivity::NewLeader)
+            }
             Some(_) => forwarding_activity(there, here),
-            None if is_written(here) => Some("that are written to"),
+            None if is_written(here) => Some(PartitionActivity::Written),
             // The last copy of offsets lets it catch up, and waits for that.
             None if here.is_offset_topic => source_activity(there),
             None => copy_activity(there, here),
         });
         let writers = running().flat_map(|row| direct_writers(row, period(row)));
         let writers = BTreeSet::from_iter(writers);
-        let (joined, others): (Vec<&str>, Vec<&str>) =
-            self.used.keys().map(String::as_str).partition(|name| {
-                status.groups.iter().any(|group| group.has_members && group.group_id == *name)
-            });
+        active.extend((!writers.is_empty()).then_some(Activity::DirectProducers(writers)));
+        active.extend(self.used_groups(status));
         let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
-        let new: Vec<&str> = new.map(|topic| topic.topic_name.as_str()).collect();
-        for (what, names) in [
-            ("producers that write to the source", writers.iter().map(String::as_str).collect()),
-            ("groups with members", joined),
-            ("groups that have just committed or left", others),
-            ("new topics that the next sync will start", new),
-        ] {
-            active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
-        }
-        active.extend(super::groups::explain(&status.groups));
+        let new = Vec::from_iter(new.map(|topic| topic.topic_name.clone()));
+        active.extend((!new.is_empty()).then_some(Activity::NewTopics(new)));
+        active.extend(super::groups::special_cases(&status.groups));
         let longest = running().map(period).max();
         if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
         {
-            active.push(periods.describe());
+            active.push(Activity::QuietPeriod(periods.longest()));
         }
         active
+    }
+
+    /// The groups that have members, and those that were in use within the quiet period.
+    fn used_groups(&self, status: &SourceStatus) -> impl Iterator<Item = Activity> {
+        let (joined, others): (Vec<String>, Vec<String>) =
+            self.used.keys().cloned().partition(|name| {
+                status.groups.iter().any(|group| group.has_members && group.group_id == *name)
+            });
+        [(GroupActivity::Members, joined), (GroupActivity::RecentlyUsed, others)]
+            .into_iter()
+            .filter(|(_, names)| !names.is_empty())
+            .map(|(why, names)| Activity::Groups(why, names))
+    }
+
+    /// The notes of a drain that has succeeded.
+    fn notes(&self, has_held_writes: bool) -> Vec<Note> {
+        let mut notes = vec![Note::DrainWaited(self.periods.longest())];
+        notes.extend(has_held_writes.then_some(Note::ForwardedWritesHeld));
+        let rare = self.periods.rarely_written();
+        notes.extend((!rare.is_empty()).then_some(Note::RareWrites(rare)));
+        notes
     }
 
     /// Compares a response with the previous one. Returns when the first arrived.
@@ -299,7 +319,8 @@ impl Drain {
                 self.written.insert((key.0.to_owned(), key.1), now);
             }
         }
-        let before: BTreeMap<_, _> = last.groups.iter().map(|it| (&it.group_id, it)).collect();
+        let before: BTreeMap<_, _> =
+            last.groups.iter().map(|group| (&group.group_id, group)).collect();
         for group in &status.groups {
             if group.has_members || before.get(&group.group_id) != Some(&group) {
                 self.used.insert(group.group_id.clone(), now);
@@ -315,20 +336,17 @@ fn is_within(age_ms: i64, period: Duration) -> bool {
 }
 
 /// The producers that have bypassed a forwarding partition within `period`.
-fn direct_writers(row: &PartitionRow, period: Duration) -> impl Iterator<Item = String> {
-    let writers = row.forwarding.iter().flat_map(|it| &it.direct_producers);
-    writers.filter(move |it| is_within(it.age_ms, period)).map(|it| match it.producer_id {
-        ..0 => "some without an id".to_owned(),
-        id => format!("id {id}"),
-    })
+fn direct_writers(row: &PartitionRow, period: Duration) -> impl Iterator<Item = i64> {
+    let writers = row.forwarding.iter().flat_map(|forwarding| &forwarding.direct_producers);
+    writers.filter(move |writer| is_within(writer.age_ms, period)).map(|writer| writer.producer_id)
 }
 
 /// `judge` says why a partition is active that is MIRRORING, and whose end the source reported.
 fn active_partitions(
     status: &SourceStatus,
     rows: &[PartitionRow],
-    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<&'static str>,
-) -> Vec<String> {
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
+) -> Vec<Activity> {
     let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
     for there in &status.partitions {
         pairs.entry((&there.topic_name, there.partition_index)).or_default().0 = Some(there);
@@ -337,46 +355,48 @@ fn active_partitions(
         pairs.entry((&here.topic, here.partition)).or_default().1 = Some(here);
     }
     let stopped = stopped_topics(rows);
-    let mut active: BTreeMap<String, Vec<(&str, i32)>> = BTreeMap::new();
+    let mut active: BTreeMap<PartitionActivity, Vec<TopicPartition>> = BTreeMap::new();
     for (&(topic, partition), &(there, here)) in &pairs {
         let why = activity(there, here, &judge);
         if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
-            active.entry(why).or_default().push((topic, partition));
+            active.entry(why).or_default().push(TopicPartition::new(topic, partition));
         }
     }
-    active.into_iter().map(|(why, all)| format!("partitions {why}: {}", places(all))).collect()
+    active.into_iter().map(|(why, all)| Activity::Partitions(why, all)).collect()
 }
 
 fn activity(
     there: Option<&SourcePartitionStatus>,
     here: Option<&PartitionRow>,
-    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<&'static str>,
-) -> Option<String> {
-    let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
+) -> Option<PartitionActivity> {
+    let Some(here) = here else { return Some(PartitionActivity::OnlyAtSource) };
     if !here.is(MirroringState::Mirroring) {
-        let reason = here.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
-        return Some(format!("that are {} instead of MIRRORING{reason}", here.state));
+        return Some(PartitionActivity::NotMirroring {
+            state: here.state.clone(),
+            reason: here.reason.clone(),
+        });
     }
-    let why = match there.filter(|there| there.high_watermark >= 0) {
-        None => "whose end the source did not report",
-        Some(there) => judge(there, here)?,
-    };
-    Some(why.to_owned())
+    match there.filter(|there| there.high_watermark >= 0) {
+        None => Some(PartitionActivity::SourceEndUnknown),
+        Some(there) => judge(there, here),
+    }
 }
 
 /// Why the copy of a partition that no longer grows is not complete.
-fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&'static str> {
+fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {
     source_activity(there)
-        .or((here.high_watermark != there.high_watermark).then_some("that have not caught up"))
+        .or((here.high_watermark != there.high_watermark).then_some(PartitionActivity::Behind))
 }
 
 /// Why a partition that no longer grows is not final at the source.
-fn source_activity(there: &SourcePartitionStatus) -> Option<&'static str> {
+fn source_activity(there: &SourcePartitionStatus) -> Option<PartitionActivity> {
     // A follower that has died stays in the ISR for a while.
     if there.high_watermark < end(there) {
-        Some("whose followers at the source are behind")
+        Some(PartitionActivity::SourceFollowersBehind)
     } else {
-        (there.last_stable_offset < there.high_watermark).then_some("with open transactions")
+        (there.last_stable_offset < there.high_watermark)
+            .then_some(PartitionActivity::OpenTransaction)
     }
 }
 
@@ -385,167 +405,21 @@ fn source_activity(there: &SourcePartitionStatus) -> Option<&'static str> {
 fn forwarding_activity(
     there: &SourcePartitionStatus,
     here: &PartitionRow,
-) -> Option<&'static str> {
+) -> Option<PartitionActivity> {
     if there.last_stable_offset < here.high_watermark {
-        return Some("with open transactions");
+        return Some(PartitionActivity::OpenTransaction);
     }
-    (!(0..=HOLD_LAG_MAX_MS).contains(&here.lag_ms)).then_some("that have not caught up")
+    (!(0..=HOLD_LAG_MAX_MS).contains(&here.lag_ms)).then_some(PartitionActivity::Behind)
 }
 
-fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&'static str> {
+fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {
     match &here.forwarding {
-        Some(it) if !it.is_held || it.pending_writes > 0 => Some("that still forward writes"),
+        Some(forwarding) if !forwarding.is_held || forwarding.pending_writes > 0 => {
+            Some(PartitionActivity::StillForwarding)
+        }
         Some(_) | None => copy_activity(there, here),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::mirrors::rows::row;
-    use protocol::messages::check_mirror_source_response::{SourceGroupStatus, UnmirroredTopic};
-    use protocol::messages::describe_mirror_details_response::{DirectProducer, ForwardingStatus};
-
-    use super::*;
-
-    type Change = fn(&mut SourceStatus, &mut PartitionRow);
-
-    /// What is active 0.5, 1.4 and 1.5 s after an idle first response, with a change after that.
-    fn active_after(change: Change) -> [String; 3] {
-        let partitions = vec![SourcePartitionStatus {
-            topic_name: "a".to_owned(),
-            partition_index: 0,
-            high_watermark: 100,
-            last_stable_offset: 100,
-            ..SourcePartitionStatus::default()
-        }];
-        let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
-        let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };
-        let (mut drain, start) = (Drain::default(), Instant::now());
-        let mut rows = [PartitionRow { write_gap_ms: 0, ..row("a", 0, 0) }];
-        drain.update(&status, &rows, start, start);
-        change(&mut status, &mut rows[0]);
-        let times = [500, 1_400, 1_500].map(|millis| start + Duration::from_millis(millis));
-        times.map(|at| drain.update(&status, &rows, at, at).join("; "))
-    }
-
-    #[test]
-    fn writes_and_commits_restart_the_quiet_period() {
-        assert_eq!(active_after(|_, _| {}), ["a quiet period of 1s", "", ""]);
-        let written = active_after(|status, here| {
-            let there = &mut status.partitions[0];
-            (there.high_watermark, there.last_stable_offset, here.high_watermark) =
-                (101, 101, 101);
-        });
-        assert_eq!(
-            written[1..],
-            ["partitions that are written to: a 0; a quiet period of 1s", ""]
-        );
-        let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
-        assert_eq!(committed[1..], ["groups that have just committed or left: g", ""]);
-    }
-
-    /// Lets the source run ahead by a forwarded record.
-    fn forward<'a>(
-        status: &mut SourceStatus,
-        here: &'a mut PartitionRow,
-    ) -> &'a mut ForwardingStatus {
-        status.partitions[0].high_watermark = 101;
-        let (forwarded_records, observed_ms) = (1, 60_000);
-        here.forwarding.insert(ForwardingStatus {
-            forwarded_records,
-            observed_ms,
-            ..Default::default()
-        })
-    }
-
-    #[test]
-    fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
-        assert_eq!(active_after(|it, here| forward(it, here).pending_writes = 1)[1], "");
-        let direct: Change = |it, here| {
-            let seen = forward(it, here);
-            seen.direct_gap_ms = 3_000;
-            seen.direct_producers = [(7, 5_999), (8, 6_000)]
-                .map(|(producer_id, age_ms)| DirectProducer { producer_id, records: 1, age_ms })
-                .into();
-        };
-        let cases: [(Change, &str); 3] = [
-            (direct, "directly: a 0; producers that write to the source: id 7; a quiet"),
-            (|it, here| forward(it, here).observed_ms = 10, "with a new leader here: a 0"),
-            (|it, here| here.lag_ms = forward(it, here).observed_ms, "not caught up: a 0"),
-        ];
-        for (change, expected) in cases {
-            let [.., active] = active_after(change);
-            assert!(active.contains(expected), "{expected}: {active}");
-        }
-    }
-
-    #[test]
-    fn held_partition_settles_only_without_pending_writes_and_at_the_sources_end() {
-        let is_settled = |(is_held, pending_writes, end)| {
-            let forwarding =
-                Some(ForwardingStatus { is_held, pending_writes, ..Default::default() });
-            let there = SourcePartitionStatus {
-                high_watermark: end,
-                last_stable_offset: end,
-                ..Default::default()
-            };
-            held_activity(&there, &PartitionRow { forwarding, ..row("a", 0, 0) }).is_none()
-        };
-        let cases = [(true, 0, 100), (false, 0, 100), (true, 1, 100), (true, 0, 101)];
-        assert_eq!(cases.map(is_settled), [true, false, false, false]);
-    }
-
-    #[test]
-    fn drain_fails_at_once_only_if_the_unknown_minimum_isr_is_denied() {
-        let refusal = |is_min_isr_denied| {
-            let partitions = vec![SourcePartitionStatus {
-                topic_name: "a".to_owned(),
-                is_min_isr_unknown: true,
-                is_min_isr_denied,
-                ..SourcePartitionStatus::default()
-            }];
-            refuse_below_min_isr(&SourceStatus { partitions, ..SourceStatus::default() }, &[])
-        };
-        let text = refusal(true).unwrap().lines("m").concat();
-        assert!(text.contains("drain a 0: ") && text.contains("lacks DESCRIBE_CONFIGS"), "{text}");
-        assert!(refusal(false).is_none());
-    }
-
-    #[test]
-    fn anything_active_or_unknown_outlasts_the_quiet_period() {
-        let cases: [(Change, &str); 15] = [
-            (|it, _| it.groups[0].has_pending_offsets = true, "end of a transaction: g"),
-            (|it, _| it.groups[0].is_connect = true, "workers of Kafka Connect"),
-            (|it, _| it.partitions[0].log_end_offset = 101, "at the source are behind: a 0"),
-            (|_, here| here.write_gap_ms = 3_000, "a quiet period of 6s, because"),
-            (
-                |it, _| (it.groups[0].has_members, it.groups[0].offset_sum) = (true, -1),
-                "without offsets in these topics: g.",
-            ),
-            (
-                |_, here| (here.state, here.reason) = ("FAILED".into(), Some("deleted".into())),
-                "FAILED instead of MIRRORING (deleted): a 0",
-            ),
-            (|it, _| it.errors.push("down".to_owned()), "the source: down"),
-            (|it, _| it.partitions.clear(), "did not report: a 0"),
-            (|it, _| it.partitions[0].high_watermark = -1, "did not report: a 0"),
-            (|it, _| it.partitions[0].last_stable_offset = 7, "open transactions: a 0"),
-            (|it, _| it.partitions[0].partition_index = 1, "next sync will add: a 1"),
-            (|it, _| it.groups[0].has_members = true, "groups with members: g"),
-            (|_, here| here.high_watermark = 99, "not caught up: a 0"),
-            (|_, here| here.state = "PAUSED".to_owned(), "PAUSED instead of MIRRORING: a 0"),
-            (
-                |it, _| {
-                    let new =
-                        UnmirroredTopic { topic_name: "b".to_owned(), awaits_discovery: true };
-                    it.unmirrored_topics.push(new);
-                },
-                "next sync will start: b",
-            ),
-        ];
-        for (change, expected) in cases {
-            let [.., active] = active_after(change);
-            assert!(active.contains(expected), "{expected}: {active}");
-        }
-    }
-}
+mod tests;

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::ids::TopicPartition;
+
 use super::QUIET_PERIOD_MIN;
-use crate::mirrors::problems::places;
+use super::activity::QuietPeriod;
 use crate::mirrors::rows::PartitionRow;
 
 const QUIET_PERIOD_MAX: Duration = Duration::from_secs(60);
@@ -47,15 +49,17 @@ impl QuietPeriods {
     pub fn update<'a>(&mut self, rows: impl Iterator<Item = &'a PartitionRow>) {
         let mut earlier = std::mem::take(&mut self.partitions);
         for row in rows.filter(|_| self.chosen.is_none()) {
-            let (key, end) = ((row.topic.clone(), row.partition), Some(row.high_watermark));
+            let key = (row.topic.clone(), row.partition);
+            let end = Some(row.high_watermark);
             let mut gap = earlier.remove(&key).unwrap_or_default();
             // In the log, forwarded writes would hide the gaps of direct ones.
-            let forwarding = row.forwarding.as_ref().filter(|it| it.forwarded_records > 0);
-            let gap_ms = forwarding.map_or(row.write_gap_ms, |it| it.direct_gap_ms);
+            let forwarding = row.forwarding.as_ref().filter(|status| status.forwarded_records > 0);
+            let gap_ms = forwarding.map_or(row.write_gap_ms, |status| status.direct_gap_ms);
             if let Ok(millis) = u64::try_from(gap_ms) {
                 (gap.length, gap.measured_at) = (Some(Duration::from_millis(millis)), end);
             }
-            gap.is_due = gap.measured_at != end && gap.last_end.is_none_or(|it| Some(it) == end);
+            gap.is_due =
+                gap.measured_at != end && gap.last_end.is_none_or(|last| Some(last) == end);
             gap.last_end = end;
             self.partitions.insert(key, gap);
         }
@@ -79,32 +83,22 @@ impl QuietPeriods {
         self.chosen.or_else(|| current?.period()).unwrap_or(QUIET_PERIOD_MAX)
     }
 
-    /// Names the longest period that is known, and the reason for it.
-    pub fn describe(&self) -> String {
+    /// The longest period that is known, and the partitions that need it.
+    pub fn longest(&self) -> QuietPeriod {
         let longest = self.partitions.values().filter_map(Gap::period).max();
-        let period = longest.unwrap_or(self.shortest());
-        let text = format!("a quiet period of {}", humantime::format_duration(period));
-        if period <= self.shortest() {
-            return text;
-        }
-        let slowest = self.places(|gap| gap.period() == longest);
-        format!("{text}, because of the gaps between the latest writes to {slowest}")
+        let length = longest.unwrap_or(self.shortest());
+        let slowest = self.select(|gap| length > self.shortest() && gap.period() == longest);
+        QuietPeriod { length, slowest }
     }
 
-    /// A warning about partitions whose producers may be slower than the longest period.
-    pub fn warning(&self) -> Option<String> {
-        let rare = self.places(|gap| gap.length.is_some_and(|it| it >= QUIET_PERIOD_MAX));
-        (!rare.is_empty()).then(|| {
-            format!(
-                "Warning: writes to {rare} were further apart than the drain has waited. Make \
-                 sure that their producers have left the source."
-            )
-        })
+    /// The partitions whose producers may be slower than the longest period.
+    pub fn rarely_written(&self) -> Vec<TopicPartition> {
+        self.select(|gap| gap.length.is_some_and(|length| length >= QUIET_PERIOD_MAX))
     }
 
-    fn places(&self, selects: impl Fn(&Gap) -> bool) -> String {
-        let selected = self.partitions.iter().filter(|(_, gap)| selects(gap));
-        places(selected.map(|((topic, partition), _)| (topic.as_str(), *partition)))
+    fn select(&self, is_selected: impl Fn(&Gap) -> bool) -> Vec<TopicPartition> {
+        let selected = self.partitions.iter().filter(|(_, gap)| is_selected(gap));
+        selected.map(|((topic, partition), _)| TopicPartition::new(topic, *partition)).collect()
     }
 }
 
@@ -123,10 +117,11 @@ mod tests {
     fn period_is_twice_the_gap_between_a_second_and_a_minute() {
         let mut periods = QuietPeriods::new(None);
         let seconds = [0, 2_900, 45_000].map(|gap| sample(&mut periods, 1, gap));
-        assert_eq!((seconds, periods.warning()), ([1, 6, 60], None));
-        assert!(periods.describe().starts_with("a quiet period of 1m, because"));
+        assert_eq!((seconds, periods.rarely_written()), ([1, 6, 60], Vec::new()));
+        let slowest = vec![TopicPartition::new("a", 0)];
+        assert_eq!(periods.longest(), QuietPeriod { length: Duration::from_secs(60), slowest });
         assert_eq!(sample(&mut periods, 1, i64::MAX), 60);
-        assert!(periods.warning().unwrap().contains("writes to a 0 were further apart"));
+        assert_eq!(periods.rarely_written(), [TopicPartition::new("a", 0)]);
     }
 
     #[test]
@@ -143,6 +138,9 @@ mod tests {
     fn chosen_period_needs_no_measurement() {
         let mut periods = QuietPeriods::new(Some(Duration::from_secs(2)));
         assert_eq!((sample(&mut periods, 1, -1), periods.topics_to_measure().len()), (2, 0));
-        assert_eq!(periods.describe(), "a quiet period of 2s");
+        assert_eq!(
+            periods.longest(),
+            QuietPeriod { length: Duration::from_secs(2), slowest: Vec::new() }
+        );
     }
 }

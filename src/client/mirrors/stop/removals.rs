@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::count::Count;
-use crate::mirrors::problems::some_of;
 use crate::mirrors::rows::PartitionRow;
 
 /// Longer than a broker waits for the leaders, which it queries twice.
@@ -23,7 +22,16 @@ pub struct Removals {
     partitions: BTreeMap<String, BTreeMap<i32, PartitionRemoval>>,
     /// By producer id.
     torn: BTreeMap<i64, Vec<TornTransaction>>,
-    errors: Vec<String>,
+    /// Why some figures are missing.
+    pub errors: Vec<String>,
+}
+
+/// A producer's transaction that is committed in some partitions and aborted in others.
+pub struct TornSummary<'a> {
+    pub producer_id: i64,
+    pub is_certain: bool,
+    pub committed_in: Vec<&'a str>,
+    pub aborted_in: Vec<&'a str>,
 }
 
 impl From<StopRemovals> for Removals {
@@ -59,8 +67,12 @@ impl Removals {
                 Ok(Err(error)) => failed(format!("{error:#}")),
                 Err(_) => failed("the cluster does not answer".to_owned()),
             };
-        for it in found.partitions.iter_mut().filter(|it| !running.contains(&*it.topic_name)) {
-            it.records_expired = -1;
+        for partition in found
+            .partitions
+            .iter_mut()
+            .filter(|partition| !running.contains(&*partition.topic_name))
+        {
+            partition.records_expired = -1;
         }
         found.into()
     }
@@ -71,7 +83,10 @@ impl Removals {
 
     /// The producers whose transactions are known to be open at the end of a partition's copy.
     pub fn producers(&self, row: &PartitionRow) -> impl Iterator<Item = i64> {
-        self.of(row).into_iter().flat_map(|it| &it.aborted_transactions).map(|it| it.producer_id)
+        self.of(row)
+            .into_iter()
+            .flat_map(|removal| &removal.aborted_transactions)
+            .map(|transaction| transaction.producer_id)
     }
 
     /// The records of those transactions. The stop has stored the producers `recorded`; retention
@@ -80,58 +95,43 @@ impl Removals {
         let Some(found) = self.of(row) else { return Count::AtLeast(0) };
         let transactions = &found.aborted_transactions;
         let counted: BTreeSet<i64> = self.producers(row).collect();
-        let is_exact = transactions.iter().all(|it| !it.is_minimum)
+        let is_exact = transactions.iter().all(|transaction| !transaction.is_minimum)
             && recorded.iter().all(|id| counted.contains(id));
-        Count::new(transactions.iter().map(|it| it.records).sum(), is_exact)
+        Count::new(transactions.iter().map(|transaction| transaction.records).sum(), is_exact)
     }
 
     /// The offsets that retention deletes once it applies.
     pub fn expired(&self, row: &PartitionRow) -> Count {
-        let count = |it: &PartitionRemoval| Count::new(it.records_expired, !it.is_expired_minimum);
+        let count = |removal: &PartitionRemoval| {
+            Count::new(removal.records_expired, !removal.is_expired_minimum)
+        };
         self.of(row).map_or(Count::Unknown, count)
     }
 
-    /// A line for each producer with a torn transaction, and one if a count has failed.
-    pub fn warnings(&self) -> Vec<String> {
-        let torn = self.torn.iter().map(|(producer, commits)| {
-            let (is_certain, committed, aborted) = summary(commits);
-            let is = if is_certain { "is" } else { "may be" };
-            format!(
-                "a transaction of producer id {producer} {is} torn by the stop: committed in {}, \
-                 and aborted in {}. If its application repeats it, the committed part is there \
-                 twice; if not, the aborted part is missing.",
-                some_of(&committed),
-                some_of(&aborted)
-            )
-        });
-        let error = self.errors.first().map(|error| {
-            format!(
-                "aborted records, torn transactions and what retention deletes may be missing \
-                 from this summary: {error}"
-            )
-        });
-        torn.chain(error).collect()
+    /// The transactions that the stop tears apart, one for each producer.
+    pub fn torn(&self) -> impl Iterator<Item = TornSummary<'_>> {
+        self.torn.iter().map(|(producer_id, commits)| {
+            let committed = commits.iter().map(|commit| commit.committed_in.as_str());
+            let aborted = commits.iter().flat_map(|commit| &commit.aborted_in).map(String::as_str);
+            TornSummary {
+                producer_id: *producer_id,
+                is_certain: commits.iter().any(|commit| commit.is_certain),
+                committed_in: Vec::from_iter(BTreeSet::from_iter(committed)),
+                aborted_in: Vec::from_iter(BTreeSet::from_iter(aborted)),
+            }
+        })
     }
 
     /// The torn transactions for scripts.
     pub fn torn_json(&self) -> Value {
-        let torn = self.torn.iter().map(|(producer, commits)| {
-            let (is_certain, committed, aborted) = summary(commits);
+        let torn = self.torn().map(|torn| {
             json!({
-                "producerId": producer,
-                "certain": is_certain,
-                "committedIn": committed,
-                "abortedIn": aborted,
+                "producerId": torn.producer_id,
+                "certain": torn.is_certain,
+                "committedIn": torn.committed_in,
+                "abortedIn": torn.aborted_in,
             })
         });
         torn.collect()
     }
-}
-
-/// Whether a producer's transaction is certainly torn, where it is committed and where aborted.
-fn summary(commits: &[TornTransaction]) -> (bool, Vec<&str>, Vec<&str>) {
-    let committed: BTreeSet<&str> = commits.iter().map(|it| it.committed_in.as_str()).collect();
-    let aborted = commits.iter().flat_map(|it| &it.aborted_in).map(String::as_str);
-    let aborted: BTreeSet<&str> = aborted.collect();
-    (commits.iter().any(|it| it.is_certain), Vec::from_iter(committed), Vec::from_iter(aborted))
 }

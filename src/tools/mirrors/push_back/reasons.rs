@@ -1,12 +1,12 @@
 //! Says why a push-back fails, is refused or waits, and which option of `kafka-mirrors` helps.
 
-use client::mirrors::problems::some_of;
 use client::mirrors::push_back::{
     Activity, BlockedGroups, Error, Obstacle, OffsetConflict, Refusal, Right, SelectionError,
     Shift, StayingTopics,
 };
 use client::text::plural;
 use protocol::ids::TopicPartition;
+use wording::text::some_of;
 
 use super::command::Command;
 use crate::mirrors::source::other_cluster_text;
@@ -43,7 +43,9 @@ pub fn error_text(error: &Error, command: &Command) -> String {
 
 fn selection_text(error: &SelectionError, mirror: &str) -> String {
     match error {
-        SelectionError::Pattern(failure) => failure.lines(mirror).join(" "),
+        SelectionError::Pattern(failure) => {
+            wording::outcome::error_lines(failure, mirror).join(" ")
+        }
         SelectionError::NotInMirror { topic } => {
             format!("Topic {topic} is not in mirror {mirror}.")
         }
@@ -163,5 +165,5 @@ pub fn shift_reason(shift: Shift) -> &'static str {
 /// The first few items, and the number of the others.
 pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let names = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
-    some_of(&Vec::from_iter(names.iter().map(String::as_str)))
+    some_of(&names)
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use client::mirrors::push_back::{self, Activity, Event, Stage};
-use client::text::printable;
+use wording::text::printable;
 
 use super::reasons::{activity_text, open_transaction};
 use crate::layout::fit;

@@ -93,8 +93,9 @@ pub fn count(records: i64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use client::mirrors::rows::row;
+
     use super::*;
-    use crate::mirrors::render::row;
 
     fn at(source_offset: i64, destination_offset: i64) -> PartitionRow {
         PartitionRow { source_offset, destination_offset, ..row("t", 0, 0) }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use client::mirrors::admin::Description;
 use client::mirrors::count::Count;
 use client::mirrors::rows::PartitionRow;
-use client::mirrors::{problems, syncs};
 use client::text::plural;
+use wording::{problems, syncs};
 
 use super::rates::{Rate, Rates, count};
 use crate::layout::{columns, paragraph};
@@ -52,7 +52,7 @@ pub fn text(
     size: Option<Size>,
 ) -> String {
     let width = size.map(|size| size.columns);
-    let states = client::mirrors::check::lines(&description.protection());
+    let states = wording::check::lines(&description.protection());
     let problems = problem.into_iter().chain(states).chain(problems::all(description));
     let notes: String = problems
         .chain(syncs::lines(&description.syncs))
@@ -198,10 +198,10 @@ fn duration(seconds: Option<f64>) -> String {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use client::mirrors::rows::row;
     use client::mirrors::syncs::SyncRow;
 
     use super::*;
-    use crate::mirrors::render::row;
 
     fn mirrors(topics: i32, partitions: i32) -> (Description, Rates) {
         let rows = |copied: i64| -> Vec<PartitionRow> {

@@ -1,6 +1,6 @@
-//! Tables with the column widths of Kafka's tool, built column by column.
+//! Plain tables as Kafka's tools print them, built column by column.
 
-use client::text::printable;
+use crate::text::printable;
 
 /// Stands for a value that is not known.
 pub const MISSING: &str = "-";
@@ -52,6 +52,21 @@ impl<'a, R> Table<'a, R> {
     pub fn render(self) -> String {
         self.lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
     }
+}
+
+/// Aligns a header and its rows to the left, with one space between columns.
+pub fn aligned<const N: usize>(lines: &[[String; N]]) -> String {
+    let Some((header, rows)) = lines.split_first() else { return String::new() };
+    let mut table = Table::new(rows);
+    for (column, title) in header.iter().enumerate() {
+        table = table.column(title, 0, |row| &row[column]);
+    }
+    table.render()
+}
+
+/// The length of each column's longest cell.
+pub fn widths<const N: usize>(lines: &[[String; N]]) -> [usize; N] {
+    std::array::from_fn(|at| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0))
 }
 
 /// A cell for a value that may be unknown.

@@ -3,21 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::mirrors::admin::{Description, MirrorProblems, STATE_TOPIC};
+use client::mirrors::rows::PartitionRow;
+use client::text::plural;
 use mirror::MirroringState;
 use mirror::push_back::PushPhase;
 use mirror::readiness::of_direct_writers;
 
-use super::admin::Description;
-use super::rows::PartitionRow;
-use super::timestamp::utc;
-use super::{gaps, min_isr, syncs};
-use crate::text::plural;
+use crate::text::{places_of, some_of};
+use crate::timestamp::utc;
+use crate::{gaps, min_isr, syncs};
 
-/// Topics named per line; the rest are counted.
-const TOPICS_MAX: usize = 5;
-
-/// Problems of whole mirrors, by mirror name.
-pub type MirrorProblems = BTreeMap<String, Vec<String>>;
+/// With fewer replicas than this, the mirrors' state is worth a warning.
+const STATE_REPLICAS_MIN: usize = 3;
 
 /// One sentence per problem of the mirrors, their syncs and their partitions.
 pub fn all(description: &Description) -> Vec<String> {
@@ -26,7 +24,8 @@ pub fn all(description: &Description) -> Vec<String> {
         problems.entry(mirror.clone()).or_default().extend(syncs::problems(syncs));
     }
     for (mirror, port) in &description.ports {
-        let of_port = port.problems.iter().map(|it| format!("the bootstrap port on {it}"));
+        let of_port =
+            port.problems.iter().map(|problem| format!("the bootstrap port on {problem}"));
         problems.entry(mirror.clone()).or_default().extend(of_port);
     }
     let mut lines = lines(&description.rows, &problems);
@@ -42,7 +41,8 @@ pub fn all(description: &Description) -> Vec<String> {
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
         if !stale.is_empty() {
-            let (places, when) = (places_of(&stale), last_heard(&stale));
+            let places = places_of(&stale);
+            let when = last_heard(&stale);
             lines.push(format!("Mirror {mirror}, {places}: the source was last heard {when}"));
         }
     }
@@ -63,7 +63,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     }
     let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
-        if let Some(problem) = row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
+        if let Some(problem) = row.forwarding.as_ref().and_then(|status| status.problem.as_ref()) {
             affected.entry((row.mirror.as_str(), problem.clone())).or_default().push(row);
         }
         let text = match &row.reason {
@@ -148,35 +148,6 @@ fn retry(row: &PartitionRow) -> &'static str {
     }
 }
 
-/// `orders 0-5, payments 0,2`; empty without partitions.
-pub fn places<'a>(partitions: impl IntoIterator<Item = (&'a str, i32)>) -> String {
-    let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().insert(partition);
-    }
-    let named = topics.iter().take(TOPICS_MAX);
-    let named = named.map(|(topic, partitions)| format!("{topic} {}", ranges(partitions)));
-    let mut text = named.collect::<Vec<_>>().join(", ");
-    if topics.len() > TOPICS_MAX {
-        text.push_str(&format!(" and {} more topics", topics.len() - TOPICS_MAX));
-    }
-    text
-}
-
-fn ranges(partitions: &BTreeSet<i32>) -> String {
-    let mut ranges: Vec<(i32, i32)> = Vec::new();
-    for partition in partitions {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *partition => *last = *partition,
-            _ => ranges.push((*partition, *partition)),
-        }
-    }
-    let range = |(first, last): &(i32, i32)| {
-        if first == last { first.to_string() } else { format!("{first}-{last}") }
-    };
-    ranges.iter().map(range).collect::<Vec<_>>().join(",")
-}
-
 /// A warning for each problem of a STOPPED topic, such as too few replicas for acks=all. Unlike
 /// [`lines`], it names every topic.
 pub fn of_stopped(rows: &[PartitionRow]) -> Vec<String> {
@@ -206,19 +177,6 @@ pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
     affected.into_iter().map(line).collect()
 }
 
-/// The first few names, and the number of the others.
-pub fn some_of(names: &[&str]) -> String {
-    match names.split_at_checked(TOPICS_MAX) {
-        None | Some((_, [])) => names.join(", "),
-        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
-    }
-}
-
-/// Like [`places`], for rows.
-pub fn places_of(rows: &[&PartitionRow]) -> String {
-    places(rows.iter().map(|row| (row.topic.as_str(), row.partition)))
-}
-
 /// Completes "the source was last heard". Brokers forget that time when they restart.
 pub fn last_heard(rows: &[&PartitionRow]) -> String {
     let times = || rows.iter().map(|row| row.source_heard_ms);
@@ -230,10 +188,29 @@ pub fn last_heard(rows: &[&PartitionRow]) -> String {
     }
 }
 
+/// A warning, if the mirrors' state has too few replicas.
+pub fn state_topic_warning(replicas: Option<usize>) -> Option<String> {
+    replicas.filter(|count| *count < STATE_REPLICAS_MIN).map(|count| {
+        format!(
+            "Warning: {STATE_TOPIC} has {}, fewer than {STATE_REPLICAS_MIN}: losing {} loses \
+             the mirrors' state. If the cluster has grown, run 'heliograph rebalance'.",
+            plural(count, "replica"),
+            plural(count, "node")
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
+    use client::mirrors::rows::{DelayedDeletion, row};
+
     use super::*;
-    use crate::mirrors::rows::{DelayedDeletion, row};
+
+    #[test]
+    fn unknown_minimum_isr_is_a_problem() {
+        let rows = [PartitionRow { source_min_isr_unknown: true, ..row("a", 0, 7) }];
+        assert!(lines(&rows, &BTreeMap::new()).concat().ends_with(min_isr::UNKNOWN));
+    }
 
     #[test]
     fn stop_names_every_stopped_topic_with_a_problem() {

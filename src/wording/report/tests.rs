@@ -1,13 +1,14 @@
 //! Tests of the losses and warnings that a stop reports.
 
-use crate::mirrors::rows::row;
+use client::mirrors::admin::Description;
+use client::mirrors::rows::row;
+use client::mirrors::stop::source::{Observation, mirroring};
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
 
 use super::*;
-use crate::mirrors::stop::source::mirroring;
 
 fn stopped(lag: i64) -> PartitionRow {
     PartitionRow {
@@ -47,7 +48,7 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
     let description = Description { rows: vec![row], ..Description::default() };
     let report = Report::new(description, source.clone(), removals);
     let lost = report.topics().next().unwrap().1.to_string();
-    (lost, [report.details(), report.loss_warnings(), report.warnings()].concat().join("\n"))
+    (lost, [details(&report), loss_warnings(&report), warnings(&report)].concat().join("\n"))
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
         let description = Description { rows: vec![row], ..Description::default() };
         let report = Report::new(description, source, StopRemovals::default().into());
         let offset = report.json()["partitions"][0]["rewindOffset"].as_i64().unwrap();
-        let text = report.details().concat();
+        let text = details(&report).concat();
         assert_eq!(text.contains(&format!("rewind a-0 to {offset} ")), offset >= 0, "{text}");
         assert_eq!(text.contains("rewind"), offset >= 0, "{text}");
         offset
@@ -164,7 +165,8 @@ fn truncated_and_deleted_records_are_named() {
 #[test]
 fn aborted_records_count_as_lost_and_are_exact_only_if_all_were_found() {
     let lost = |recorded: &[i64], is_minimum| {
-        let (producer_id, records) = (7, 1_000);
+        let producer_id = 7;
+        let records = 1_000;
         let aborted_transactions = vec![AbortedMirrorTransaction {
             producer_id,
             records,

@@ -1,0 +1,22 @@
+//! Puts the results of the client's operations on mirrors into words, so that the tools, the
+//! console and the library say the same. It sends no request and prints nothing.
+
+pub mod bootstrap;
+pub mod check;
+pub mod drain;
+pub mod notes;
+pub mod outcome;
+pub mod problems;
+pub mod report;
+pub mod start;
+pub mod stop;
+pub mod syncs;
+pub mod unmatched;
+pub mod wait;
+
+pub mod table;
+pub mod text;
+pub mod timestamp;
+
+mod gaps;
+mod min_isr;

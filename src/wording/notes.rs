@@ -1,0 +1,132 @@
+//! The sentences for the notes of an operation.
+
+use std::collections::BTreeMap;
+
+use client::mirrors::note::Note;
+use client::mirrors::stop::INCLUDE;
+use client::text::plural;
+use mirror::patterns::is_everything;
+
+use crate::text::{partition_list, some_of};
+use crate::{bootstrap, drain, outcome, start};
+
+/// Whether an operation was carried out or only previewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Real,
+    Preview,
+}
+
+/// A line for each note.
+pub fn lines(notes: &[Note], mode: Mode) -> Vec<String> {
+    notes.iter().map(|note| line(note, mode)).collect()
+}
+
+fn line(note: &Note, mode: Mode) -> String {
+    let are = if mode == Mode::Preview { "would be" } else { "are" };
+    let sets = if mode == Mode::Preview { "would set" } else { "sets" };
+    match note {
+        Note::FromServer { topics, text } => {
+            let noun = if topics.len() == 1 { "Topic" } else { "Topics" };
+            format!("{noun} {}: {text}", some_of(topics))
+        }
+        Note::GroupsRewound(distances) => format!(
+            "Warning: the start {sets} back groups that have read further on this cluster, so \
+             that they read records again: {}.",
+            rewound_groups(distances)
+        ),
+        Note::RewindsUnknown(errors) => {
+            let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
+            format!("Warning: it is not known which groups the start {sets} back: {errors}.")
+        }
+        Note::RecordsDiscarded(preview) => {
+            format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
+        }
+        Note::ReadOnlyAgain(name) => format!(
+            "Topic {name} was stopped and is read-only again: records written here since then \
+             are discarded unless the source has them (recordsTruncated in --describe --json)."
+        ),
+        Note::DiscoveryDeferred => {
+            "This cluster looks for matching topics at its next sync.".to_owned()
+        }
+        Note::RunningTopicsExcluded(topics) => format!(
+            "Running topics match --exclude: {}. Those that were not started by name {are} \
+             stopped, and take writes here.",
+            topics.join(", ")
+        ),
+        Note::PatternsRemoved(removed) => {
+            format!("These patterns {are} removed from {INCLUDE}: {}", removed.join(","))
+        }
+        Note::PatternsKept(kept) => {
+            format!("These patterns go on discovering topics until stopped: {}", kept.join(","))
+        }
+        Note::PatternsUnknown { stopped } => note_without_list(stopped, are),
+        Note::AlreadyStopped(topics) => {
+            format!("These topics were stopped already: {}", some_of(topics))
+        }
+        Note::SourceAhead(topics) => outcome::source_ahead(topics),
+        Note::DrainWaited(period) => {
+            format!("The drain has waited for {}.", drain::quiet_period(period))
+        }
+        Note::ForwardedWritesHeld => "Forwarded writes were held for the stop.".to_owned(),
+        Note::RareWrites(partitions) => format!(
+            "Warning: writes to {} were further apart than the drain has waited. Make sure that \
+             their producers have left the source.",
+            partition_list(partitions)
+        ),
+        Note::Port(note) => bootstrap::note(note),
+    }
+}
+
+fn rewound_groups(distances: &BTreeMap<String, i64>) -> String {
+    let groups = distances.iter().map(|(group, distance)| {
+        let group = if group.is_empty() { "groups that you may not describe" } else { group };
+        format!("{group} (by {})", plural(distance, "offset"))
+    });
+    Vec::from_iter(groups).join(", ")
+}
+
+/// What is known without reading the mirror's patterns, for which the caller may lack the right.
+fn note_without_list(stopped: &[String], are: &str) -> String {
+    if stopped.iter().any(|pattern| is_everything(pattern)) {
+        return format!("All patterns {are} removed from {INCLUDE}.");
+    }
+    if stopped.is_empty() {
+        return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
+    }
+    format!(
+        "These patterns {are} removed from {INCLUDE}, if it has them: {}. It could not be read \
+         to see whether it has others.",
+        stopped.join(",")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use client::mirrors::admin::TopicOutcome;
+    use client::mirrors::start::notes;
+    use protocol::ids::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn topics_with_the_same_note_share_a_line() {
+        let outcome = |topic: &str, note: Option<&str>| TopicOutcome {
+            topic: topic.to_owned(),
+            code: 0,
+            failure: None,
+            note: note.map(str::to_owned),
+            was_stopped: false,
+        };
+        let same = ["a", "b", "c", "d", "e", "f", "g"].map(|topic| outcome(topic, Some("x.")));
+        assert_eq!(lines(&notes(&same), Mode::Real), ["Topics a, b, c, d, e and 2 more: x."]);
+        let one = [outcome("a", Some("x.")), outcome("b", None)];
+        assert_eq!(lines(&notes(&one), Mode::Real), ["Topic a: x."]);
+    }
+
+    #[test]
+    fn rare_writes_name_their_partitions() {
+        let note = Note::RareWrites(vec![TopicPartition::new("a", 0)]);
+        assert!(line(&note, Mode::Real).contains("writes to a 0 were further apart"));
+    }
+}

@@ -1,0 +1,258 @@
+//! Describes what a stop leaves behind, or would.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::mirrors::count::Count;
+use client::mirrors::rows::PartitionRow;
+use client::mirrors::stop::removals::Removals;
+use client::mirrors::stop::report::{Loss, Report, aborted_producers, copied_end, past_copy};
+use client::mirrors::syncs::GROUP_OFFSETS;
+use client::text::plural;
+use mirror::MirroringState;
+
+use crate::text::{places_of, some_of};
+use crate::timestamp::utc;
+use crate::{gaps, min_isr, problems, syncs};
+
+/// A header, and a row per partition with the end of its copy.
+pub fn table(report: &Report) -> Vec<[String; 5]> {
+    let or_none = |number: i64| if number < 0 { "-".to_owned() } else { number.to_string() };
+    let cells = |loss @ Loss { row, .. }: &Loss| {
+        [
+            row.topic.clone(),
+            row.partition.to_string(),
+            copied_end(row).map_or_else(|| "?".to_owned(), |end| or_none(end - 1)),
+            or_none(row.last_mirror_epoch.into()),
+            loss.records().to_string(),
+        ]
+    };
+    let header = ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH", "RECORDS-LOST"];
+    [header.map(str::to_owned)].into_iter().chain(report.losses.iter().map(cells)).collect()
+}
+
+/// A sentence per topic for a dry run.
+pub fn forecast(report: &Report) -> Vec<String> {
+    let lines = report.topics().map(|(topic, records, _)| {
+        let records = match records {
+            Count::Unknown => "an unknown number of records".to_owned(),
+            Count::Exact(_) | Count::AtLeast(_) => plural(records, "record"),
+        };
+        format!("Topic {topic} would become writable; {records} of the source would be missing.")
+    });
+    lines.collect()
+}
+
+/// How current the figures are, the aborted transactions, and where consumers resume.
+pub fn details(report: &Report) -> Vec<String> {
+    let mut lines = Vec::new();
+    let status = &report.source.status;
+    if status.heard_ms >= 0 {
+        lines.push(format!("The source is alive: it answered at {}.", utc(status.heard_ms)));
+    }
+    if let Some(error) = status.errors.first() {
+        lines.push(format!("The source could not be checked: {error}"));
+    }
+    if report.source.is_unconfirmed {
+        lines.push("It did not answer again in time, and may still be written to.".to_owned());
+    }
+    let stale = report.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
+    let stale: Vec<&PartitionRow> = stale.collect();
+    if !stale.is_empty() {
+        lines.push(format!(
+            "For {}, the source was last heard {}. Later records there are not counted.",
+            places_of(&stale),
+            problems::last_heard(&stale)
+        ));
+    }
+    lines.extend(uncompared_line(report));
+    lines.extend(forwarding_line(report));
+    for (topic, _, losses) in report.topics() {
+        let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
+        if truncated > 0 {
+            lines.push(format!(
+                "Topic {topic}: at some earlier time, mirroring truncated {} here to agree \
+                 with the source. A stop truncates nothing.",
+                plural(truncated, "record")
+            ));
+        }
+        lines.extend(aborted_line(report, topic, losses));
+    }
+    lines.extend(syncs::offset_copies(&report.description.rows));
+    lines.extend(rewind_line(report));
+    lines
+}
+
+fn uncompared_line(report: &Report) -> Option<String> {
+    let rows = report.description.rows.iter().filter(|row| past_copy(row, &report.source) > 0);
+    let rows: Vec<&PartitionRow> = rows.collect();
+    let offsets: i64 = rows.iter().map(|row| past_copy(row, &report.source)).sum();
+    (offsets > 0).then(|| {
+        format!(
+            "The stop came before {} had been compared with the source. This cluster has {} \
+             past the copy there. Unless they were pushed or mirrored back to the source, up \
+             to that many more records are lost.",
+            places_of(&rows),
+            plural(offsets, "offset")
+        )
+    })
+}
+
+fn forwarding_line(report: &Report) -> Option<String> {
+    report.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
+    let text = "Every forwarded write that was acknowledged with acks=all is here. Only \
+                others can be missing, such as direct writes to the source.";
+    report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0)).then(|| text.to_owned())
+}
+
+fn rewind_line(report: &Report) -> Option<String> {
+    let rewinds = report.losses.iter().filter_map(|loss @ Loss { row, .. }| {
+        Some(format!("{}-{} to {}", row.topic, row.partition, loss.rewind_offset()?))
+    });
+    let rewinds: Vec<String> = rewinds.collect();
+    (!rewinds.is_empty()).then(|| {
+        format!(
+            "New records get the offsets of any lost ones, so applications that store their \
+             own offsets, such as Spark, may skip them. If they had read further at the \
+             source, rewind {} before they read here (rewindOffset in --json).",
+            some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
+        )
+    })
+}
+
+fn aborted_line(report: &Report, topic: &str, losses: &[Loss]) -> Option<String> {
+    let mut ids = BTreeSet::new();
+    for Loss { row, .. } in losses {
+        ids.extend(report.removals.producers(row).chain(aborted_producers(row).iter().copied()));
+    }
+    let ids = ids.iter().map(i64::to_string).reduce(|all, id| format!("{all}, {id}"))?;
+    let is_over = losses[0].row.is(MirroringState::Stopped);
+    let aborted = if is_over { "aborted" } else { "the stop would abort" };
+    let records: Count = losses.iter().map(|loss| loss.aborted).sum();
+    Some(format!(
+        "Topic {topic}: {aborted} the open transactions of producer ids {ids}, with {}. \
+         These count as lost, because the source may have committed them.",
+        plural(records, "record")
+    ))
+}
+
+/// A line for each topic that has records past its retention.
+fn expiry_warnings(report: &Report) -> impl Iterator<Item = String> {
+    report.topics().filter_map(|(topic, _, losses)| {
+        let here = losses.iter().filter(|loss| !loss.row.state.is_empty());
+        let records: Count = here.map(|loss| report.removals.expired(&loss.row)).sum();
+        let is_over = losses[0].row.is(MirroringState::Stopped);
+        let when = match is_over {
+            true => "at once",
+            false => "first: at the source, or here once the mirror excludes the setting",
+        };
+        (records.minimum() > 0).then(|| {
+            format!(
+                "retention applies to topic {topic} from the stop on, and deletes {}. To \
+                 keep them, raise retention.ms or retention.bytes {when}.",
+                plural(records, "old record")
+            )
+        })
+    })
+}
+
+/// A warning for each stopped topic that is known to lack records.
+pub fn loss_warnings(report: &Report) -> Vec<String> {
+    let warnings = report.topics().filter_map(|(topic, records, losses)| {
+        let is_first_copy =
+            losses.iter().any(|loss| loss.uncopied != Count::Exact(0) && loss.row.copy_incomplete);
+        let is_empty = losses.iter().all(|loss| copied_end(&loss.row) == Some(0));
+        let early = "was stopped before its first copy was complete";
+        let lacks = format!("lacks {} of the source", plural(records, "record"));
+        match (is_first_copy, records.minimum()) {
+            (false, 0) if is_empty && records == Count::Unknown => Some(format!(
+                "Warning: topic {topic} is empty here, and it is not known whether the source \
+                 had records."
+            )),
+            (false, 0) => None,
+            (false, _) => Some(format!("Warning: topic {topic} {lacks}.")),
+            (true, 0) => Some(format!("Warning: topic {topic} {early}.")),
+            (true, _) => Some(format!("Warning: topic {topic} {early}, and {lacks}.")),
+        }
+    });
+    warnings.collect()
+}
+
+/// Everything else that the operator may have to act on.
+pub fn warnings(report: &Report) -> Vec<String> {
+    // Forwarded writes make the source grow too. A dry run's check names the direct ones.
+    let forwarding = report.description.rows.iter().filter(|row| row.forwarding.is_some());
+    let forwarding = BTreeSet::from_iter(forwarding.map(|row| row.topic.clone()));
+    let growing =
+        Vec::from_iter(report.source.growing.difference(&forwarding).map(String::as_str));
+    let mut lines = Vec::new();
+    if !growing.is_empty() {
+        lines.push(format!(
+            "the source is still being written to: {}. Move its producers here: nothing is \
+             copied after a stop.",
+            some_of(&growing)
+        ));
+    }
+    lines.extend(min_isr::problem(&report.source.status.partitions));
+    lines.extend(expiry_warnings(report).chain(removal_warnings(&report.removals)));
+    let unmirrored = report.unmirrored();
+    if !unmirrored.is_empty() {
+        let names = unmirrored.join(", ");
+        lines.push(format!("topics at the source match, but are not mirrored: {names}"));
+    }
+    let rows = report.losses.iter().map(|loss| &loss.row);
+    let absent: Vec<&PartitionRow> = rows.filter(|row| row.state.is_empty()).collect();
+    if !absent.is_empty() {
+        let places = places_of(&absent);
+        lines.push(format!("partitions exist only at the source: {places}"));
+    }
+    lines.extend(gaps::lines(&report.description.rows));
+    let short = report.starting_later();
+    if !short.is_empty() {
+        lines.push(format!(
+            "the source still has older records that were deleted here or never copied, and \
+             are not counted as lost: {}. Only a new copy, after deleting the topic here, \
+             brings them back.",
+            places_of(&short)
+        ));
+    }
+    let failed = report.description.rows.iter().filter(|row| row.is(MirroringState::Failed));
+    lines.extend(problems::lines(&failed.cloned().collect::<Vec<_>>(), &BTreeMap::new()));
+    lines.extend(problems::of_topics(&report.description.rows));
+    // Without the source every step fails, and one line says enough.
+    let is_alive = report.source.status.heard_ms >= 0;
+    for sync in report.description.syncs.values().flatten() {
+        if let Some(error) = &sync.last_error
+            && (is_alive && ["ACLs", "quotas", "settings"].contains(&sync.name.as_str())
+                || sync.name == GROUP_OFFSETS)
+        {
+            lines.push(format!("the last sync of {}: {error}", sync.name));
+        }
+    }
+    let lines = lines.iter().map(|line| format!("Warning: {line}"));
+    lines.chain(problems::of_stopped(&report.description.rows)).collect()
+}
+
+/// A line for each producer with a torn transaction, and one if a count has failed.
+fn removal_warnings(removals: &Removals) -> Vec<String> {
+    let torn = removals.torn().map(|torn| {
+        let producer = torn.producer_id;
+        let is = if torn.is_certain { "is" } else { "may be" };
+        format!(
+            "a transaction of producer id {producer} {is} torn by the stop: committed in {}, \
+             and aborted in {}. If its application repeats it, the committed part is there \
+             twice; if not, the aborted part is missing.",
+            some_of(&torn.committed_in),
+            some_of(&torn.aborted_in)
+        )
+    });
+    let error = removals.errors.first().map(|error| {
+        format!(
+            "aborted records, torn transactions and what retention deletes may be missing \
+             from this summary: {error}"
+        )
+    });
+    torn.chain(error).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,43 @@
+//! Describes the result of a stop, or of its preview.
+
+use client::mirrors::stop::Stopped;
+
+use crate::notes::{self, Mode};
+use crate::text::printable;
+use crate::{check, report};
+
+/// The report's table, and the details to show below it.
+pub fn summary(stopped: &Stopped) -> (Vec<[String; 5]>, String) {
+    let Some(report) = &stopped.report else { return (Vec::new(), String::new()) };
+    (
+        report::table(report),
+        report::details(report).iter().map(|line| printable(line) + "\n").collect(),
+    )
+}
+
+/// What a stop would do, for a preview.
+pub fn forecast(stopped: &Stopped) -> String {
+    let Some(report) = &stopped.report else { return String::new() };
+    let earlier = stopped.earlier.iter().map(|name| format!("Topic {name} is stopped already."));
+    let lines = earlier.chain(report::forecast(report)).chain(report::details(report));
+    lines.map(|line| printable(&line).into_owned() + "\n").collect()
+}
+
+/// The notes of the stop, followed by the warnings of its report and of a preview's check.
+pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<String> {
+    let mut lines = notes::lines(&stopped.outcome.notes, mode);
+    if let Some(report) = &stopped.report {
+        // In a preview, the forecast names the losses.
+        if mode == Mode::Real {
+            lines.extend(report::loss_warnings(report));
+        }
+        lines.extend(report::warnings(report));
+    }
+    if stopped.has_running_topics {
+        lines.extend(stopped.readiness.iter().flat_map(check::preview_notes));
+    }
+    if let Some(error) = &stopped.check_error {
+        lines.push(format!("Warning: logins were not checked: {error}"));
+    }
+    lines
+}

@@ -1,0 +1,98 @@
+//! Lists of names, numbers and escapes. Knows nothing about terminals.
+
+use std::borrow::{Borrow, Cow};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use client::mirrors::rows::PartitionRow;
+use protocol::ids::TopicPartition;
+
+/// Topics named per line; the rest are counted.
+const TOPICS_MAX: usize = 5;
+
+/// The first few names, and the number of the others.
+pub fn some_of(names: &[impl Borrow<str>]) -> String {
+    match names.split_at_checked(TOPICS_MAX) {
+        None | Some((_, [])) => names.join(", "),
+        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
+    }
+}
+
+/// `orders 0-5, payments 0,2`; empty without partitions.
+pub fn places<'a>(partitions: impl IntoIterator<Item = (&'a str, i32)>) -> String {
+    let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        topics.entry(topic).or_default().insert(partition);
+    }
+    let named = topics.iter().take(TOPICS_MAX);
+    let named = named.map(|(topic, partitions)| format!("{topic} {}", ranges(partitions)));
+    let mut text = named.collect::<Vec<_>>().join(", ");
+    if topics.len() > TOPICS_MAX {
+        text.push_str(&format!(" and {} more topics", topics.len() - TOPICS_MAX));
+    }
+    text
+}
+
+/// Like [`places`], for rows.
+pub fn places_of(rows: &[&PartitionRow]) -> String {
+    places(rows.iter().map(|row| (row.topic.as_str(), row.partition)))
+}
+
+/// Like [`places`], for the names of partitions.
+pub(crate) fn partition_list(partitions: &[TopicPartition]) -> String {
+    places(partitions.iter().map(|name| (&*name.topic, name.partition.0)))
+}
+
+fn ranges(partitions: &BTreeSet<i32>) -> String {
+    let mut ranges: Vec<(i32, i32)> = Vec::new();
+    for partition in partitions {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == *partition => *last = *partition,
+            _ => ranges.push((*partition, *partition)),
+        }
+    }
+    let range = |(first, last): &(i32, i32)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    ranges.iter().map(range).collect::<Vec<_>>().join(",")
+}
+
+/// Escapes control characters except line breaks: names and messages from another cluster could
+/// otherwise send commands to the terminal.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    let steers = |character: char| character.is_control() && character != '\n';
+    if !text.contains(steers) {
+        return Cow::Borrowed(text);
+    }
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        if steers(character) {
+            out.extend(character.escape_default());
+        } else {
+            out.push(character);
+        }
+    }
+    Cow::Owned(out)
+}
+
+/// An integer with commas between thousands.
+pub fn thousands(number: impl Display) -> String {
+    let text = number.to_string();
+    let digits = text.trim_start_matches('-');
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
+    format!("{sign}{}", Vec::from_iter(groups).join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_are_separated_by_commas() {
+        assert_eq!(thousands(0), "0");
+        assert_eq!(thousands(999), "999");
+        assert_eq!(thousands(1_000), "1,000");
+        assert_eq!(thousands(-1_234_567), "-1,234,567");
+    }
+}
