@@ -13,6 +13,10 @@ use crate::mirrors::source::other_cluster_text;
 
 /// The error with which the command ends if there is no report.
 pub fn explain(error: &Error, command: &Command) -> anyhow::Error {
+    // This error keeps its type, because it is worded alike for all actions.
+    if let Error::Client(client::Error::NeedsHeliograph(key)) = error {
+        return client::Error::NeedsHeliograph(*key).into();
+    }
     anyhow::Error::msg(error_text(error, command))
 }
 
