@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::ids::TopicId;
+use crate::items::GROUP_KEY_TYPE;
 use crate::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::messages::{FindCoordinatorRequest, ProduceRequest};
 
@@ -27,13 +28,15 @@ impl ProduceRequest {
 }
 
 impl FindCoordinatorRequest {
-    /// Looks up the coordinator of a group. Needs version 4 or later (KIP-699).
-    pub fn for_group(group: &str) -> FindCoordinatorRequest {
-        FindCoordinatorRequest { coordinator_keys: vec![group.to_owned()], ..Default::default() }
+    /// Looks up the coordinator of one key, such as a transactional id. The request needs
+    /// version 4 or later (KIP-699).
+    pub fn for_key(key_type: i8, key: &str) -> FindCoordinatorRequest {
+        let coordinator_keys = vec![key.to_owned()];
+        FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() }
     }
 
-    /// Looks up the coordinator of a transactional id. Needs version 4 or later (KIP-699).
-    pub fn for_transaction(transactional_id: &str) -> FindCoordinatorRequest {
-        FindCoordinatorRequest { key_type: 1, ..Self::for_group(transactional_id) }
+    /// Like [`Self::for_key`], for a group.
+    pub fn for_group(group: &str) -> FindCoordinatorRequest {
+        Self::for_key(GROUP_KEY_TYPE, group)
     }
 }

@@ -95,14 +95,13 @@ impl Admin {
     }
 
     async fn find_coordinator(&self, broker: i32, group: &str) -> Result<i32> {
-        let mut request = FindCoordinatorRequest::default();
         if self.version(broker, 0, ApiKey::FindCoordinator).await? < 4 {
-            request.key = group.to_owned();
+            let request = FindCoordinatorRequest { key: group.to_owned(), ..Default::default() };
             let found: FindCoordinatorResponse = self.call(broker, request).await?;
             check(group, found.error_code, found.error_message.as_deref())?;
             return Ok(found.node_id);
         }
-        request.coordinator_keys = vec![group.to_owned()];
+        let request = FindCoordinatorRequest::for_group(group);
         let response: FindCoordinatorResponse = self.call(broker, request).await?;
         let found = only(group, response.coordinators)?;
         check(group, found.error_code, found.error_message.as_deref())?;

@@ -41,9 +41,7 @@ impl Fixture {
     pub async fn coordinator_of(&self, key_type: i8, key: &str) -> NodeId {
         let mut node = -1;
         eventually("a coordinator is known", async || {
-            let coordinator_keys = vec![key.to_owned()];
-            let request =
-                FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
+            let request = FindCoordinatorRequest::for_key(key_type, key);
             node = self.call::<FindCoordinatorResponse>(1, request).await.coordinators[0].node_id;
             node >= 0
         })

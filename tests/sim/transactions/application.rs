@@ -283,9 +283,7 @@ impl Application {
         let Some(count) = node.host.image().topics.by_name(topic).map(|it| it.partition_count())
         else {
             // The lookup creates the topic.
-            let coordinator_keys = vec![self.name.clone()];
-            let request =
-                FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
+            let request = FindCoordinatorRequest::for_key(key_type, &self.name);
             self.client.call(node.host.node_id(), request).await;
             return None;
         };
