@@ -32,7 +32,7 @@ pub(super) async fn run(admin: &MirrorAdmin, command: &Command) -> Result<Printo
     let on_event = |event: Event<'_>| view.borrow_mut().show(event);
     let opening = PushBack::open(admin, source, &command.options, crate::now(), &on_event);
     let opened = with_spinner("Connecting", Box::pin(opening)).await;
-    let push_back = opened.map_err(|error| explain(&error, command))?;
+    let push_back = opened.map_err(|error| explain(error, command))?;
     let result = if command.is_dry_run {
         push_back.dry_run(command.export.is_some()).await
     } else if let Some(path) = &command.export {
@@ -40,7 +40,7 @@ pub(super) async fn run(admin: &MirrorAdmin, command: &Command) -> Result<Printo
     } else {
         push_back.run(None).await
     };
-    let report = result.map_err(|error| explain(&error, command))?;
+    let report = result.map_err(|error| explain(error, command))?;
     Ok(report::printout(&report, command))
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn export(
         Box::pin(push_back.export(file)).await
     };
     let result = with_spinner("Reading the source", Box::pin(work)).await;
-    let exported = result.map_err(|error| explain(&error, command))?;
+    let exported = result.map_err(|error| explain(error, command))?;
     let note = exported.open_transaction.map(|partition| {
         format!("{} Its saved records may never be committed.", open_transaction(&partition))
     });

@@ -201,6 +201,11 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
         let refusal = tool(&servers, &format!("--start --topics {arguments}"), 1).await;
         assert!(refusal.contains(expected), "{refusal}");
     }
+    let config = theirs.dir.path().join("source.properties");
+    std::fs::write(&config, format!("bootstrap.servers={}", ours.cluster.bootstrap())).unwrap();
+    let push_back = format!("--push-back --topics orders --mirror-config {}", config.display());
+    let refusal = tool(&servers, &push_back, 1).await;
+    assert!(refusal.contains("--push-back works only"), "{refusal}");
     write(&theirs, "still writable").await;
 
     // Each of their brokers reports the last mirror epoch of one partition.

@@ -12,12 +12,12 @@ use super::command::Command;
 use crate::mirrors::source::other_cluster_text;
 
 /// The error with which the command ends if there is no report.
-pub fn explain(error: &Error, command: &Command) -> anyhow::Error {
-    // This error keeps its type, because it is worded alike for all actions.
-    if let Error::Client(client::Error::NeedsHeliograph(key)) = error {
-        return client::Error::NeedsHeliograph(*key).into();
+pub fn explain(error: Error, command: &Command) -> anyhow::Error {
+    // This one keeps its type, because `kafka-mirrors` words it alike for all its commands.
+    if let Error::Client(cause @ client::Error::NeedsHeliograph(_)) = error {
+        return cause.into();
     }
-    anyhow::Error::msg(error_text(error, command))
+    anyhow::Error::msg(error_text(&error, command))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no remedy among the options")]
