@@ -194,7 +194,8 @@ impl<R> Forwarding<R> {
         debug_assert!(self.effects.is_empty(), "effects are executed after each event");
         let mut requests = Vec::new();
         for pending in self.queues.into_values().flatten() {
-            order.on_forwarding_failed(pending.header(), now);
+            // The retry may go to the local log, where no later batch must overtake it either.
+            order.on_refused(pending.header(), now);
             requests.push(pending.write.request);
         }
         requests

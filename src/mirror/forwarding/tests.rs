@@ -224,3 +224,15 @@ fn scripts_match_their_golden_output() {
         GOLDEN.run(&name, |command| script.command(command));
     }
 }
+
+#[test]
+fn local_write_does_not_overtake_a_write_that_failed_when_forwarding_ended() {
+    let mut script = Script::new();
+    script.command("request-stop");
+    script.command("write sequence=0");
+    let Script { forwarding, mut order, now, .. } = script;
+    assert_eq!(forwarding.end(&mut order, now), [1]);
+    let admitted = ["sequence=1", "sequence=0", "sequence=1"]
+        .map(|write| order.admit_local(&batch_of(write, Offset::ZERO).header, now));
+    assert_eq!(admitted, [false, true, true]);
+}
