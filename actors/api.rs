@@ -404,6 +404,9 @@ apis! {
         // The checks that belong to a start or a stop need ALTER instead.
         CheckMirrorSource, Clients, InHandler(ClusterMirror, Describe):
             mirrors::source_check::check(&context, request).await;
+        // Brokers relay it, so its handler applies `mirror.admin.listeners`.
+        CopyMirrorOffsets, Clients, Mirror(Alter), also_needs(mirror_rights::nothing):
+            mirrors::source_check::copy_offsets(&context, request).await;
         // It reads logs, which is too much work for everybody who may describe.
         CountStopRemovals, Clients, Mirror(Alter),
         also_needs(mirror_rights::nothing), audit_if(audit::only_denials):

@@ -26,7 +26,7 @@ use crate::request::session::Session;
 
 /// The client APIs that brokers call on each other for their mirrors and metrics. For those
 /// calls, CLUSTER_ACTION is enough.
-const USED_BY_BROKERS: [ApiKey; 8] = [
+const USED_BY_BROKERS: [ApiKey; 9] = [
     ApiKey::OffsetCommit,
     ApiKey::OffsetFetch,
     ApiKey::AlterShareGroupOffsets,
@@ -34,6 +34,7 @@ const USED_BY_BROKERS: [ApiKey; 8] = [
     ApiKey::DescribeMirrorDetails,
     ApiKey::CheckMirror,
     ApiKey::CheckMirrorSource,
+    ApiKey::CopyMirrorOffsets,
     ApiKey::ListOffsets,
 ];
 

@@ -1,20 +1,27 @@
-//! CheckMirrorSource. The mirror's coordinator runs the check, because only that broker copies
-//! offsets and remembers the source's topics.
+//! CheckMirrorSource and CopyMirrorOffsets. The mirror's coordinator runs both, because only that
+//! broker copies offsets and remembers the source's topics.
 
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
+use protocol::api::{Request, Response};
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::ids::NodeId;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourceStatus;
-use protocol::messages::{CheckMirrorSourceRequest, CheckMirrorSourceResponse};
+use protocol::messages::{
+    CheckMirrorSourceRequest, CheckMirrorSourceResponse, CopyMirrorOffsetsRequest,
+    CopyMirrorOffsetsResponse,
+};
 use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
 use tokio::time::Instant;
 
 use crate::coordinators::locate::mirror_coordinator;
-use crate::host::leader_client;
+use crate::host::{Host, leader_client};
 use crate::mirrors::source_check::SourceChecker;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
+use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 
 /// Upper limit for the timeout in a request.
@@ -23,64 +30,161 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Time for the coordinator's response to arrive after the check has timed out there.
 const FORWARDING_SLACK: Duration = Duration::from_millis(100);
 
+/// Why the source was not queried.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("mirrors are not administered over this listener")]
+    WrongListener,
+    #[error(transparent)]
+    Denied(#[from] Denial),
+    #[error(transparent)]
+    Pattern(#[from] mirror::patterns::Error),
+    #[error(transparent)]
+    Relay(#[from] crate::error::Error),
+    #[error(transparent)]
+    Protocol(#[from] protocol::Error),
+    #[error("the mirror is not running on broker {0}")]
+    NotRunning(NodeId),
+    #[error("not all offsets of groups were copied: the mirror has no coordinator")]
+    NoCoordinator,
+    #[error("not all offsets of groups were copied: {0}")]
+    CopyFailed(String),
+}
+
+impl Error {
+    /// None of these codes is retriable: the caller decides whether to copy again.
+    fn code(&self) -> i16 {
+        match self {
+            Error::WrongListener | Error::Denied(_) => {
+                MirrorErrorCode::MirrorAuthorizationFailed.code()
+            }
+            Error::Pattern(_)
+            | Error::Relay(_)
+            | Error::Protocol(_)
+            | Error::NotRunning(_)
+            | Error::NoCoordinator
+            | Error::CopyFailed(_) => ErrorCode::UnknownServerError.code(),
+        }
+    }
+}
+
 /// Handles a CheckMirrorSource request.
 pub async fn check(
     context: &RequestContext,
     request: CheckMirrorSourceRequest,
 ) -> CheckMirrorSourceResponse {
-    let failed = |error| SourceStatus { errors: vec![error], ..SourceStatus::default() };
-    let source = Box::pin(try_check(context, request)).await.unwrap_or_else(failed);
-    CheckMirrorSourceResponse { source, ..CheckMirrorSourceResponse::default() }
+    Box::pin(try_check(context, request)).await.unwrap_or_else(|error| {
+        let source = SourceStatus { errors: vec![error.to_string()], ..SourceStatus::default() };
+        CheckMirrorSourceResponse { source, ..Default::default() }
+    })
+}
+
+/// Handles a CopyMirrorOffsets request.
+pub async fn copy_offsets(
+    context: &RequestContext,
+    request: CopyMirrorOffsetsRequest,
+) -> CopyMirrorOffsetsResponse {
+    Box::pin(try_copy(context, request)).await.unwrap_or_else(|error| CopyMirrorOffsetsResponse {
+        error_code: error.code(),
+        error_message: Some(error.to_string()),
+        ..Default::default()
+    })
 }
 
 async fn try_check(
     context: &RequestContext,
     request: CheckMirrorSourceRequest,
-) -> Result<SourceStatus, String> {
-    let is_forwarded = context.peer.is_some() || context.is_from_node();
-    if !is_forwarded && !context.administers_mirrors() {
-        return Err("mirrors are not administered over this listener".to_owned());
-    }
+) -> Result<CheckMirrorSourceResponse, Error> {
+    check_listener(context)?;
     let host = &context.broker.host;
     let name = &request.mirror_name;
     let check = &request.source_check;
-    // As part of a stop it commits offsets, and shows what else the mirror's login sees.
+    // As part of a start or a stop, it shows what else the mirror's login sees.
     let only_describes = (check.only_below_min_isr || check.except_mirrored_back)
         && check.patterns.is_empty()
-        && !(check.copy_offsets || check.include_groups);
+        && !check.include_groups;
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };
-    let checked = context.access().check(operation, ResourceType::ClusterMirror, name);
-    checked.map_err(|denial| denial.to_string())?;
-    let timeout = Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX);
-    let until = Instant::now() + timeout;
+    context.access().check(operation, ResourceType::ClusterMirror, name)?;
+    let until = Instant::now() + timeout(check);
     let coordinator = mirror_coordinator(&host.image(), name);
     if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.is_relayed) {
-        let forwarded = CheckMirrorSourceRequest { is_relayed: true, ..request.clone() };
-        let leads = |image: &MetadataImage| mirror_coordinator(image, name) == coordinator;
-        let deadline = timeout + FORWARDING_SLACK;
-        let response = leader_client::call(host, node, forwarded.into(), deadline, leads).await;
-        let response =
-            CheckMirrorSourceResponse::try_from(response.map_err(|error| error.to_string())?);
-        return Ok(response.map_err(|error| error.to_string())?.source);
+        let relayed = CheckMirrorSourceRequest { is_relayed: true, ..request.clone() };
+        let response = relay(host, node, name, relayed.into(), timeout(check)).await?;
+        return Ok(CheckMirrorSourceResponse::try_from(response)?);
     }
-    let not_running = || format!("the mirror is not running on broker {}", host.node_id());
+    let source = query_source(context, name, check, until, UncopiedOffsets::default()).await?;
+    Ok(CheckMirrorSourceResponse { source, ..Default::default() })
+}
+
+async fn try_copy(
+    context: &RequestContext,
+    request: CopyMirrorOffsetsRequest,
+) -> Result<CopyMirrorOffsetsResponse, Error> {
+    check_listener(context)?;
+    let host = &context.broker.host;
+    let name = &request.mirror_name;
+    let check = &request.source_check;
+    let until = Instant::now() + timeout(check);
+    let coordinator = mirror_coordinator(&host.image(), name);
+    if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.is_relayed) {
+        let relayed = CopyMirrorOffsetsRequest { is_relayed: true, ..request.clone() };
+        let response = relay(host, node, name, relayed.into(), timeout(check)).await?;
+        return Ok(CopyMirrorOffsetsResponse::try_from(response)?);
+    }
+    let not_running = || Error::NotRunning(host.node_id());
     let mirror = context.broker.mirrors.get(name.as_str()).ok_or_else(not_running)?;
-    let uncopied = match (check.copy_offsets, coordinator == Some(host.node_id())) {
-        (false, _) => Ok(UncopiedOffsets::default()),
-        (true, true) => mirror.copy_offsets(copy_purpose(check)?, timeout).await,
-        (true, false) => Err("the mirror has no coordinator".to_owned()),
-    };
-    let uncopied =
-        uncopied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
-    let client = mirror.source_client(timeout).await.ok_or_else(not_running)?;
+    if coordinator != Some(host.node_id()) {
+        return Err(Error::NoCoordinator);
+    }
+    let purpose = copy_purpose(&request)?;
+    let copied = mirror.copy_offsets(purpose, timeout(check)).await;
+    let uncopied = copied.map_err(Error::CopyFailed)?;
+    let source = query_source(context, name, check, until, uncopied).await?;
+    Ok(CopyMirrorOffsetsResponse { source, ..Default::default() })
+}
+
+/// Applies `mirror.admin.listeners` to clients. The table of APIs cannot do that, because brokers
+/// relay these requests over a listener that the setting need not name.
+fn check_listener(context: &RequestContext) -> Result<(), Error> {
+    let is_relayed = context.peer.is_some() || context.is_from_node();
+    if is_relayed || context.administers_mirrors() { Ok(()) } else { Err(Error::WrongListener) }
+}
+
+fn timeout(check: &SourceCheck) -> Duration {
+    Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX)
+}
+
+async fn relay(
+    host: &Host,
+    coordinator: NodeId,
+    mirror: &str,
+    request: Request,
+    timeout: Duration,
+) -> Result<Response, Error> {
+    let leads = |image: &MetadataImage| mirror_coordinator(image, mirror) == Some(coordinator);
+    Ok(leader_client::call(host, coordinator, request, timeout + FORWARDING_SLACK, leads).await?)
+}
+
+async fn query_source(
+    context: &RequestContext,
+    name: &str,
+    check: &SourceCheck,
+    until: Instant,
+    uncopied: UncopiedOffsets,
+) -> Result<SourceStatus, Error> {
+    let host = &context.broker.host;
+    let not_running = || Error::NotRunning(host.node_id());
+    let mirror = context.broker.mirrors.get(name).ok_or_else(not_running)?;
+    let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
     Ok(SourceChecker { host, shared: mirror.shared(), client, until, uncopied }.run(check).await)
 }
 
-fn copy_purpose(check: &SourceCheck) -> Result<CopyPurpose, String> {
-    if !check.is_drain {
+fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<CopyPurpose, Error> {
+    if !request.is_drain {
         return Ok(CopyPurpose::Start);
     }
-    let patterns = PatternSet::new(&check.patterns).map_err(|error| error.to_string())?;
+    let check = &request.source_check;
+    let patterns = PatternSet::new(&check.patterns)?;
     Ok(CopyPurpose::Drain { names: check.topics.iter().cloned().collect(), patterns })
 }
 
@@ -88,14 +192,12 @@ fn copy_purpose(check: &SourceCheck) -> Result<CopyPurpose, String> {
 mod tests {
     use std::sync::Arc;
 
-    use protocol::ids::NodeId;
-
     use super::*;
     use crate::request::listener_purpose::ListenerPurpose;
     use crate::test_nodes::TestNodes;
 
     #[tokio::test]
-    async fn source_check_on_a_shared_listener_without_mirror_admin_is_limited_to_nodes() {
+    async fn check_and_copy_on_a_shared_listener_without_mirror_admin_are_limited_to_nodes() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
         let client =
@@ -104,6 +206,9 @@ mod tests {
         for (context, error) in [(client, "not administered"), (broker, "is not running")] {
             let status = check(&context, CheckMirrorSourceRequest::default()).await.source;
             assert!(status.errors[0].contains(error), "{:?}", status.errors);
+            let copy = copy_offsets(&context, CopyMirrorOffsetsRequest::default()).await;
+            assert_ne!(copy.error_code, 0);
+            assert_eq!(copy.error_message.as_ref(), status.errors.first());
         }
     }
 }

@@ -1,20 +1,14 @@
 //! Stops mirror topics, and previews that. A stop contacts no coordinator and not the source: an
 //! operator must always be able to fail over.
 
-use std::collections::BTreeSet;
-
-use mirror::MirroringState;
-use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
-use protocol::messages::preview_mirror_stop_response::TopicBacklog;
 use protocol::messages::stop_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
-    DescribeMirrorDetailsRequest, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
-    StopMirrorTopicsRequest, StopMirrorTopicsResponse, StopMirroringRequest,
-    StopMirroringResponse,
+    PreviewMirrorStopRequest, PreviewMirrorStopResponse, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse, StopMirroringRequest, StopMirroringResponse,
 };
 use raft::{MetadataImage, MirrorDesired};
 
-use super::{describe, is_writable, wait_for_desired};
+use super::{is_writable, wait_for_desired};
 use crate::api::admin;
 use crate::request::context::RequestContext;
 
@@ -56,19 +50,9 @@ pub async fn preview(
     context: &RequestContext,
     request: PreviewMirrorStopRequest,
 ) -> PreviewMirrorStopResponse {
-    let mirror_names = vec![request.mirror_name.clone()];
     let before = context.broker.host.image();
     let mut response: PreviewMirrorStopResponse = admin::forward(context, request).await;
     mark_earlier_stops(&before, &mut response.topics);
-    let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
-    let described = describe::describe(&context.broker, request).await;
-    let stopped = BTreeSet::from_iter(succeeded(&response.topics));
-    for topic in described.mirrors.into_iter().flat_map(|mirror| mirror.topics) {
-        if stopped.contains(topic.topic_name.as_str()) {
-            let records_not_copied = records_not_copied(&topic.partitions).unwrap_or(-1);
-            response.backlogs.push(TopicBacklog { name: topic.topic_name, records_not_copied });
-        }
-    }
     response
 }
 
@@ -85,17 +69,4 @@ fn mark_earlier_stops(before: &MetadataImage, results: &mut [MirrorTopicResult])
             result.error_message.get_or_insert_with(|| ENDS_PUSH_BACK.to_owned());
         }
     }
-}
-
-/// How many records the source is known to have that are not copied yet. `None` if the source
-/// never reported the end of a partition.
-fn records_not_copied(rows: &[DescribedMirrorPartition]) -> Option<i64> {
-    let mut total = 0_i64;
-    for row in rows.iter().filter(|row| row.state != MirroringState::Stopped.name()) {
-        if row.source_offset < 0 || row.destination_offset < 0 {
-            return None;
-        }
-        total = total.saturating_add((row.source_offset - row.destination_offset).max(0));
-    }
-    Some(total)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use net::Client;
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::TopicId;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourceStatus;
@@ -14,17 +14,17 @@ use protocol::messages::count_stop_removals_response::StopRemovals;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 use protocol::messages::{
-    CheckMirrorSourceRequest, CheckMirrorSourceResponse, CountStopRemovalsRequest,
-    CountStopRemovalsResponse, CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest,
-    DeleteMirrorResponse, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
-    LeaseMirrorDrainRequest, LeaseMirrorDrainResponse, ListMirrorsRequest, ListMirrorsResponse,
-    MetadataResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse,
-    PreviewMirrorStartRequest, PreviewMirrorStartResponse, PreviewMirrorStopResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsResponse,
-    StartMirroringRequest, StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringRequest,
-    StopMirroringResponse, create_mirror_request, pause_mirror_topics_request,
-    resume_mirror_topics_request, start_mirror_topics_request, stop_mirror_topics_request,
-    stop_mirror_topics_response,
+    CheckMirrorSourceRequest, CheckMirrorSourceResponse, CopyMirrorOffsetsRequest,
+    CopyMirrorOffsetsResponse, CountStopRemovalsRequest, CountStopRemovalsResponse,
+    CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, LeaseMirrorDrainRequest,
+    LeaseMirrorDrainResponse, ListMirrorsRequest, ListMirrorsResponse, MetadataResponse,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PreviewMirrorStartRequest,
+    PreviewMirrorStartResponse, PreviewMirrorStopResponse, ResumeMirrorTopicsRequest,
+    ResumeMirrorTopicsResponse, StartMirrorTopicsResponse, StartMirroringRequest,
+    StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringRequest, StopMirroringResponse,
+    create_mirror_request, pause_mirror_topics_request, resume_mirror_topics_request,
+    start_mirror_topics_request, stop_mirror_topics_request, stop_mirror_topics_response,
 };
 use tokio::time::Instant;
 
@@ -167,6 +167,11 @@ impl MirrorAdmin {
         MirrorAdmin { admin: Admin::fail_fast(client) }
     }
 
+    /// Like [`is_foreign`], and repeated like a request.
+    pub(super) async fn is_foreign(&self) -> Result<bool> {
+        self.admin.retry_if(Error::is_safe_to_repeat, || is_foreign(self.client())).await
+    }
+
     /// Creates a mirror. Returns a note on ignored settings and on an unusable source.
     pub async fn create(
         &self,
@@ -194,8 +199,7 @@ impl MirrorAdmin {
         policy: LocalRecordsPolicy,
     ) -> Result<Vec<TopicOutcome>> {
         // Another implementation discards local records without being told to.
-        let probe = || is_foreign(self.client());
-        let needs_consent = !self.admin.retry_if(Error::is_safe_to_repeat, probe).await?;
+        let needs_consent = !self.is_foreign().await?;
         let request = StartMirroringRequest {
             keep_local_records: policy == LocalRecordsPolicy::Keep,
             discard_local_records: policy == LocalRecordsPolicy::Discard && needs_consent,
@@ -376,6 +380,37 @@ impl MirrorAdmin {
         Ok(response.map_err(|error| only_heliograph(error, "query it"))?.source)
     }
 
+    /// Has the mirror copy ACLs, settings and offsets now, before [`MirrorAdmin::check_source`].
+    /// A copy that fails or is denied is among the errors of the status.
+    pub(super) async fn copy_offsets(
+        &self,
+        request: &TopicRequest<'_>,
+        check: SourceCheck,
+        is_drain: bool,
+    ) -> Result<SourceStatus> {
+        let TopicSelector { literals: topics, patterns } = request.topics.clone();
+        let request = CopyMirrorOffsetsRequest {
+            mirror_name: request.mirror.to_owned(),
+            is_relayed: false,
+            is_drain,
+            source_check: SourceCheck { topics, patterns, ..check },
+        };
+        match self.send::<CopyMirrorOffsetsResponse>(request.into()).await {
+            Ok(response) => Ok(response.source),
+            Err(
+                Error::Refused {
+                    code: ErrorCode::UnknownServerError, message: Some(message), ..
+                }
+                | Error::MirrorRefused {
+                    code: MirrorErrorCode::MirrorAuthorizationFailed,
+                    message: Some(message),
+                    ..
+                },
+            ) => Ok(SourceStatus { errors: vec![message], ..SourceStatus::default() }),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Like [`MirrorAdmin::describe_all`], with the other fields of the request.
     pub(super) async fn describe_with(
         &self,
@@ -453,7 +488,7 @@ impl MirrorAdmin {
     }
 }
 
-fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest {
+pub(super) fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest {
     let topic = |name: &String| start_mirror_topics_request::StartMirrorTopic {
         topic_name: name.clone(),
         ..Default::default()
@@ -549,8 +584,6 @@ fn failure(code: i16, message: Option<&str>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::error_code::MirrorErrorCode;
-
     use super::*;
 
     #[test]

@@ -78,9 +78,8 @@ pub async fn copy_group_offsets(
 ) -> Vec<String> {
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
-    let check =
-        SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, copy_offsets: true, ..Default::default() };
-    admin.check_source(&request, check).await.unwrap_or_default().errors
+    let check = SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, ..Default::default() };
+    admin.copy_offsets(&request, check, false).await.unwrap_or_default().errors
 }
 
 /// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or

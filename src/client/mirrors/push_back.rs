@@ -49,6 +49,7 @@ use std::time::Duration;
 
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
+use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
 pub use self::activity::Activity;
@@ -115,6 +116,9 @@ impl<'a> PushBack<'a> {
         now: TimestampMs,
         on_event: &'a dyn Fn(Event<'_>),
     ) -> Result<PushBack<'a>> {
+        if admin.is_foreign().await? {
+            return Err(Error::Client(crate::Error::NeedsHeliograph(ApiKey::UpdatePushBack)));
+        }
         let all_rows = admin.describe(Some(&options.mirror)).await?;
         let rows = topics::selected(options, all_rows.clone())?;
         if !source.wait_for_brokers().await.map_err(Error::SourceUnreachable)? {

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
+use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 
-use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview};
+use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, start_request};
 use super::note::Note;
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::{dialect, rewinds};
-use crate::Result;
+use crate::{Error, Result};
 
 /// Time limit for reading the previous states, which are needed only for a note.
 const NOTE_PATIENCE: Duration = Duration::from_secs(2);
@@ -95,6 +96,9 @@ async fn without_preview(
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
 ) -> Result<Outcome> {
+    if start_request(request).to_standard().is_none() {
+        return Err(Error::NeedsHeliograph(ApiKey::StartMirroring));
+    }
     let request = &TopicRequest { exclude: &dialect::exclusions(request), ..*request };
     let at_risk = dialect::topics_at_risk(admin, request).await?;
     if policy == LocalRecordsPolicy::Keep && !at_risk.is_empty() {

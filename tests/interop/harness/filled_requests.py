@@ -73,8 +73,8 @@ class FilledRequest:
     def __str__(self):
         return f"{self.schema.type} v{self.version} {'.'.join(self.path)}"
 
-    def body(self, count):
-        return self._struct(self.schema, self.path, count, b"n" * 32_000)
+    def body(self, count, name=b"n" * 32_000):
+        return self._struct(self.schema, self.path, count, name)
 
     def _length(self, length, layout=">i"):
         return wire.varint(length + 1) if self.flexible else struct.pack(layout, length)

@@ -64,11 +64,11 @@ def lags(cluster, topics):
 
 
 def sync(cluster, mirror):
-    """Copies settings and offsets now, with the SourceCheck that ends a drain."""
-    check = struct.pack(">ibb5?", 30_000, 1, 1, False, True, False, False, False) + wire.TAGS
-    body = wire.compact_string(mirror) + b"\0" + check + wire.TAGS
+    """Copies settings and offsets now, with the request that ends a drain."""
+    check = struct.pack(">ibb3?", 30_000, 1, 1, False, False, False) + wire.TAGS
+    body = wire.compact_string(mirror) + b"\0\0" + check + wire.TAGS
     with wire.Connection(cluster.bootstrap, PATIENCE) as connection:
-        connection.call(wire.CHECK_MIRROR_SOURCE, 0, body)
+        connection.call(wire.COPY_MIRROR_OFFSETS, 0, body)
 
 
 def there_and_back(kafka, standby, count, measured):

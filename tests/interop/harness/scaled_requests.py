@@ -45,7 +45,7 @@ SERVED = {
     "DeleteTopicsRequest.Topics.Name": FRESH, "DeleteTopicsRequest.Topics.TopicId": 0,
     "DeleteTopicsRequest.TopicNames": FRESH, "MetadataRequest.Topics.TopicId": 0,
     "alidateOnly": 1, "imeoutMs": 1000, "SessionTimeoutMs": 600_000,
-    "RebalanceTimeoutMs": 600_000, "MirrorInfo": None, "Cursor": None,
+    "RebalanceTimeoutMs": 600_000, "MirrorInfo": None, "Cursor": None, "StartPosition": None,
     "CreateTopicsRequest.Topics.Configs[]": 0, "CurrentLeaderEpoch": -1, "LastFetchedEpoch": -1,
     "ResourceNameFilter": None, "PrincipalFilter": "User:absent", "HostFilter": None,
     "ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Creations.ResourcePatternType": 3,
@@ -257,7 +257,11 @@ class FilledList(namedtuple("FilledList", "api version path shape")):
 def all_lists(node, api):
     """Each list of an API, in the oldest and the newest version that the node serves and in all
     shapes that make a difference. Lists in tagged fields are left out."""
-    oldest, newest = wire.api_versions(node.connection).get(KEYS[api], (None, None))
+    # Our own operations on mirrors are listed only for our own clients.
+    is_ours = KEYS[api] in wire.MIRROR_EXTENSIONS
+    listed = wire.api_versions(node.connection, "heliograph" if is_ours else "interop")
+    assert KEYS[api] in listed or not is_ours, f"{api} is not listed"
+    oldest, newest = listed.get(KEYS[api], (None, None))
     for version in [] if newest is None else sorted({max(oldest, _oldest(api)), newest}):
         for path in lists(REQUESTS[KEYS[api]], version):
             encoder, seen = Encoder(api, version, node), []

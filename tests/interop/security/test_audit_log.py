@@ -119,7 +119,8 @@ def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines)
         mirrors = harness.Mirrors(cluster)
         mirrors.create("main", source.bootstrap)
         mirrors.must("--start", "--mirror", "main", "--topics", "orders", "--wait")
-        assert [line["message"] for line in new_lines()] == ["CreateMirror", "StartMirroring"]
+        messages = [line["message"] for line in new_lines()]
+        assert messages == ["CreateMirror", "StartMirroring", "CopyMirrorOffsets"]
         assert [lease(ms) for ms in (30_000, 30_000, 0, 0)] == [1, 0, 1, 0]
         mirrors.must("--stop", "--mirror", "main", "--topics", "ord.*", "--wait")
         assert [line["outcome"] for line in new_lines()] == ['ok ["orders"]']

@@ -12,9 +12,10 @@ import threading
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import batches, wire
+from harness import batches, filled_requests, wire
 
 ANNOUNCED = 100 * 1024 * 1024
+OUR_KEYS = sorted(key for key in filled_requests.schemas() if key in wire.MIRROR_EXTENSIONS)
 
 
 def address(cluster):
@@ -131,11 +132,13 @@ def test_broker_survives_random_bytes(single):
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     chance = random.Random(seed)
-    for _ in range(300):
+    for _ in range(400):
         with wire.Connection(address(single)) as connection:
             body = chance.randbytes(chance.randrange(0, 400))
             if chance.random() < 0.7:
                 key, version = chance.randrange(-2, 110), chance.randrange(-1, 20)
+                if chance.random() < 0.25:
+                    key, version = chance.choice(OUR_KEYS), 0
                 body = struct.pack(">hhi", key, version, 1) + body
             try:
                 connection.send_raw(struct.pack(">i", len(body)) + body)
@@ -158,8 +161,9 @@ def test_broker_survives_truncated_and_corrupted_requests(single):
          + wire.compact_array([name + b"\2" + b"\0" * 40]) + b"\1\1\0"),
         (wire.DESCRIBE_MIRRORS, 0, wire.compact_array([name]) + b"\0\0"),
     ]
-    for _ in range(300):
-        key, version, body = chance.choice(bodies)
+    ours = [(request.key, request.version, request.body(2, b"victim"))
+            for request in filled_requests.all_lists(OUR_KEYS)]
+    for key, version, body in chance.choices(bodies, k=300) + chance.choices(ours, k=150):
         with wire.Connection(address(single)) as connection:
             frame = bytearray(connection.frame(key, version, body))
             for _ in range(chance.randrange(1, 6)):

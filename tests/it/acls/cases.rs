@@ -513,6 +513,7 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         case(&to_describe, CheckMirrorRequest { mirror_name: name(), timeout_ms: 0 }),
         listing("is not running", &to_describe, check_source(true)),
         listing("is not running", &to_alter, check_source(false)),
+        case(&to_alter, CopyMirrorOffsetsRequest { mirror_name: name(), ..Default::default() }),
         case(&to_alter, CountStopRemovalsRequest { mirror_name: name(), topic_names: Vec::new() }),
         case(&to_start, start.clone().into_preview()),
         case(&to_start, start),

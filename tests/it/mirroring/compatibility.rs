@@ -194,6 +194,7 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
     for (arguments, expected) in [
         ("orders --dry-run", "--dry-run works only"),
         (export.as_str(), "--export works only"),
+        ("orders --from latest", "--from works only"),
         ("absent --from latest", "--from works only"),
         ("orders", "--discard-local-records"),
         ("ord.*", "--discard-local-records"),

@@ -76,8 +76,9 @@ async fn a_topic_is_paused_resumed_stopped_and_leaves_its_mirror() {
         ..PreviewMirrorStopRequest::default()
     };
     let preview: PreviewMirrorStopResponse = here.call(1, request).await;
-    assert_eq!(preview.backlogs[0].records_not_copied, 0, "{preview:?}");
-    here.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!((&*preview.topics[0].name, preview.topics[0].error_code), ("t", 0), "{preview:?}");
+    let row = here.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!((row.source_offset, row.destination_offset), (2, 2), "{row:?}");
     assert_eq!(here.pause("t").await, 0);
     here.stop_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "STOPPED").await;
@@ -206,7 +207,9 @@ async fn paused_and_stopped_topics_report_their_lag() {
         ..PreviewMirrorStopRequest::default()
     };
     let preview: PreviewMirrorStopResponse = here.call(1, request).await;
-    assert_eq!(preview.backlogs[0].records_not_copied, 3, "{preview:?}");
+    assert_eq!((&*preview.topics[0].name, preview.topics[0].error_code), ("t", 0), "{preview:?}");
+    let row = here.wait_for_mirror_state("t", 0, "PAUSED").await;
+    assert_eq!(row.lag, 3, "{row:?}");
     // A leader that never fetched anything queries the source, too.
     here.restart().await;
     here.wait_for_lag("PAUSED", 3).await;

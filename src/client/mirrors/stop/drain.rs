@@ -213,14 +213,12 @@ async fn sample(
     let names = select(request.topics, Scope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
-    let check = SourceCheck {
-        timeout_ms,
-        include_groups: true,
-        copy_offsets,
-        is_drain: true,
-        ..Default::default()
+    let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
+    let status = match copy_offsets {
+        true => admin.copy_offsets(request, check, true).await?,
+        false => admin.check_source(request, check).await?,
     };
-    Ok((admin.check_source(request, check).await?, rows))
+    Ok((status, rows))
 }
 
 /// Decides from successive responses what is still active.

@@ -20,6 +20,8 @@ pub const ONLY_OURS: &[&str] = &[
     "CheckMirrorResponse",
     "CheckMirrorSourceRequest",
     "CheckMirrorSourceResponse",
+    "CopyMirrorOffsetsRequest",
+    "CopyMirrorOffsetsResponse",
     "CountStopRemovalsRequest",
     "CountStopRemovalsResponse",
     "CreateMirrorRequest",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::batch::BatchBuilder;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::{
-    CheckMirrorRequest, CheckMirrorResponse, CheckMirrorSourceRequest, CheckMirrorSourceResponse,
+    CheckMirrorRequest, CheckMirrorResponse, CopyMirrorOffsetsRequest, CopyMirrorOffsetsResponse,
 };
 use tokio::time::sleep;
 
@@ -39,15 +39,18 @@ impl Processing<'_> {
         let source_check = SourceCheck {
             timeout_ms: 10_000,
             topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),
-            copy_offsets: true,
-            is_drain: true,
             ..Default::default()
         };
         let mirror_name = MIRROR.to_owned();
-        let request = CheckMirrorSourceRequest { mirror_name, is_relayed: false, source_check };
-        let response: CheckMirrorSourceResponse =
+        let request = CopyMirrorOffsetsRequest {
+            mirror_name,
+            is_relayed: false,
+            is_drain: true,
+            source_check,
+        };
+        let response: CopyMirrorOffsetsResponse =
             self.pair.standby.call_any(request).await.unwrap();
-        response.source.errors.concat()
+        response.error_message.unwrap_or_else(|| response.source.errors.concat())
     }
 }
 
