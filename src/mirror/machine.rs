@@ -244,17 +244,7 @@ pub fn next(
     if *state == PartitionMirror::Following && !matches!(event, MirrorEvent::Leadership(_)) {
         return Err(state.refuse(event.name()));
     }
-    let state = state.clone();
-    match event {
-        MirrorEvent::Leadership(event) => leading::on_leadership(state, event, now),
-        MirrorEvent::Store(event) => leading::on_store(state, event, now),
-        MirrorEvent::Log(event) => Ok(on_log(state, event)),
-        MirrorEvent::Source(event) => Ok(on_source(state, event, now)),
-        MirrorEvent::Fetch(event) => Ok(on_fetch(state, event)),
-        MirrorEvent::Stop(event) => Ok(on_stop(state, event, now)),
-        MirrorEvent::StepFailed { reason } => Ok(on_step_failed(state, &reason, now)),
-        MirrorEvent::TimerFired => Ok(on_timer_fired(state, now)),
-    }
+    dispatch(state.clone(), event, now)
 }
 
 impl PartitionMirror {
@@ -405,109 +395,79 @@ fn keep(state: PartitionMirror) -> Outcome {
     (state, Vec::new())
 }
 
-fn on_log(state: PartitionMirror, event: LogEvent) -> Outcome {
-    match state {
-        PartitionMirror::Preparing { context, step } => preparing::on_log(context, step, event),
-        PartitionMirror::Mirroring { context, step, attempt } => {
-            mirroring::on_log(context, step, attempt, event)
-        }
-        PartitionMirror::Following
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
-    }
-}
+/// Passes an event to its handler. Every pair of a state and a kind of event is listed.
+fn dispatch(
+    state: PartitionMirror,
+    event: MirrorEvent,
+    now: TimestampMs,
+) -> Result<Outcome, Error> {
+    use MirrorEvent::{Fetch, Leadership, Log, Source, StepFailed, Stop, Store, TimerFired};
+    use PartitionMirror::{
+        EpochFencing, Failed, Following, Loading, Mirroring, Paused, Pausing, Preparing, Stopped,
+        Stopping, Writing,
+    };
+    Ok(match (state, event) {
+        (state, Leadership(event)) => leading::on_leadership(state, event, now)?,
+        (state, Store(event)) => leading::on_store(state, event, now)?,
+        (state, TimerFired) => on_timer_fired(state, now),
 
-fn on_source(state: PartitionMirror, event: SourceEvent, now: TimestampMs) -> Outcome {
-    match state {
-        PartitionMirror::Preparing { context, step } => {
+        (Preparing { context, step }, Log(event)) => preparing::on_log(context, step, event),
+        (Preparing { context, step }, Source(event)) => {
             preparing::on_source(context, step, event, now)
         }
-        PartitionMirror::EpochFencing { context, step } => {
+        (Preparing { context, .. }, StepFailed { reason }) => {
+            let attempt = context.row.attempt;
+            failed::on_error(context, attempt, &reason)
+        }
+
+        (EpochFencing { context, step }, Source(event)) => {
             fencing::on_source(context, step, event, now)
         }
-        PartitionMirror::Mirroring { context, step, attempt } => {
-            mirroring::on_source(context, step, attempt, event, now)
-        }
-        PartitionMirror::Failed { context, failure } => {
-            failed::on_source(context, failure, event, now)
-        }
-        // A stop never needs the source, and a paused partition contacts it again on resume.
-        PartitionMirror::Following
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. } => keep(state),
-    }
-}
-
-fn on_fetch(state: PartitionMirror, event: FetchEvent) -> Outcome {
-    match state {
-        PartitionMirror::Mirroring { context, step, attempt } => {
-            mirroring::on_fetch(context, step, attempt, event)
-        }
-        // Left over from a fetcher that has been removed.
-        PartitionMirror::Following
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Preparing { .. }
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
-    }
-}
-
-fn on_stop(state: PartitionMirror, event: StopEvent, now: TimestampMs) -> Outcome {
-    match state {
-        PartitionMirror::Pausing { context } => pausing::on_stop(context, &event),
-        PartitionMirror::Stopping { context, step, attempt } => {
-            stopping::on_stop(context, step, attempt, event, now)
-        }
-        PartitionMirror::Following
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Preparing { .. }
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Mirroring { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
-    }
-}
-
-fn on_step_failed(state: PartitionMirror, reason: &str, now: TimestampMs) -> Outcome {
-    match state {
-        PartitionMirror::Preparing { context, .. } => {
-            let attempt = context.row.attempt;
-            failed::on_error(context, attempt, reason)
-        }
-        PartitionMirror::EpochFencing { context, step } => {
+        (EpochFencing { context, step }, StepFailed { .. }) => {
             fencing::on_step_failed(context, step, now)
         }
-        PartitionMirror::Mirroring { context, step, attempt } => {
-            mirroring::on_step_failed(context, step, attempt, reason)
+
+        (Mirroring { context, step, attempt }, Log(event)) => {
+            mirroring::on_log(context, step, attempt, event)
         }
-        PartitionMirror::Pausing { context } => pausing::on_step_failed(context, now),
-        PartitionMirror::Stopping { context, step, attempt } => {
-            stopping::on_step_failed(context, step, attempt, reason, now)
+        (Mirroring { context, step, attempt }, Source(event)) => {
+            mirroring::on_source(context, step, attempt, event, now)
         }
-        PartitionMirror::Stopped { lead, step } => stopping::on_record_failed(lead, step, now),
-        PartitionMirror::Following
-        | PartitionMirror::Loading { .. }
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
-    }
+        (Mirroring { context, step, attempt }, Fetch(event)) => {
+            mirroring::on_fetch(context, step, attempt, event)
+        }
+        (Mirroring { context, step, attempt }, StepFailed { reason }) => {
+            mirroring::on_step_failed(context, step, attempt, &reason)
+        }
+
+        (Pausing { context }, Stop(event)) => pausing::on_stop(context, &event),
+        (Pausing { context }, StepFailed { .. }) => pausing::on_step_failed(context, now),
+
+        (Stopping { context, step, attempt }, Stop(event)) => {
+            stopping::on_stop(context, step, attempt, event, now)
+        }
+        (Stopping { context, step, attempt }, StepFailed { reason }) => {
+            stopping::on_step_failed(context, step, attempt, &reason, now)
+        }
+        (Stopped { lead, step }, StepFailed { .. }) => stopping::on_record_failed(lead, step, now),
+
+        (Failed { context, failure }, Source(event)) => {
+            failed::on_source(context, failure, event, now)
+        }
+
+        // These events are late, such as those of a fetcher that has been removed. A stop never
+        // needs the source, and a paused partition contacts it again when it resumes.
+        (state @ Preparing { .. }, Fetch(_) | Stop(_))
+        | (state @ EpochFencing { .. }, Log(_) | Fetch(_) | Stop(_))
+        | (state @ Mirroring { .. }, Stop(_))
+        | (state @ (Pausing { .. } | Stopping { .. }), Log(_) | Source(_) | Fetch(_))
+        | (state @ Stopped { .. }, Log(_) | Source(_) | Fetch(_) | Stop(_))
+        | (state @ Failed { .. }, Log(_) | Fetch(_) | Stop(_) | StepFailed { .. })
+        | (
+            state @ (Following | Loading { .. } | Writing(_) | Paused { .. }),
+            Log(_) | Source(_) | Fetch(_) | Stop(_) | StepFailed { .. },
+        ) => keep(state),
+    })
 }
 
 fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> Outcome {

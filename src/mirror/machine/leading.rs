@@ -161,40 +161,31 @@ pub(super) fn on_store(
     now: TimestampMs,
 ) -> Result<Outcome, Error> {
     match event {
-        StoreEvent::Read(row) => Ok(on_read(state, row, now)),
-        StoreEvent::ReadFailed => Ok(on_read_failed(state, now)),
+        StoreEvent::Read(row) => {
+            Ok(if_loading(state, |lead, attempt| on_read(lead, attempt, row, now)))
+        }
+        StoreEvent::ReadFailed => {
+            Ok(if_loading(state, |lead, attempt| reload(lead, attempt + 1, now)))
+        }
         StoreEvent::Written { transition } => on_written(state, transition, now),
         StoreEvent::Fenced { transition } => on_fenced(state, transition, now),
         StoreEvent::WriteFailed { transition } => on_write_failed(state, transition, now),
     }
 }
 
-fn on_read(state: PartitionMirror, row: Option<StoredState>, now: TimestampMs) -> Outcome {
-    match state {
-        PartitionMirror::Loading { lead, attempt } => {
-            let row = row.unwrap_or(StoredState::unknown());
-            if row.leader_epoch > lead.leader_epoch {
-                // A newer leader has already written; this node's image will catch up.
-                return reload(lead, attempt + 1, now);
-            }
-            claim(Context::new(lead, row), now)
-        }
-        PartitionMirror::Following
-        | PartitionMirror::Writing(_)
-        | PartitionMirror::Preparing { .. }
-        | PartitionMirror::EpochFencing { .. }
-        | PartitionMirror::Mirroring { .. }
-        | PartitionMirror::Pausing { .. }
-        | PartitionMirror::Paused { .. }
-        | PartitionMirror::Stopping { .. }
-        | PartitionMirror::Stopped { .. }
-        | PartitionMirror::Failed { .. } => keep(state),
+fn on_read(lead: Lead, attempt: u32, row: Option<StoredState>, now: TimestampMs) -> Outcome {
+    let row = row.unwrap_or(StoredState::unknown());
+    if row.leader_epoch > lead.leader_epoch {
+        // A newer leader has already written; this node's image will catch up.
+        return reload(lead, attempt + 1, now);
     }
+    claim(Context::new(lead, row), now)
 }
 
-fn on_read_failed(state: PartitionMirror, now: TimestampMs) -> Outcome {
+/// Handles the result of a read. In any state but `Loading`, that result is late and is ignored.
+fn if_loading(state: PartitionMirror, handle: impl FnOnce(Lead, u32) -> Outcome) -> Outcome {
     match state {
-        PartitionMirror::Loading { lead, attempt } => reload(lead, attempt + 1, now),
+        PartitionMirror::Loading { lead, attempt } => handle(lead, attempt),
         PartitionMirror::Following
         | PartitionMirror::Writing(_)
         | PartitionMirror::Preparing { .. }

@@ -267,8 +267,8 @@ fn truncate_to(
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
     let follows_deletions = context.row.has_diverged;
     let pushed = context.lead.record.pushed.filter(|_| was_writable);
-    let local_from = pushed.map_or(to, |it| it.first_unsaved(to, compared.source_end));
-    let source_start = pushed.map_or(source_start, |it| it.translate_start(source_start));
+    let local_from = pushed.map_or(to, |range| range.first_unsaved(to, compared.source_end));
+    let source_start = pushed.map_or(source_start, |range| range.translate_start(source_start));
     let plan = StartPlan { to, local_from, source_start, discards, follows_deletions };
     let log_end = log.end;
     let step = if context.keeps_records() && may_lose_records {
