@@ -20,6 +20,7 @@ pub mod items;
 pub mod messages;
 mod mirror_commands;
 pub mod offset_origin;
+pub mod queries;
 pub mod reader;
 pub mod record;
 mod single_item;

@@ -7,10 +7,8 @@ use futures_util::future::join_all;
 use protocol::api::Response;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::ListOffsetsRequest;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use raft::MetadataImage;
 
-use super::list_offsets::CONSUMER;
 use crate::host::Host;
 use crate::host::leader_client;
 
@@ -63,17 +61,11 @@ async fn query_leader(
 
 fn request_for(
     image: &MetadataImage,
-    sorted: &[TopicIdPartition],
+    ids: &[TopicIdPartition],
     timestamp: i64,
 ) -> ListOffsetsRequest {
-    let partition = |id: &TopicIdPartition| ListOffsetsPartition {
-        partition_index: id.partition.0,
-        timestamp,
-        ..ListOffsetsPartition::default()
-    };
-    let topics = sorted.chunk_by(|one, next| one.topic_id == next.topic_id).filter_map(|ids| {
-        let name = image.topics.name_of(ids.first()?.topic_id)?.to_string();
-        Some(ListOffsetsTopic { name, partitions: ids.iter().map(partition).collect() })
-    });
-    ListOffsetsRequest { replica_id: CONSUMER, topics: topics.collect(), ..Default::default() }
+    let partitions = ids
+        .iter()
+        .filter_map(|id| Some((image.topics.name_of(id.topic_id)?.as_str(), id.partition.0)));
+    ListOffsetsRequest::for_partitions(partitions, timestamp)
 }

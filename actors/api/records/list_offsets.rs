@@ -36,7 +36,7 @@ const EPOCHS_FROM: i16 = 4;
 const NOT_AVAILABLE_FROM: i16 = 5;
 
 /// A consumer's replica id.
-pub const CONSUMER: i32 = -1;
+const CONSUMER: i32 = -1;
 /// The replica id of tools that inspect a single replica: followers serve them too.
 const DEBUGGING: i32 = -2;
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use net::EndpointType;
 use protocol::api::{Request, Response};
-use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -166,12 +165,8 @@ impl Admin {
 }
 
 fn describe_request(resources: &[Resource], keys: Option<&[&str]>) -> DescribeConfigsRequest {
-    let resources = resources.iter().map(|resource| DescribeConfigsResource {
-        resource_type: resource.kind,
-        resource_name: resource.name.clone(),
-        configuration_keys: keys.map(|keys| keys.iter().map(ToString::to_string).collect()),
-    });
-    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+    let resources = resources.iter().map(|resource| (resource.kind, resource.name.as_str()));
+    DescribeConfigsRequest::for_resources(resources, keys)
 }
 
 fn entries(

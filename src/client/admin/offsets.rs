@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use protocol::ids::TopicPartition;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use protocol::queries::{EARLIEST, LATEST};
 
 use super::Admin;
 use super::fetch::Isolation;
@@ -78,22 +78,16 @@ impl Admin {
 /// The request for the offsets of partitions that have the same leader.
 pub fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListOffsetsRequest {
     let (timestamp, isolation) = match spec {
-        OffsetSpec::Earliest => (-2, Isolation::Uncommitted),
-        OffsetSpec::Latest(isolation) => (-1, isolation),
+        OffsetSpec::Earliest => (EARLIEST, Isolation::Uncommitted),
+        OffsetSpec::Latest(isolation) => (LATEST, isolation),
         OffsetSpec::Timestamp(timestamp) => (timestamp, Isolation::Uncommitted),
         OffsetSpec::LastWrite => (mirror::push_back::LAST_WRITE, Isolation::Uncommitted),
     };
-    let requested = partitions.iter().map(|partition| {
-        let partition_index = partition.partition.0;
-        (*partition, ListOffsetsPartition { partition_index, timestamp, ..Default::default() })
-    });
-    let topics =
-        by_topic(requested).map(|(name, partitions)| ListOffsetsTopic { name, partitions });
+    let partitions = partitions.iter().map(|id| (id.topic.as_str(), id.partition.0));
     ListOffsetsRequest {
-        replica_id: -1,
         isolation_level: isolation.id(),
-        topics: topics.collect(),
         timeout_ms: 10_000,
+        ..ListOffsetsRequest::for_partitions(partitions, timestamp)
     }
 }
 

@@ -83,65 +83,51 @@ impl Group {
             return Ok((self.start_offsets().await?, CommitMetadata::new()));
         }
         let request = |version: i16| {
-            let (group_id, require_stable) = (self.id.clone(), stable && version >= 7);
-            let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
-            if version < 8 {
-                (request.group_id, request.topics) = (group_id, None);
+            let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
+                OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(
+                    &self.id,
+                ))
             } else {
-                let all = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
-                request.groups = vec![all];
-            }
+                OffsetFetchRequest::for_groups(&[&self.id])
+            };
+            request.require_stable = stable && version >= OffsetFetchRequest::STABLE_VERSION;
             request.into()
         };
         let response: OffsetFetchResponse =
             self.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
         self.check(response.error_code, None)?;
-        let (mut commits, mut metadata) = (Commits::new(), CommitMetadata::new());
-        let mut add = |topic: &str, index, code, offset, leader_epoch, text: Option<&str>| {
-            self.check(code, None)?;
-            if offset >= 0 {
-                let id = TopicPartition::new(topic, index);
-                metadata.extend(text.map(|text| (id.clone(), text.to_owned())));
-                commits.insert(id, Commit { offset, leader_epoch });
-            }
-            Ok::<(), crate::Error>(())
+        let group = if response.groups.is_empty() {
+            response.into_single_group(&self.id)
+        } else {
+            only(&self.id, response.groups)?
         };
-        for topic in &response.topics {
-            for it in &topic.partitions {
-                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                add(
-                    &topic.name,
-                    it.partition_index,
-                    it.error_code,
-                    offset,
-                    epoch,
-                    it.metadata.as_deref(),
-                )?;
-            }
-        }
-        if response.groups.is_empty() {
-            return Ok((commits, metadata));
-        }
-        let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
         // From version 10 on, topics have ids instead of names.
         let unnamed = group.topics.iter().filter(|topic| topic.name.is_empty());
         let ids: Vec<TopicId> = unnamed.map(|topic| TopicId(topic.topic_id)).collect();
-        let named = self.admin.topics_by_id(&ids).await?;
+        let named =
+            if ids.is_empty() { Vec::new() } else { self.admin.topics_by_id(&ids).await? };
         let names: BTreeMap<TopicId, String> =
             named.into_iter().map(|topic| (topic.id, topic.name)).collect();
+        let mut commits = Commits::new();
+        let mut metadata = CommitMetadata::new();
         for topic in &group.topics {
             let name = names.get(&TopicId(topic.topic_id)).unwrap_or(&topic.name);
-            for it in topic.partitions.iter().filter(|_| !name.is_empty()) {
-                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                add(
-                    name,
-                    it.partition_index,
-                    it.error_code,
-                    offset,
-                    epoch,
-                    it.metadata.as_deref(),
-                )?;
+            if name.is_empty() {
+                continue;
+            }
+            for partition in &topic.partitions {
+                self.check(partition.error_code, None)?;
+                let offset = partition.committed_offset;
+                if offset < 0 {
+                    continue;
+                }
+                let id = TopicPartition::new(name, partition.partition_index);
+                if let Some(text) = &partition.metadata {
+                    metadata.insert(id.clone(), text.clone());
+                }
+                let leader_epoch = partition.committed_leader_epoch;
+                commits.insert(id, Commit { offset, leader_epoch });
             }
         }
         Ok((commits, metadata))

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{TopicId, TopicPartition};
-use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::offset_origin::OffsetOrigin;
 
@@ -24,10 +23,10 @@ impl Group {
     }
 
     async fn origins_of_commits(&self) -> Result<Origins> {
-        let group_id = self.id.clone();
-        let groups =
-            vec![OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() }];
-        let request = OffsetFetchRequest { groups, include_origins: true, ..Default::default() };
+        let request = OffsetFetchRequest {
+            include_origins: true,
+            ..OffsetFetchRequest::for_groups(&[&self.id])
+        };
         let response: OffsetFetchResponse = self.call(request).await?;
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
