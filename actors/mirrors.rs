@@ -11,6 +11,7 @@ pub(crate) mod mirror;
 mod mirror_fetcher;
 
 pub(crate) mod batches;
+pub(crate) mod error;
 mod forwarder;
 mod history;
 mod offset_changes;

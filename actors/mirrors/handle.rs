@@ -12,6 +12,7 @@ use ractor::{ActorRef, RpcReplyPort};
 use raft::MetadataImage;
 use storage::ReadView;
 
+use super::error::Error as SyncError;
 use super::mirror::{EpochQuery, MirrorMsg, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::survey::TopicListing;
@@ -165,12 +166,12 @@ impl MirrorHandle {
         &self,
         purpose: CopyPurpose,
         deadline: Duration,
-    ) -> Result<UncopiedOffsets, String> {
+    ) -> Result<UncopiedOffsets, SyncError> {
         let message = |reply| MirrorMsg::CopyOffsets { purpose, reply };
         match mailbox::call(&self.actor, Some(deadline), message).await {
             Ok(result) => result,
-            Err(NoReply::Gone) => Err("the mirror is restarting".to_owned()),
-            Err(NoReply::Late) => Err("the offsets were not copied in time".to_owned()),
+            Err(NoReply::Gone) => Err(SyncError::Restarting),
+            Err(NoReply::Late) => Err(SyncError::OffsetCopyTimedOut),
         }
     }
 

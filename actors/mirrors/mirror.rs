@@ -31,6 +31,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use self::fetching::Fetching;
 pub use self::surveys::EpochQuery;
 use self::surveys::{Query, Surveys};
+use super::error::Error;
 use super::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
 use super::shared::MirrorShared;
@@ -115,7 +116,7 @@ pub enum MirrorMsg {
     /// Time for the periodic copy of the groups' offsets.
     OffsetCopyTimeout,
     /// See [`super::handle::MirrorHandle::copy_offsets`].
-    CopyOffsets { purpose: CopyPurpose, reply: RpcReplyPort<Result<UncopiedOffsets, String>> },
+    CopyOffsets { purpose: CopyPurpose, reply: RpcReplyPort<Result<UncopiedOffsets, Error>> },
     /// Topics of this mirror were started: it syncs more often for a while.
     TopicsStarted,
     /// Time for one of these syncs, unless topics were started since.
@@ -328,7 +329,8 @@ impl MirrorState {
             self.on_probe_soon();
             return batch.finish(not_written(SourceFault::Unreachable));
         }
-        let fetched_from = self.fetching.fetcher_of(batch.partition.id()).map(|it| it.broker);
+        let fetched_from =
+            self.fetching.fetcher_of(batch.partition.id()).map(|fetcher| fetcher.broker);
         let surveyed = || self.surveys.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
         let Some(broker) = fetched_from.or_else(surveyed) else {
             return batch.finish(not_written(SourceFault::UnknownLeader));

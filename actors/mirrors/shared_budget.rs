@@ -92,7 +92,10 @@ mod tests {
                 sizes[at] = seats[at].reserve(usize::MAX, sizes[at]);
                 assert!(sizes.iter().sum::<usize>() <= 64 * MIB + SHARE_MIN, "{sizes:?}");
             }
-            assert!(sizes[..fetchers].iter().all(|it| *it >= 64 * MIB / fetchers), "{sizes:?}");
+            assert!(
+                sizes[..fetchers].iter().all(|size| *size >= 64 * MIB / fetchers),
+                "{sizes:?}"
+            );
         }
         seats.truncate(1);
         assert_eq!(seats[0].reserve(usize::MAX, 0), 64 * MIB, "a dropped seat returns its share");

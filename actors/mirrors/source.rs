@@ -18,7 +18,6 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -28,6 +27,7 @@ use protocol::messages::{
     ListMirrorsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
+use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
@@ -37,10 +37,6 @@ use crate::host::faults::Party;
 use crate::limits::sizes::SOURCE_PARTS_BYTES_MAX;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::runtimes::run_slow;
-
-/// ListOffsets' timestamps for the start and the end of a log.
-pub(super) const EARLIEST: i64 = -2;
-pub(super) const LATEST: i64 = -1;
 
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
@@ -425,23 +421,10 @@ async fn list_offsets(
     timestamp: i64,
     deadline: Duration,
 ) -> Result<ListOffsetsResponse, CallError> {
-    let mut topics: BTreeMap<&TopicName, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for SourcePartition { topic, partition, .. } in partitions {
-        topics.entry(topic).or_default().push(ListOffsetsPartition {
-            partition_index: partition.0,
-            timestamp,
-            ..ListOffsetsPartition::default()
-        });
-    }
-    let topic = |(name, partitions): (&TopicName, Vec<ListOffsetsPartition>)| ListOffsetsTopic {
-        name: name.to_string(),
-        partitions,
-    };
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: topics.into_iter().map(topic).collect(),
-        ..ListOffsetsRequest::default()
-    };
+    let request = ListOffsetsRequest::for_partitions(
+        partitions.iter().map(|id| (id.topic.as_str(), id.partition.0)),
+        timestamp,
+    );
     Ok(ListOffsetsResponse::try_from(client.call(leader, request, deadline).await?)?)
 }
 

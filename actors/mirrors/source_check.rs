@@ -18,15 +18,16 @@ use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::{
     SourcePartitionStatus, SourceStatus, UnmirroredTopic,
 };
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataResponse};
+use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
+use super::error::{Error, abbreviate};
 use super::shared::MirrorShared;
 use super::source::survey::{Survey, TopicListing, metadata_request};
-use super::source::{EARLIEST, LATEST, check_cluster, loops};
-use super::sync::{expect, join_errors};
+use super::source::{check_cluster, loops};
+use super::sync::expect;
 use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::host::Host;
@@ -69,15 +70,15 @@ impl SourceChecker<'_> {
     pub async fn run(&self, check: &SourceCheck) -> SourceStatus {
         let mut status = SourceStatus::default();
         if let Err(error) = self.fill(check, &mut status).await {
-            status.errors.push(error);
+            status.errors.push(error.to_string());
         }
         status.errors.sort_unstable();
         status.errors.dedup();
         status
     }
 
-    async fn fill(&self, check: &SourceCheck, status: &mut SourceStatus) -> Result<(), String> {
-        let patterns = PatternSet::new(&check.patterns).map_err(|error| error.to_string())?;
+    async fn fill(&self, check: &SourceCheck, status: &mut SourceStatus) -> Result<(), Error> {
+        let patterns = PatternSet::new(&check.patterns)?;
         let named: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
         let image = self.host.image();
         let mut topics: Topics = image
@@ -99,7 +100,7 @@ impl SourceChecker<'_> {
             let names = topics.keys().map(ToString::to_string).collect();
             let query = loops::mirrored_back(self.host, &self.client, &names);
             let back = timeout_at(self.until, query).await;
-            let back = back.map_err(|_| "its mirrors were not described in time")?;
+            let back = back.map_err(|_| Error::MirrorsTimedOut)?;
             topics.retain(|name, _| !back.contains(&**name));
         }
         self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
@@ -110,15 +111,14 @@ impl SourceChecker<'_> {
     }
 
     /// The metadata of some topics and of the groups' coordinators, or of everything.
-    async fn metadata(&self, topics: Option<&Topics>) -> Result<MetadataResponse, String> {
+    async fn metadata(&self, topics: Option<&Topics>) -> Result<MetadataResponse, Error> {
         let names: Option<Vec<TopicName>> = topics.map(|topics| {
             topics.keys().cloned().chain([TopicName::from(OFFSETS_TOPIC)]).collect()
         });
         let left = self.until.saturating_duration_since(Instant::now());
         let response = self.client.call_any(metadata_request(names.as_deref()), left).await;
         let metadata: MetadataResponse = expect(response)?;
-        check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())
-            .map_err(|error| error.to_string())?;
+        check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())?;
         Ok(metadata)
     }
 
@@ -128,8 +128,9 @@ impl SourceChecker<'_> {
         let discovery = image.mirror_config(mirror).ok().and_then(|config| {
             TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
         });
-        let new =
-            discovery.iter().flat_map(|it| unmirrored::new_topics(listing, &image, mirror, it));
+        let new = discovery
+            .iter()
+            .flat_map(|patterns| unmirrored::new_topics(listing, &image, mirror, patterns));
         let new: BTreeSet<&TopicName> = new.map(|(name, _)| name).collect();
         let mirrored: BTreeSet<&TopicName> =
             image.mirror_topics(mirror).map(|topic| &topic.name).collect();
@@ -172,7 +173,7 @@ impl SourceChecker<'_> {
                             partition_index: key.1,
                             is_below_min_isr: shortfall == Some(Shortfall::Certain),
                             is_min_isr_unknown: shortfall
-                                .is_some_and(|it| it != Shortfall::Certain),
+                                .is_some_and(|kind| kind != Shortfall::Certain),
                             is_min_isr_denied: shortfall == Some(Shortfall::Denied),
                             ..SourcePartitionStatus::default()
                         },
@@ -182,7 +183,8 @@ impl SourceChecker<'_> {
         }
         let queries: Vec<_> =
             by_leader.range_mut(0..).map(|(leader, led)| self.query_ends(*leader, led)).collect();
-        status.errors.extend(join_all(queries).await.into_iter().filter_map(Result::err));
+        let errors = join_all(queries).await.into_iter().filter_map(Result::err);
+        status.errors.extend(errors.map(|error| error.to_string()));
         status.partitions = by_leader.into_values().flatten().collect();
     }
 
@@ -192,7 +194,7 @@ impl SourceChecker<'_> {
         &self,
         leader: i32,
         led: &mut [SourcePartitionStatus],
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let high_watermarks = self.list_offsets(leader, led, LATEST, READ_UNCOMMITTED).await?;
         let (stable_offsets, log_ends, starts) = tokio::try_join!(
             self.list_offsets(leader, led, LATEST, READ_COMMITTED),
@@ -218,16 +220,13 @@ impl SourceChecker<'_> {
         led: &[SourcePartitionStatus],
         timestamp: i64,
         reader: Reader,
-    ) -> Result<BTreeMap<(String, i32), i64>, String> {
+    ) -> Result<BTreeMap<(String, i32), i64>, Error> {
         let request = list_offsets_request(led, timestamp, reader);
         let response: ListOffsetsResponse = self.call(leader, request.into()).await?;
         let mut offsets = BTreeMap::new();
-        for topic in response.topics {
-            for partition in topic.partitions {
-                if partition.error_code == ErrorCode::None.code() {
-                    offsets
-                        .insert((topic.name.clone(), partition.partition_index), partition.offset);
-                }
+        for (topic, result) in response.results() {
+            if result.error_code == ErrorCode::None.code() {
+                offsets.insert((topic.to_owned(), result.partition_index), result.offset);
             }
         }
         Ok(offsets)
@@ -237,7 +236,7 @@ impl SourceChecker<'_> {
         &self,
         broker: i32,
         request: Request,
-    ) -> Result<R, String> {
+    ) -> Result<R, Error> {
         let left = self.until.saturating_duration_since(Instant::now());
         expect(self.client.call(broker, request, left).await)
     }
@@ -250,12 +249,12 @@ fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
     let partitions = uncopied.partitions.iter();
     let partitions =
         partitions.filter_map(|id| Some(format!("{}-{}", names.get(&id.topic_id)?, id.partition)));
-    let partitions = join_errors(partitions.collect()).err().map(|list| {
+    let partitions = abbreviate(partitions).map(|list| {
         format!("partitions that get no offsets of groups until they are MIRRORING: {list}")
     });
     let groups: BTreeSet<&String> =
         topics.values().filter_map(|id| uncopied.groups_in_use.get(id)).flatten().collect();
-    let groups = join_errors(groups.into_iter().cloned().collect()).err().map(|list| {
+    let groups = abbreviate(groups).map(|list| {
         format!(
             "groups whose offsets cannot be copied until their members on this cluster have left \
              or timed out: {list}"
@@ -269,17 +268,12 @@ fn list_offsets_request(
     timestamp: i64,
     Reader { replica_id, isolation_level }: Reader,
 ) -> ListOffsetsRequest {
-    let query = |partition: &SourcePartitionStatus| ListOffsetsPartition {
-        partition_index: partition.partition_index,
-        timestamp,
-        ..ListOffsetsPartition::default()
-    };
-    let topics = led.chunk_by(|a, b| a.topic_name == b.topic_name).map(|topic| ListOffsetsTopic {
-        name: topic[0].topic_name.clone(),
-        partitions: topic.iter().map(query).collect(),
-    });
-    let topics = topics.collect();
-    ListOffsetsRequest { replica_id, isolation_level, topics, ..Default::default() }
+    let partitions = led.iter().map(|status| (status.topic_name.as_str(), status.partition_index));
+    ListOffsetsRequest {
+        replica_id,
+        isolation_level,
+        ..ListOffsetsRequest::for_partitions(partitions, timestamp)
+    }
 }
 
 #[cfg(test)]

@@ -218,7 +218,7 @@ impl SourceOffsets {
         partitions: impl Iterator<Item = TopicIdPartition>,
         round_trip: Option<Duration>,
     ) {
-        let round_trip_ms = round_trip.and_then(|it| it.as_millis().try_into().ok());
+        let round_trip_ms = round_trip.and_then(|time| time.as_millis().try_into().ok());
         let mut all = self.seen.lock();
         for partition in partitions {
             all.entry(partition).and_modify(|seen| seen.round_trip_ms = round_trip_ms);

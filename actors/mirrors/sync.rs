@@ -30,7 +30,6 @@ pub(crate) mod write_rules;
 
 pub use offset_copy::copy_offsets;
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,9 +37,11 @@ use config::MirrorConfig;
 use net::Client;
 use protocol::api::Response;
 
+use self::group_settings::Report;
+use super::error::Error;
 use super::shared::MirrorShared;
 use super::source::survey::Survey;
-use super::source::{self, CallError, SurveyPlan, check_cluster};
+use super::source::{self, SurveyPlan, check_cluster};
 use super::sync_status::{CopyPurpose, Step, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
 use crate::host::Host;
@@ -51,9 +52,6 @@ const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Deadline for one request within the cluster.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
-
-/// Names per message; the rest are only counted.
-const NAMES_MAX: usize = 5;
 
 /// What every step works with.
 pub struct SyncContext {
@@ -103,7 +101,7 @@ pub async fn run(context: SyncContext) {
         partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
     );
     let result = settings::sync(&context, &config, &copied).await;
-    let result = Box::pin(group_settings::sync(&context, result, false)).await;
+    let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(Step::Settings)) {
         record(Step::Settings, result);
@@ -121,7 +119,7 @@ pub async fn run(context: SyncContext) {
 pub async fn before_stop(
     context: &SyncContext,
     purpose: &CopyPurpose,
-) -> Result<UncopiedOffsets, String> {
+) -> Result<UncopiedOffsets, Error> {
     let permit = context.shared.offset_copies.acquire().await;
     let (config, _survey) = survey_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
@@ -132,58 +130,52 @@ pub async fn before_stop(
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;
     let _permit = context.shared.offset_copies.acquire().await;
-    let result = Box::pin(group_settings::sync(context, result, true)).await;
+    let result = Box::pin(group_settings::sync(context, result, Report::Differences)).await;
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
     uncopied
 }
 
 /// Lists everything that the source has, and remembers its topics.
-async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), String> {
+async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), Error> {
     let (config, survey) = list_source(context).await?;
     context.shared.set_inventory(Some(survey.listing()));
     Ok((config, survey))
 }
 
-async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), String> {
+async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), Error> {
     let image = context.host.image();
-    let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
+    let config = image.mirror_config(context.mirror())?;
     let everything = SurveyPlan { topics: None, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), everything, SOURCE_DEADLINE).await;
-    let survey = survey.map_err(explain)?;
-    check_cluster(&context.host, context.mirror(), survey.cluster_id.as_deref())
-        .map_err(|error| explain(CallError::Source(error)))?;
+    let survey = source::survey(context.client.clone(), everything, SOURCE_DEADLINE).await?;
+    check_cluster(&context.host, context.mirror(), survey.cluster_id.as_deref())?;
     Ok((config, survey))
-}
-
-pub(super) fn explain(failure: CallError) -> String {
-    match failure {
-        CallError::Link(_) => "the source does not answer".to_owned(),
-        CallError::Source(error) => error.to_string(),
-    }
 }
 
 /// The response that a request of type `R` must have.
 pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
-    response: Result<Response, impl Display>,
-) -> Result<R, String> {
-    R::try_from(response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+    response: Result<Response, impl Into<Error>>,
+) -> Result<R, Error> {
+    match response {
+        Ok(response) => Ok(R::try_from(response)?),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Has the controller change topics of the mirror.
 async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
     context: &SyncContext,
     request: impl ForController,
-) -> Result<R, String> {
+) -> Result<R, Error> {
     let forwarding = Forwarding { for_mirror: true, ..Forwarding::default() };
     expect(controller_client::forward(&context.host, forwarding, &request.into()).await)
 }
 
 /// The error of one item of a response; `None` if it succeeded.
-fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<String> {
-    (code != 0).then(|| match message {
-        Some(message) => format!("{name}: {message}"),
-        None => format!("{name}: error {code}"),
+fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
+    (code != 0).then(|| Error::ItemRefused {
+        name: name.to_owned(),
+        message: message.cloned().unwrap_or_else(|| format!("error {code}")),
     })
 }
 
@@ -192,17 +184,9 @@ fn counted(count: usize, [one, many]: [&str; 2]) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// One error for several items that failed.
-pub(crate) fn join_errors(errors: Vec<String>) -> Result<(), String> {
-    if errors.is_empty() {
-        return Ok(());
-    }
-    let more = errors.len().saturating_sub(NAMES_MAX);
-    let mut text = errors.into_iter().take(NAMES_MAX).collect::<Vec<_>>().join("; ");
-    if more > 0 {
-        text.push_str(&format!("; and {more} more"));
-    }
-    Err(text)
+/// Combines the errors of single items into the result of their step.
+fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
+    if errors.is_empty() { Ok(()) } else { Err(Error::Several(errors)) }
 }
 
 #[cfg(test)]
@@ -211,8 +195,10 @@ mod tests {
 
     #[test]
     fn long_error_list_is_abbreviated_with_a_count() {
-        let errors = (0..7).map(|index| format!("t{index}: no")).collect();
-        assert!(join_errors(errors).unwrap_err().ends_with("t4: no; and 2 more"));
-        assert_eq!(join_errors(Vec::new()), Ok(()));
+        let message = "no".to_owned();
+        let errors = (0..7).filter_map(|index| refusal(&format!("t{index}"), 1, Some(&message)));
+        let joined = join_errors(errors.collect()).unwrap_err();
+        assert!(joined.to_string().ends_with("t4: no; and 2 more"));
+        assert!(join_errors(Vec::new()).is_ok());
     }
 }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
 
+use super::error::Error;
 use super::offset_changes::OffsetChanges;
 use super::sync::delayed_settings::DelayedSettings;
 use super::sync::rounds::Round;
@@ -65,7 +66,7 @@ pub struct StepStatus {
 }
 
 /// What a step left out on purpose, or why it failed.
-pub(super) type StepResult = Result<Option<String>, String>;
+pub(super) type StepResult = Result<Option<String>, Error>;
 
 /// The results for one topic. They remain after its stop.
 #[derive(Debug, Clone, Default)]
@@ -203,12 +204,13 @@ impl SyncStatus {
     }
 
     /// No step could run.
-    pub(super) fn fail_all(&self, error: &str) {
+    pub(super) fn fail_all(&self, error: &Error) {
         let mut steps = self.steps.lock();
         for step in Step::ALL {
             let status = steps.entry(step).or_default();
             status.errors += 1;
-            (status.error, status.is_failing) = (Some(error.to_owned()), true);
+            status.error = Some(error.to_string());
+            status.is_failing = true;
         }
     }
 
@@ -224,6 +226,7 @@ impl SyncStatus {
                 (status.last_success, status.error) = (Some(now), left_out);
             }
             Err(error) => {
+                let error = error.to_string();
                 status.errors += 1;
                 if status.error.as_ref() != Some(&error) {
                     tracing::warn!(mirror, step = step.name(), error, "the sync failed");
@@ -248,14 +251,14 @@ mod tests {
     #[test]
     fn a_step_keeps_its_last_success_and_counts_its_errors() {
         let status = SyncStatus::default();
-        let record = |at, result: Result<Option<String>, &str>| {
-            status.record("m", Step::Groups, TimestampMs(at), result.map_err(str::to_owned));
+        let record = |at, result: StepResult| {
+            status.record("m", Step::Groups, TimestampMs(at), result);
             status.steps()[&Step::Groups].clone()
         };
-        record(1, Err("down"));
+        record(1, Err(Error::SourceUnreachable));
         assert_eq!(record(2, Ok(None)).error, None);
-        let failed = record(3, Err("down"));
-        let expected = (Some(TimestampMs(2)), Some("down".to_owned()), 2);
+        let failed = record(3, Err(Error::SourceUnreachable));
+        let expected = (Some(TimestampMs(2)), Some("the source does not answer".to_owned()), 2);
         assert_eq!((failed.last_success, failed.error, failed.errors), expected);
     }
 }

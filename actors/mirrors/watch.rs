@@ -1,8 +1,9 @@
-//! Watches a mirror while nobody else does. Its coordinator has the controller remember when
-//! protection ended, and runs a check from time to time, so that both are known after a disaster.
+//! Monitors a mirror in the background, on the broker that coordinates it. It stores in the
+//! controller's log when the protection ended, and the result of a periodic check, so that both
+//! are still known after a disaster.
 //!
-//! A description involves every partition, so it is made as rarely as a sync, and more often only
-//! after a change that this broker can see by itself.
+//! Describing a mirror involves every partition. So it normally happens once per sync interval,
+//! and more often only after this broker has noticed a change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,13 +24,13 @@ use super::shared::MirrorShared;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
 
-/// The pause after a change; it doubles from there.
+/// The pause between observations right after a change. It doubles up to the sync interval.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// A check is made once in this many intervals of the sync.
+/// The number of sync intervals between two checks.
 const SYNCS_PER_CHECK: u32 = 10;
 
-/// How long the source may take.
+/// The timeout for queries of the source.
 const SOURCE_TIMEOUT_MS: i32 = 10_000;
 
 /// Deadline for a description, including a check.
@@ -41,7 +42,7 @@ const RECORD_DEADLINE: Duration = Duration::from_secs(2);
 struct Watcher {
     host: Arc<Host>,
     shared: Arc<MirrorShared>,
-    /// The source's high watermarks at the last look since a failover, by topic and partition.
+    /// After a failover, the source's latest known high watermarks, by topic and partition.
     source_ends: BTreeMap<(String, i32), i64>,
 }
 
@@ -49,11 +50,13 @@ struct Watcher {
 pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
     let interval = host.config.mirror.metadata_refresh_interval.max(PAUSE_MIN);
     let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new() };
-    let (mut pause, mut check_at) = (PAUSE_MIN, Instant::now());
+    let mut pause = PAUSE_MIN;
+    let mut check_at = Instant::now();
     loop {
         if timeout(pause, watcher.shared.changed.notified()).await.is_ok() {
             sleep(PAUSE_MIN).await;
-            (pause, check_at) = (PAUSE_MIN, Instant::now());
+            pause = PAUSE_MIN;
+            check_at = Instant::now();
         }
         pause = (pause * 2).min(interval);
         let coordinator = mirror_coordinator(&watcher.host.image(), &watcher.shared.name);
@@ -63,13 +66,16 @@ pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
         let Some(protection) = watcher.observe().await else { continue };
         let is_standby = protection.topics > 0 && protection.state != ProtectionState::FailedOver;
         let is_due = is_standby && watcher.is_source_usable() && Instant::now() >= check_at;
-        if is_due && watcher.check().await.is_some_and(|it| it.source_error.is_none()) {
+        if is_due
+            && watcher.check().await.is_some_and(|readiness| readiness.source_error.is_none())
+        {
             check_at = Instant::now() + interval * SYNCS_PER_CHECK;
         }
     }
 }
 
-/// Best effort: the next observation or check is recorded again.
+/// Sends a mirror's status to the controller. A failure is only logged, because the next
+/// observation or check sends the status again.
 pub async fn record(host: &Arc<Host>, status: RecordMirrorStatusRequest) {
     if let Err(error) = controller_client::call(host, status.into(), RECORD_DEADLINE).await {
         tracing::debug!(%error, "could not record the status of a mirror");
@@ -81,11 +87,13 @@ impl Watcher {
         self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none()
     }
 
-    /// The source then grows by design, and the tool notices other writers.
+    /// Whether a push-back is running. The source is then expected to grow, and the push-back
+    /// itself detects other writers.
     fn is_pushing_back(&self) -> bool {
         self.host.image().mirror_topics(&self.shared.name).any(|topic| {
-            let mut roles = topic.partitions.values().map(|it| topic.mirror_role(it));
-            roles.any(|role| role.push_phase().is_some_and(|it| it != PushPhase::Finished))
+            let mut roles =
+                topic.partitions.values().map(|partition| topic.mirror_role(partition));
+            roles.any(|role| role.push_phase().is_some_and(|phase| phase != PushPhase::Finished))
         })
     }
 
@@ -106,7 +114,8 @@ impl Watcher {
         {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
-        let has_grown = ends.iter().any(|(at, end)| self.source_ends.get(at) > Some(end));
+        let has_grown =
+            ends.iter().any(|(partition, end)| self.source_ends.get(partition) > Some(end));
         let before = self.host.image().mirrors.timeline(&self.shared.name);
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {
@@ -138,9 +147,13 @@ impl Watcher {
         let mirror_name = self.shared.name.to_string();
         let request = CheckMirrorSourceRequest { mirror_name, is_relayed: false, source_check };
         let response: CheckMirrorSourceResponse = self.call(request.into()).await?;
-        let partitions = response.source.partitions.into_iter();
-        let known = partitions.filter(|it| it.high_watermark >= 0);
-        Some(known.map(|it| ((it.topic_name, it.partition_index), it.high_watermark)).collect())
+        let mut ends = BTreeMap::new();
+        for status in response.source.partitions {
+            if status.high_watermark >= 0 {
+                ends.insert((status.topic_name, status.partition_index), status.high_watermark);
+            }
+        }
+        Some(ends)
     }
 
     /// Sends this broker the request that a tool would.

@@ -54,7 +54,7 @@ pub enum ComparisonError {
     #[error(transparent)]
     Settings(#[from] raft::Error),
     #[error(transparent)]
-    Source(Box<dyn std::error::Error + Send + Sync>),
+    Source(crate::mirrors::error::Error),
 }
 
 /// Handles a CheckMirror request.
@@ -203,7 +203,7 @@ async fn compare(
     let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
     let fresh = comparison::run(&sync, until).await;
     sync.client.disconnect();
-    let fresh = fresh.map_err(|error| ComparisonError::Source(error.into()))?;
+    let fresh = fresh.map_err(ComparisonError::Source)?;
     let is_stored = comparison::stored(&host.image(), mirror).is_some_and(|stored| {
         stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
     });

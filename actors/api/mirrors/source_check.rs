@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::leader_client;
+use crate::mirrors::error::Error;
 use crate::mirrors::source_check::SourceChecker;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::request::context::RequestContext;
@@ -68,7 +69,7 @@ async fn try_check(
     let uncopied = match (check.copy_offsets, coordinator == Some(host.node_id())) {
         (false, _) => Ok(UncopiedOffsets::default()),
         (true, true) => mirror.copy_offsets(copy_purpose(check)?, timeout).await,
-        (true, false) => Err("the mirror has no coordinator".to_owned()),
+        (true, false) => Err(Error::NoCoordinator),
     };
     let uncopied =
         uncopied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;

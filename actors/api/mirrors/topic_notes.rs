@@ -10,11 +10,12 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
+use crate::mirrors::error::abbreviate;
 use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::sync::behind_start;
 use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::settings::{differences, effective};
 use crate::mirrors::sync::write_rights::NEEDS_WRITE;
-use crate::mirrors::sync::{behind_start, join_errors};
 use crate::mirrors::sync_status::TopicStatus;
 
 pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
@@ -138,7 +139,7 @@ fn group_problems(status: &TopicStatus) -> Vec<String> {
         ),
     ];
     let problems = kinds.into_iter().filter_map(|(groups, text)| {
-        let names = join_errors(groups.iter().cloned().collect()).err()?;
+        let names = abbreviate(groups)?;
         Some(format!("{text}: {names}"))
     });
     problems.chain(behind_start::describe(behind)).collect()

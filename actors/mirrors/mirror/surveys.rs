@@ -383,8 +383,8 @@ impl MirrorState {
         let source = SourceLog { client, partition, leader, deadline: REQUEST_DEADLINE, samples };
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
-        let stop = host.image().topics.partition(id).and_then(|it| it.stop.last().cloned());
-        let pushed = stop.and_then(|it| Some(it.push_back.as_ref()?.pushed.source_epoch));
+        let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
+        let pushed = stop.and_then(|stop| Some(stop.push_back.as_ref()?.pushed.source_epoch));
         self.spawn(async move {
             // By then the caller has timed out, and will retry.
             let result =

@@ -15,6 +15,7 @@ use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::coordinators::locate;
 use crate::host::Host;
 use crate::host::controller_client;
+use crate::mirrors::error::Error;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
@@ -228,10 +229,10 @@ impl MirrorState {
     pub(super) fn on_copy_offsets(
         &mut self,
         purpose: CopyPurpose,
-        reply: RpcReplyPort<Result<UncopiedOffsets, String>>,
+        reply: RpcReplyPort<Result<UncopiedOffsets, Error>>,
     ) {
         if !self.is_coordinator() {
-            return respond(reply, Err("another broker coordinates the mirror now".to_owned()));
+            return respond(reply, Err(Error::NotCoordinator));
         }
         let context = self.sync_context();
         self.spawn(async move {

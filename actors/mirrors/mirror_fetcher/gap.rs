@@ -1,5 +1,5 @@
-//! Continues a copy at the source's log start when that has passed the log's end here, and the
-//! mirror's deletion delay keeps the older records.
+//! Leaves a gap in a mirror's log when the source's log start has passed the end of the copy.
+//! Normally the log would be emptied, but `mirror.deletion.delay.ms` protects its records.
 //!
 //! The last offset of the gap gets a control record. It aborts the transactions that are open
 //! here, and reaches followers and recovery like any other batch. It takes only one offset, so
@@ -27,9 +27,9 @@ pub(super) struct PendingGap {
 }
 
 impl PendingGap {
-    /// What to append for the `records` that a fetch from the source's log start has returned.
-    /// `None` if it is not known yet where the source's first batch begins: that may be below its
-    /// log start.
+    /// Puts the gap's control record in front of `records`, which were fetched from the source's
+    /// log start. Returns `None` if the end of the gap is not known yet: the source's first batch
+    /// may begin below its log start.
     pub(super) fn batches(&self, records: &Bytes, high_watermark: Offset) -> Option<Bytes> {
         let (end, epoch) = match batch::split(records.clone()).next() {
             Some(Ok(first)) => {
@@ -41,7 +41,8 @@ impl PendingGap {
         if end <= self.from {
             return Some(records.clone());
         }
-        Some([mirror_gap(&(self.from..end), epoch), records.clone()].concat().into())
+        let control_batch = mirror_gap(&(self.from..end), epoch);
+        Some([control_batch, records.clone()].concat().into())
     }
 }
 
@@ -53,19 +54,20 @@ impl MirrorFetcherState {
         config::deletion_delay_ms(settings) > 0 && log.log_start() < log.log_end()
     }
 
-    /// Fetches a partition from the source's log start on, which is above the end of `log`.
+    /// Continues fetching at the source's log start, which is above the end of `log`.
     pub(super) fn skip_to(&mut self, id: TopicIdPartition, source: EpochStart, log: &ReadView) {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };
-        let (from, to) = (log.log_end(), source.start);
+        let from = log.log_end();
+        let to = source.start;
         tracing::warn!(
             topic = %assigned.partition.topic, partition = %id.partition,
             mirror = %self.shared.name, %from, %to,
             "the source's log start has passed the copy, which continues there after a gap"
         );
         assigned.gap = Some(PendingGap { from, to, epoch: source.epoch.max(log.last_epoch()) });
-        // The source reports a log without records only once in a session.
+        // A fetch session reports an empty log only once, so a new session is needed.
         self.renew = true;
         self.restart_partition(id);
         self.wake();

@@ -1,5 +1,7 @@
-//! Keeps the partitions of `mirror.offset.topics` below their copy limits. A partition that has
-//! reached its limit leaves the fetch session until the limit rises.
+//! Keeps the partitions of `mirror.offset.topics` below their copy limits. These topics store the
+//! positions of applications, which must not arrive before the applications' output does.
+//!
+//! A partition that has reached its limit leaves the fetch session until the limit rises.
 
 use std::time::Duration;
 
@@ -15,11 +17,12 @@ use crate::host::Host;
 /// How often a waiting partition's limit is checked.
 const CHECK_PAUSE: Duration = Duration::from_millis(20);
 
-/// A waiting partition is fetched this often all the same, so that its lag stays known.
+/// A waiting partition is still fetched at this interval, so that its lag stays known.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long fetches stay short after a partition began to wait. A forwarded write can be fetched
-/// just before the response arrives that raises the limit, and its producer is waiting.
+/// For this long after a partition began to wait, fetches use a short maximum wait. A forwarded
+/// write can be fetched just before its Produce response raises the limit, and its producer must
+/// not have to wait for a long poll.
 const SHORT_WAITS_FOR: Duration = Duration::from_millis(200);
 
 /// The patterns of `mirror.offset.topics`, compiled again when the setting changes.
@@ -32,7 +35,7 @@ pub(super) struct OffsetTopics {
 impl OffsetTopics {
     pub(super) fn reload(&mut self, host: &Host, mirror: &str) {
         let image = host.image();
-        let setting = image.configs.mirror(mirror).map(|all| config::offset_topics(all));
+        let setting = image.configs.mirror(mirror).map(|settings| config::offset_topics(settings));
         if let Some(setting) = setting.filter(|setting| *setting != self.setting) {
             // The controller has validated the patterns.
             self.patterns = PatternSet::new(&setting).unwrap_or_default();
@@ -45,7 +48,7 @@ impl OffsetTopics {
 #[derive(Debug, Clone, Copy)]
 pub struct AwaitedLimit {
     partition: TopicIdPartition,
-    /// The `valid_from` of the assignment that it belongs to.
+    /// Identifies the partition's assignment, so that the timer of an earlier one is ignored.
     valid_from: u64,
     /// The limit that was too low.
     limit: Offset,
@@ -56,19 +59,24 @@ impl MirrorFetcherState {
     /// The copy limit of a partition, if it has one.
     pub(super) fn copy_limit(&self, id: TopicIdPartition) -> Option<Offset> {
         let topic = &self.partitions.get(&id)?.partition.topic;
-        self.offset_topics.patterns.matches(topic).then(|| {
-            self.running.get(&id).map_or(Offset::ZERO, |running| running.shared().copy_limit.get())
-        })
+        if !self.offset_topics.patterns.matches(topic) {
+            return None;
+        }
+        Some(
+            self.running
+                .get(&id)
+                .map_or(Offset::ZERO, |running| running.shared().copy_limit.get()),
+        )
     }
 
     /// Removes the batches above the partition's limit. Returns whether there were any, in which
     /// case the partition waits.
     pub(super) fn apply_copy_limit(&mut self, id: TopicIdPartition, records: &mut Bytes) -> bool {
-        let (Some(limit), Some(assigned)) = (self.copy_limit(id), self.partitions.get(&id)) else {
-            return false;
-        };
+        let Some(limit) = self.copy_limit(id) else { return false };
+        let Some(assigned) = self.partitions.get(&id) else { return false };
         let Some(length) = first_batch_above(records, limit) else { return false };
-        let (valid_from, since) = (assigned.valid_from, Instant::now());
+        let valid_from = assigned.valid_from;
+        let since = Instant::now();
         self.session.hold(id, true);
         self.short_until = self.short_until.max(since + SHORT_WAITS_FOR);
         self.check_limit_soon(AwaitedLimit { partition: id, valid_from, limit, since });
@@ -86,8 +94,8 @@ impl MirrorFetcherState {
         if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {
             return;
         }
-        if self.copy_limit(id) == Some(awaited.limit) && awaited.since.elapsed() < REFETCH_INTERVAL
-        {
+        let is_unchanged = self.copy_limit(id) == Some(awaited.limit);
+        if is_unchanged && awaited.since.elapsed() < REFETCH_INTERVAL {
             return self.check_limit_soon(awaited);
         }
         self.session.hold(id, false);

@@ -8,6 +8,7 @@ use config::MirrorFetchConfig;
 use protocol::ids::TimestampMs;
 use tokio::time::Instant;
 
+use super::sizing::FetchWait;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
 use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
@@ -67,7 +68,7 @@ impl MirrorFetcherState {
     pub(super) fn limits(&mut self, allowance: usize) -> FetchLimits {
         let response = self.reserve(self.sizing.response_bytes(&self.config).min(allowance));
         let partition = self.sizing.partition_bytes(&self.config, response);
-        let (min_bytes, wait_max_ms) = self.sizing.wait(&self.config);
+        let FetchWait { min_bytes, wait_max_ms } = self.sizing.wait(&self.config);
         FetchLimits {
             min_bytes,
             wait_max_ms,

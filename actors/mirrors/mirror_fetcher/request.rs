@@ -10,6 +10,7 @@ use protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochRespon
 use tokio::time::Instant;
 
 use super::epoch_check::{self, EpochCheck};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
 
 /// First version that names topics by id.
@@ -56,9 +57,8 @@ impl Fetch {
             CallError::Link(format!("broker {broker} supports none of our Fetch versions"))
         })?;
         if version < LAST_FETCHED_EPOCH_FROM {
-            if let Some(response) =
-                compare(&connection, &unchecked, deadline).await.map_err(CallError::Link)?
-            {
+            let compared = compare(&connection, &unchecked, deadline).await;
+            if let Some(response) = compared.map_err(|error| CallError::Link(error.to_string()))? {
                 return Ok(SourceResponse { body: response, ..SourceResponse::default() });
             }
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -93,14 +93,13 @@ async fn compare(
     connection: &Connection,
     unchecked: &[EpochCheck],
     deadline: Duration,
-) -> Result<Option<FetchResponse>, String> {
+) -> Result<Option<FetchResponse>, Error> {
     // Before version 2 (Kafka 2.1) the response is not reliable.
     if unchecked.is_empty() || connection.version(ApiKey::OffsetForLeaderEpoch).is_none() {
         return Ok(None);
     }
     let request = Request::from(epoch_check::request(unchecked));
-    let response = connection.call(&request, deadline).await.map_err(|error| error.to_string())?;
-    let response =
-        OffsetForLeaderEpochResponse::try_from(response).map_err(|error| error.to_string())?;
+    let response = connection.call(&request, deadline).await?;
+    let response = OffsetForLeaderEpochResponse::try_from(response)?;
     Ok(epoch_check::refusals(unchecked, &response))
 }

@@ -1,4 +1,4 @@
-//! Sizes fetches to the link. Pure: it sends nothing and keeps no clock.
+//! Adapts the size of fetches to the latency and bandwidth of the link. This file does no I/O.
 //!
 //! A fetch begins where the previous response ended, so the link is idle for one round trip per
 //! response. A fetch from a distant broker therefore asks for as much as has lately arrived in a
@@ -11,20 +11,22 @@ use config::MirrorFetchConfig;
 use protocol::ids::TopicIdPartition;
 use tokio::time::Instant;
 
-/// A broker is distant from this round trip on. A busy machine alone can cause shorter ones.
+/// A broker counts as distant if its round trip takes at least this long. Shorter delays can be
+/// caused by a busy machine alone.
 const DISTANT_FROM: Duration = Duration::from_millis(5);
 
 /// How many round trips a full response should take. More would use the link better, but new
 /// records of other partitions wait that long.
 const ROUND_TRIPS_PER_RESPONSE: u32 = 5;
 
-/// The limit of that time, far below the timeout of a request.
+/// The longest that a full response should take. It is far below the timeout of a request.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The default of Kafka's `fetch.max.bytes`: a source would not send more.
 const RESPONSE_BYTES_MAX: usize = 55 << 20;
 
-/// What a quiet fetcher of a distant broker asks for. Busy ones get the rest of the budgets.
+/// The response size for an idle fetcher of a distant broker. It is small, so that most of the
+/// memory budget is left for busy fetchers.
 const RESPONSE_BYTES_MIN: usize = 2 << 20;
 
 /// The round trip is the shortest of this many measurements; the others waited in some queue.
@@ -33,29 +35,39 @@ const PROBES: usize = 5;
 /// The time between measurements, after the first [`PROBES`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a connection has to be the limit before more are opened.
+/// How long a connection must be the bottleneck before more connections are opened.
 const SATURATED_AFTER: Duration = Duration::from_secs(1);
 
 /// After a response of this size, forwarding producers may have had all their requests in flight.
 /// It is two batches of the Java client's default size.
 const LINGER_FROM_BYTES: usize = 32 << 10;
 
-/// Enough to commit a response here, and for producers to send their next batches.
+/// The longest that a fetch lingers at the source. It is enough to commit the previous response
+/// here, and for producers to send their next batches.
 const LINGER_MAX: Duration = Duration::from_millis(10);
+
+/// How long the source may delay its response to a fetch.
+pub(super) struct FetchWait {
+    /// The source responds as soon as it has this many bytes.
+    pub(super) min_bytes: i32,
+    pub(super) wait_max_ms: i32,
+}
 
 /// What one fetcher has measured of its link.
 #[derive(Debug, Default)]
 pub(super) struct Sizing {
     round_trips: VecDeque<Duration>,
     probed_at: Option<Instant>,
-    /// The bytes that arrive in the time for one response.
+    /// How many bytes the link carries in the time that a full response should take.
     capacity: usize,
-    /// Lets a busy fetcher of a slow source reach the default size, if that arrives in time.
+    /// A lower bound for the response size. It lets a busy fetcher of a slow source grow to the
+    /// default size, as long as such a response arrives within [`RESPONSE_TIME_MAX`].
     floor: usize,
     /// The bytes of records in the last response.
     last_bytes: usize,
-    /// The partitions of which the source has more than it has sent.
+    /// The partitions for which the source has more records than it has sent.
     behind: BTreeSet<TopicIdPartition>,
+    /// How long the connection has been the bottleneck without interruption.
     saturated_for: Duration,
 }
 
@@ -64,7 +76,7 @@ impl Sizing {
         self.round_trips.iter().min().copied()
     }
 
-    fn distance(&self) -> Option<Duration> {
+    fn distant_round_trip(&self) -> Option<Duration> {
         self.round_trip().filter(|round_trip| *round_trip >= DISTANT_FROM)
     }
 
@@ -84,31 +96,35 @@ impl Sizing {
         self.probed_at = Some(now);
     }
 
-    /// Counts a response with `bytes` of records, which was complete `took` after its request.
-    pub(super) fn on_response(&mut self, bytes: usize, took: Duration) {
+    /// Records a response with `bytes` of records. `elapsed` is the time since its request.
+    pub(super) fn on_response(&mut self, bytes: usize, elapsed: Duration) {
         self.last_bytes = bytes;
-        let Some(round_trip) = self.distance() else {
+        let Some(round_trip) = self.distant_round_trip() else {
             return self.start_over();
         };
-        let time = (round_trip * ROUND_TRIPS_PER_RESPONSE).min(RESPONSE_TIME_MAX);
-        let [carried, carried_max] = [time, RESPONSE_TIME_MAX].map(|time| {
-            let carried = bytes as u128 * time.as_micros() / took.max(round_trip).as_micros();
+        let bytes_carried_in = |time: Duration| {
+            let carried = bytes as u128 * time.as_micros() / elapsed.max(round_trip).as_micros();
             usize::try_from(carried).unwrap_or(usize::MAX)
-        });
+        };
+        let target_time = (round_trip * ROUND_TRIPS_PER_RESPONSE).min(RESPONSE_TIME_MAX);
+        let carried = bytes_carried_in(target_time);
+        let carried_max = bytes_carried_in(RESPONSE_TIME_MAX);
         self.floor = bytes.saturating_mul(4).min(carried_max);
         // One small response, as at the end of a segment, says little about the link.
         self.capacity = carried.max(self.capacity / 2).min(RESPONSE_BYTES_MAX);
         // Most of the time went into the transfer, so larger fetches would gain little.
-        let is_full = took > round_trip * 3 && bytes >= RESPONSE_BYTES_MIN / 2;
+        let is_full = elapsed > round_trip * 3 && bytes >= RESPONSE_BYTES_MIN / 2;
         // Even the smallest fetch takes long, and more connections may only divide the bandwidth.
         let is_slow = carried_max < RESPONSE_BYTES_MIN;
         let can_split = is_full && !is_slow && self.behind.len() > 1;
-        self.saturated_for = if can_split { self.saturated_for + took } else { Duration::ZERO };
+        self.saturated_for = if can_split { self.saturated_for + elapsed } else { Duration::ZERO };
     }
 
     /// Returns to small fetches: a large one may be what timed out, or exceeded a quota.
     pub(super) fn start_over(&mut self) {
-        (self.capacity, self.floor, self.saturated_for) = (0, 0, Duration::ZERO);
+        self.capacity = 0;
+        self.floor = 0;
+        self.saturated_for = Duration::ZERO;
     }
 
     pub(super) fn set_behind(&mut self, id: TopicIdPartition, is_behind: bool) {
@@ -136,35 +152,43 @@ impl Sizing {
         if config.is_response_size_set || is_near {
             return configured;
         }
-        let least = self.floor.max(RESPONSE_BYTES_MIN).min(configured);
-        self.capacity.max(least)
+        let minimum = self.floor.max(RESPONSE_BYTES_MIN).min(configured);
+        self.capacity.max(minimum)
     }
 
     /// The size limit for each partition in a response. Those that are behind get equal parts, and
     /// leave an eighth for the new records of the others.
-    pub(super) fn partition_bytes(&self, config: &MirrorFetchConfig, response: usize) -> usize {
+    pub(super) fn partition_bytes(
+        &self,
+        config: &MirrorFetchConfig,
+        response_bytes: usize,
+    ) -> usize {
         let configured = usize::try_from(config.fetch.max_bytes).unwrap_or(0);
         if config.is_partition_size_set {
             return configured;
         }
-        configured.max(self.capacity.min(response / 8 * 7) / self.behind.len().max(1))
+        configured.max(self.capacity.min(response_bytes / 8 * 7) / self.behind.len().max(1))
     }
 
-    /// How many bytes the source should wait for, and for how many milliseconds.
+    /// Chooses how long the source may delay the next response.
     ///
     /// A response acknowledges forwarded writes, and their producers send more at once. Those
     /// reach the source just after the next fetch, and lose a round trip unless it lingers there.
-    pub(super) fn wait(&self, config: &MirrorFetchConfig) -> (i32, i32) {
-        let (min_bytes, wait_max_ms) = (config.fetch.min_bytes, config.fetch.wait_max_ms);
+    pub(super) fn wait(&self, config: &MirrorFetchConfig) -> FetchWait {
+        let min_bytes = config.fetch.min_bytes;
+        let wait_max_ms = config.fetch.wait_max_ms;
         let lingers = config.forwards_writes
             && min_bytes == 1
             && self.last_bytes >= LINGER_FROM_BYTES
             && self.behind.is_empty();
-        let Some(round_trip) = self.distance().filter(|_| lingers) else {
-            return (min_bytes, wait_max_ms);
+        let Some(round_trip) = self.distant_round_trip().filter(|_| lingers) else {
+            return FetchWait { min_bytes, wait_max_ms };
         };
         let linger_ms = i32::try_from((round_trip / 4).min(LINGER_MAX).as_millis()).unwrap_or(0);
-        (i32::try_from(2 * self.last_bytes).unwrap_or(i32::MAX), linger_ms.min(wait_max_ms))
+        FetchWait {
+            min_bytes: i32::try_from(2 * self.last_bytes).unwrap_or(i32::MAX),
+            wait_max_ms: linger_ms.min(wait_max_ms),
+        }
     }
 }
 
@@ -200,7 +224,8 @@ mod tests {
 
     /// The state after six fetches of partitions that are far behind.
     fn catching_up(round_trip_ms: u64, megabytes_per_s: usize, partitions: u8) -> Sizing {
-        let (mut sizing, round_trip) = (Sizing::default(), Duration::from_millis(round_trip_ms));
+        let mut sizing = Sizing::default();
+        let round_trip = Duration::from_millis(round_trip_ms);
         sizing.on_probe(round_trip, Instant::now());
         for partition in (0..partitions.into()).map(PartitionIndex) {
             sizing.set_behind(TopicIdPartition { topic_id: TopicId::ZERO, partition }, true);
@@ -240,7 +265,8 @@ mod tests {
 
     #[test]
     fn fetches_shrink_after_a_failure_and_while_the_source_is_quiet() {
-        let [mut failed, mut quiet] = [(); 2].map(|()| catching_up(80, 1_000, 1));
+        let mut failed = catching_up(80, 1_000, 1);
+        let mut quiet = catching_up(80, 1_000, 1);
         failed.start_over();
         assert_eq!(limits(&failed, &defaults()), (2 * MIB, MIB));
         (0..6).for_each(|_| quiet.on_response(0, Duration::from_secs(1)));
@@ -272,11 +298,14 @@ mod tests {
         let wait = |config, round_trip_ms, behind, bytes| {
             let mut sizing = catching_up(round_trip_ms, 100, behind);
             sizing.on_response(bytes, Duration::from_millis(round_trip_ms));
-            sizing.wait(config)
+            let FetchWait { min_bytes, wait_max_ms } = sizing.wait(config);
+            (min_bytes, wait_max_ms)
         };
-        let (read_only, mut tuned) = (defaults(), defaults());
+        let read_only = defaults();
+        let mut tuned = defaults();
         let forwarding = MirrorFetchConfig { forwards_writes: true, ..defaults() };
-        (tuned.forwards_writes, tuned.fetch.min_bytes) = (true, 7);
+        tuned.forwards_writes = true;
+        tuned.fetch.min_bytes = 7;
         assert_eq!(wait(&forwarding, 12, 0, 50_000), (100_000, 3));
         assert_eq!(wait(&forwarding, 80, 0, 50_000), (100_000, 10));
         assert_eq!(wait(&forwarding, 1, 0, 50_000), (1, 1_000), "near");

@@ -6,10 +6,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Enough for some 4 million offsets, or the settings of 70,000 topics.
 const PASS_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// About what an entry takes besides its strings.
+/// The approximate size of an entry without its strings.
 const ENTRY_BYTES: usize = 64;
 
-/// What a pass may still keep. Its concurrent requests share it.
+/// A pass has read more than it may keep in memory.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error(
+    "the source reports more than {} MiB of groups, offsets or settings: select fewer groups or \
+     topics for this mirror",
+    PASS_BYTES_MAX >> 20
+)]
+pub struct AllowanceExceeded;
+
+/// The memory that a pass may still use. All concurrent requests of the pass share it.
 #[derive(Debug)]
 pub(crate) struct Allowance {
     bytes_left: AtomicUsize,
@@ -22,19 +31,15 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// Counts an entry whose strings have this many bytes.
+    /// Charges for one entry, whose strings have `string_bytes` in total.
     ///
     /// # Errors
-    /// There is no room for it.
-    pub(crate) fn take(&self, string_bytes: usize) -> Result<(), String> {
+    /// The entry does not fit into the remaining allowance.
+    pub(crate) fn take(&self, string_bytes: usize) -> Result<(), AllowanceExceeded> {
         let subtract = |left: usize| left.checked_sub(ENTRY_BYTES + string_bytes);
         match self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract) {
             Ok(_) => Ok(()),
-            Err(_) => Err(format!(
-                "the source reports more than {} MiB of groups, offsets or settings: select fewer \
-                 groups or topics for this mirror",
-                PASS_BYTES_MAX >> 20
-            )),
+            Err(_) => Err(AllowanceExceeded),
         }
     }
 }

@@ -60,12 +60,12 @@ impl SourceLog {
         let SourceLog { client, partition, leader, deadline, .. } = self;
         let source_start =
             source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
-        let pushed_end = match pushed_epoch.filter(|it| *it != LeaderEpoch::NONE) {
-            Some(epoch) => self.epoch_end(epoch).await?.filter(|it| it.epoch == epoch),
+        let pushed_end = match pushed_epoch.filter(|epoch| *epoch != LeaderEpoch::NONE) {
+            Some(epoch) => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
             None => None,
         };
         // What the source has deleted, it has not lost.
-        let source_end = pushed_end.map_or(source_start, |it| it.end_offset);
+        let source_end = pushed_end.map_or(source_start, |end| end.end_offset);
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)
@@ -191,13 +191,13 @@ impl SourceLog {
             let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
             let at = Position { partition: id, topic_id: partition.topic_id, offset: from.0 };
             if let Some(found) = client.peek(*leader, at, 0, *deadline).await {
-                return Ok(source::check_sample(partition, found)?.map(|it| (it, permit)));
+                return Ok(source::check_sample(partition, found)?.map(|sample| (sample, permit)));
             }
         }
         let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
         Ok(source::sample(client, partition, *leader, from, *deadline)
             .await?
-            .map(|it| (it, permit)))
+            .map(|sample| (sample, permit)))
     }
 
     /// Whether the source has other records than `log` where their leader epochs say that they

@@ -1,7 +1,7 @@
 //! Looks up which offsets of a source's topics a start will copy, and how large they are.
 //!
-//! A copy never begins above the last stable offset. So it has all of a transaction that is still
-//! open, and the marker of any other that it begins in.
+//! A copy never begins above the last stable offset, so it gets every record of a transaction that
+//! is still open. If it begins inside a finished transaction, it gets that transaction's marker.
 
 mod samples;
 
@@ -15,16 +15,16 @@ use net::Client;
 use protocol::api::ApiKey;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::start_mirroring_request::CopyStart;
 use protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
+use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::Instant;
 
 pub use self::samples::Sample;
-use super::{CallError, EARLIEST, LATEST, SourceSettings, SurveyPlan, check_partition};
+use super::{CallError, SourceSettings, SurveyPlan, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Deadline for each request.
@@ -35,15 +35,17 @@ const DEADLINE: Duration = Duration::from_millis(DEADLINE_MS as u64);
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
 
-/// ListOffsets' timestamp for the first offset on the broker's own disk, and its first version.
+/// The timestamp with which ListOffsets requests the first offset on the broker's own disk.
 const EARLIEST_LOCAL: i64 = -4;
-const EARLIEST_LOCAL_FROM: i16 = 8;
+
+/// The first version of ListOffsets that knows [`EARLIEST_LOCAL`].
+const EARLIEST_LOCAL_VERSION: i16 = 8;
 
 /// Isolation levels.
 const UNCOMMITTED: i8 = 0;
 const COMMITTED: i8 = 1;
 
-/// The ranges of each topic's partitions, in their order.
+/// The ranges by topic name, in the order of the partition indexes.
 pub type CopyRanges = BTreeMap<String, Vec<CopyRange>>;
 
 /// What a start copies of one partition.
@@ -58,7 +60,7 @@ pub struct CopyRange {
     local_start: i64,
     /// The size of the log on that disk, if the source shows it.
     local_bytes: Option<i64>,
-    /// What the range begins with, if it was read.
+    /// What the first batches of the range show, if they were read.
     pub sample: Option<Sample>,
 }
 
@@ -68,7 +70,8 @@ impl CopyRange {
         self.start < self.local_start
     }
 
-    /// The size of the range, if its records are as large as those that were measured.
+    /// Estimates the size of the range from the local log or the sample, whichever covers more
+    /// offsets.
     pub fn bytes(&self) -> Option<i64> {
         let local = self.local_bytes.map(|bytes| (bytes, self.end - self.local_start));
         let sampled = match self.sample {
@@ -89,7 +92,7 @@ pub fn is_compacted(settings: &SourceSettings) -> bool {
     settings.effective.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
-/// What the controller records of the ranges.
+/// The start offsets for the controller to record. Zero means that the whole log is copied.
 pub fn copy_starts(ranges: &CopyRanges) -> Vec<CopyStart> {
     let offset = |range: &CopyRange| if range.start > range.log_start { range.start } else { 0 };
     let starts = ranges.iter().map(|(name, ranges)| CopyStart {
@@ -99,12 +102,13 @@ pub fn copy_starts(ranges: &CopyRanges) -> Vec<CopyStart> {
     starts.collect()
 }
 
-/// A lookup at a source.
+/// A lookup of copy ranges at a source.
 pub struct RangeQuery<'a> {
     pub client: &'a Client,
     pub position: StartPosition,
     /// The wall time.
     pub now: TimestampMs,
+    /// Whether to measure the ranges too, which takes more requests.
     pub with_sizes: bool,
 }
 
@@ -112,7 +116,7 @@ impl RangeQuery<'_> {
     /// The ranges of all partitions of the topics.
     ///
     /// # Errors
-    /// A partition has no leader, or that does not respond or refuses.
+    /// A partition has no leader, or its leader does not respond or refuses the request.
     pub async fn run(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
         if topics.is_empty() || (self.position == StartPosition::Earliest && !self.with_sizes) {
             return Ok(CopyRanges::new());
@@ -129,123 +133,122 @@ impl RangeQuery<'_> {
     }
 
     async fn attempt(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
-        let names = topics.iter().map(|it| TopicName::from(&*it.topic_name)).collect();
+        let names = topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
         let plan = SurveyPlan { topics: Some(names), mirrors_of: None };
         let survey = super::survey(self.client.clone(), plan, DEADLINE).await?;
-        let electing = || CallError::Source(SourceError::NotLeader);
+        let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
         for topic in survey.topic_names() {
-            let requested = topics.iter().find(|it| *it.topic_name == **topic);
+            let requested = topics.iter().find(|requested| *requested.topic_name == **topic);
             let Some(requested) = requested else { continue };
             let topic_id = TopicId(requested.topic_id);
             for partition in (0..requested.num_partitions).map(PartitionIndex) {
                 let partition = SourcePartition { topic: topic.clone(), topic_id, partition };
                 let leader = survey.leader(&partition).ok().and_then(|leader| leader.broker);
-                by_leader.entry(leader.ok_or_else(electing)?).or_default().push(partition);
+                by_leader.entry(leader.ok_or_else(no_leader)?).or_default().push(partition);
             }
         }
-        let queries = Vec::from_iter(by_leader.iter().map(|(at, led)| self.ranges_at(*at, led)));
+        let queries: Vec<_> =
+            by_leader.iter().map(|(leader, led)| self.ranges_at(*leader, led)).collect();
         let found = try_join_all(queries).await?.concat();
         let mut found = Vec::from_iter(by_leader.values().flatten().zip(found));
-        found.sort_by_key(|(at, _)| at.partition);
+        found.sort_by_key(|(id, _)| id.partition);
         let mut ranges = CopyRanges::new();
-        for (at, range) in found {
-            ranges.entry(at.topic.to_string()).or_default().push(range);
+        for (id, range) in found {
+            ranges.entry(id.topic.to_string()).or_default().push(range);
         }
         Ok(ranges)
     }
 
-    /// The stable offsets come before the lookup of the time, which may miss later writes.
+    /// Looks up the ranges of one leader's partitions. The last stable offsets are read before the
+    /// timestamp is looked up, so that a record written in between is not skipped.
     async fn ranges_at(
         &self,
         leader: i32,
-        led: &[SourcePartition],
+        partitions: &[SourcePartition],
     ) -> Result<Vec<CopyRange>, CallError> {
-        let log_starts = self.offsets(leader, led, EARLIEST, UNCOMMITTED).await?;
-        let stable = self.offsets(leader, led, LATEST, COMMITTED).await?;
+        let log_starts = self.offsets(leader, partitions, EARLIEST, UNCOMMITTED).await?;
+        let stable = self.offsets(leader, partitions, LATEST, COMMITTED).await?;
         let wanted = match self.position.timestamp_ms(self.now.0) {
-            Some(time) => &self.offsets(leader, led, time, UNCOMMITTED).await?,
+            Some(time) => &self.offsets(leader, partitions, time, UNCOMMITTED).await?,
             None if self.position == StartPosition::Latest => &stable,
             None => &log_starts,
         };
-        let ends = self.offsets(leader, led, LATEST, UNCOMMITTED).await?;
-        let sizes = if self.with_sizes { self.sizes(leader, led).await } else { None };
-        let local_starts = self.local_starts(leader, led).await;
-        let ranges = led.iter().enumerate().map(|(at, partition)| {
-            let log_start = log_starts[at].max(0);
+        let ends = self.offsets(leader, partitions, LATEST, UNCOMMITTED).await?;
+        let sizes = if self.with_sizes { self.sizes(leader, partitions).await } else { None };
+        let local_starts = self.local_starts(leader, partitions).await;
+        let ranges = partitions.iter().enumerate().map(|(index, partition)| {
+            let log_start = log_starts[index].max(0);
             // -1 means that all records are older.
-            let start = if wanted[at] < 0 { stable[at] } else { wanted[at].min(stable[at]) };
+            let start =
+                if wanted[index] < 0 { stable[index] } else { wanted[index].min(stable[index]) };
             let start = start.max(log_start);
-            let end = ends[at].max(start);
-            let local_start = local_starts.as_ref().map_or(log_start, |starts| starts[at]);
+            let end = ends[index].max(start);
+            let local_start = local_starts.as_ref().map_or(log_start, |starts| starts[index]);
             let local_start = local_start.clamp(log_start, end);
             let local_bytes = sizes.as_ref().and_then(|sizes| sizes.get(&key(partition)).copied());
             CopyRange { log_start, start, end, local_start, local_bytes, sample: None }
         });
         let mut ranges: Vec<CopyRange> = ranges.collect();
         if self.with_sizes {
-            Box::pin(samples::add(self.client, leader, led, &mut ranges)).await;
+            Box::pin(samples::add(self.client, leader, partitions, &mut ranges)).await;
         }
         Ok(ranges)
     }
 
-    /// Best effort, and only for sizes. Older sources would take the query for a time.
-    async fn local_starts(&self, leader: i32, led: &[SourcePartition]) -> Option<Vec<i64>> {
+    /// Finds where the logs on the leader's own disk begin. Only the estimate of sizes needs this,
+    /// so errors are ignored. An older source would mistake the query for a timestamp.
+    async fn local_starts(&self, leader: i32, partitions: &[SourcePartition]) -> Option<Vec<i64>> {
         let connection = self.client.reconnecting(leader, 0).open_connection()?;
-        if !self.with_sizes || connection.version(ApiKey::ListOffsets)? < EARLIEST_LOCAL_FROM {
+        if !self.with_sizes || connection.version(ApiKey::ListOffsets)? < EARLIEST_LOCAL_VERSION {
             return None;
         }
-        self.offsets(leader, led, EARLIEST_LOCAL, UNCOMMITTED).await.ok()
+        self.offsets(leader, partitions, EARLIEST_LOCAL, UNCOMMITTED).await.ok()
     }
 
-    /// An offset for each of `led`.
+    /// Looks up `timestamp`, and returns the offsets in the order of `partitions`.
     async fn offsets(
         &self,
         leader: i32,
-        led: &[SourcePartition],
+        partitions: &[SourcePartition],
         timestamp: i64,
         isolation_level: i8,
     ) -> Result<Vec<i64>, CallError> {
-        let query = |partition_index| ListOffsetsPartition {
-            partition_index,
+        let mut request = ListOffsetsRequest::for_partitions(
+            partitions.iter().map(|id| (id.topic.as_str(), id.partition.0)),
             timestamp,
-            ..Default::default()
-        };
-        let topics = Vec::from_iter(by_topic(led).map(|(name, partitions)| ListOffsetsTopic {
-            name,
-            partitions: partitions.into_iter().map(query).collect(),
-        }));
-        let timeout_ms = DEADLINE_MS.into();
-        let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms };
+        );
+        request.isolation_level = isolation_level;
+        request.timeout_ms = DEADLINE_MS.into();
         let response = self.client.call(leader, request, DEADLINE).await?;
-        let mut found = BTreeMap::new();
-        for topic in ListOffsetsResponse::try_from(response)?.topics {
-            for it in topic.partitions {
-                found.insert((topic.name.clone(), it.partition_index), it);
-            }
-        }
+        let response = ListOffsetsResponse::try_from(response)?;
+        let found: BTreeMap<_, _> = response
+            .results()
+            .map(|(topic, result)| ((topic.to_owned(), result.partition_index), result))
+            .collect();
         let offset = |partition| {
             let missing = || CallError::other("ListOffsets left a partition out".to_owned());
             let result = found.get(&key(partition)).ok_or_else(missing)?;
             check_partition("ListOffsets", partition, result.error_code).map(|()| result.offset)
         };
-        led.iter().map(offset).collect()
+        partitions.iter().map(offset).collect()
     }
 
-    /// Best effort: this needs DESCRIBE on the cluster, which a mirror can do without.
+    /// Reads the sizes of the logs on the leader's disk. Errors are ignored, because this needs
+    /// DESCRIBE on the cluster, which a mirror can do without.
     async fn sizes(
         &self,
         leader: i32,
-        led: &[SourcePartition],
+        partitions: &[SourcePartition],
     ) -> Option<BTreeMap<(String, i32), i64>> {
-        let topic = |(topic, partitions)| DescribableLogDirTopic { topic, partitions };
-        let request = DescribeLogDirsRequest { topics: Some(by_topic(led).map(topic).collect()) };
+        let request = DescribeLogDirsRequest { topics: Some(log_dir_topics(partitions)) };
         let response = self.client.call(leader, request, DEADLINE).await.ok()?;
         let directories = DescribeLogDirsResponse::try_from(response).ok()?.results;
         let mut sizes = BTreeMap::new();
         for topic in directories.into_iter().flat_map(|directory| directory.topics) {
-            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                sizes.insert((topic.name.clone(), it.partition_index), it.partition_size);
+            for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+                sizes
+                    .insert((topic.name.clone(), replica.partition_index), replica.partition_size);
             }
         }
         Some(sizes)
@@ -256,7 +259,13 @@ fn key(partition: &SourcePartition) -> (String, i32) {
     (partition.topic.to_string(), partition.partition.0)
 }
 
-fn by_topic(led: &[SourcePartition]) -> impl Iterator<Item = (String, Vec<i32>)> {
-    let topics = led.chunk_by(|a, b| a.topic == b.topic);
-    topics.map(|all| (all[0].topic.to_string(), all.iter().map(|it| it.partition.0).collect()))
+/// Groups partitions that are already ordered by topic.
+fn log_dir_topics(partitions: &[SourcePartition]) -> Vec<DescribableLogDirTopic> {
+    partitions
+        .chunk_by(|one, next| one.topic == next.topic)
+        .map(|ids| DescribableLogDirTopic {
+            topic: ids[0].topic.to_string(),
+            partitions: ids.iter().map(|id| id.partition.0).collect(),
+        })
+        .collect()
 }

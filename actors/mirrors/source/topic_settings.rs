@@ -8,7 +8,6 @@ use mirror::SourceError;
 use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
-use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::ExplicitSettings;
@@ -23,23 +22,25 @@ pub(super) const TOPIC: i8 = 2;
 /// DescribeConfigs' source of settings that are explicitly set on the topic.
 const SET_ON_TOPIC: i8 = 1;
 
-/// Maximum topics per DescribeConfigs request, and such requests in flight.
+/// The maximum number of topics in one DescribeConfigs request.
 const CONFIGS_BATCH: usize = 500;
+
+/// The maximum number of DescribeConfigs requests in flight.
 const CONFIGS_IN_FLIGHT: usize = 4;
 
 /// A topic's settings at the source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceSettings {
-    /// Those that are explicitly set on the topic.
+    /// The settings that are explicitly set on the topic.
     pub explicit: ExplicitSettings,
-    /// The values in force of all settings.
+    /// All settings that are in force, including the source's defaults.
     pub effective: ExplicitSettings,
 }
 
 /// The settings of topics, or why the source does not show them.
 pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
 
-/// The settings of topics. Sensitive ones are missing, because the source does not reveal them.
+/// Reads the settings of topics. The source does not reveal sensitive ones, so they are missing.
 ///
 /// # Errors
 /// The source did not respond.
@@ -51,18 +52,19 @@ pub async fn topic_configs(
     let allowance = Allowance::default();
     let mut described = describe_topics(&client, &topics, &allowance, deadline).await?;
     if !described.unknown.is_empty() {
-        // That broker may not know a new topic yet.
+        // The broker that responded may not have learned of a new topic yet.
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        let again = describe_topics(&client, &described.unknown, &allowance, deadline).await?;
-        described.settings.extend(again.settings);
+        let retried = describe_topics(&client, &described.unknown, &allowance, deadline).await?;
+        described.settings.extend(retried.settings);
     }
     Ok(described.settings)
 }
 
+/// The results of one or more DescribeConfigs requests.
 #[derive(Default)]
-struct Described {
+struct Descriptions {
     settings: TopicSettings,
-    /// The topics whose error is that the broker does not know them.
+    /// The topics that failed with UNKNOWN_TOPIC_OR_PARTITION.
     unknown: Vec<TopicName>,
 }
 
@@ -71,8 +73,8 @@ async fn describe_topics(
     topics: &[TopicName],
     allowance: &Allowance,
     deadline: Duration,
-) -> Result<Described, CallError> {
-    let mut described = Described::default();
+) -> Result<Descriptions, CallError> {
+    let mut described = Descriptions::default();
     for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
         let calls = round
             .chunks(CONFIGS_BATCH)
@@ -91,15 +93,14 @@ async fn describe_batch(
     names: &[TopicName],
     allowance: &Allowance,
     deadline: Duration,
-) -> Result<Described, CallError> {
-    let resources = names.iter().map(|name| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: name.to_string(),
-        configuration_keys: None,
-    });
-    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+) -> Result<Descriptions, CallError> {
+    let request = DescribeConfigsRequest::for_resources(
+        names.iter().map(|name| (TOPIC, name.as_str())),
+        None,
+    );
     let response = DescribeConfigsResponse::try_from(client.call_any(request, deadline).await?)?;
-    let (mut described, mut awaited) = (Described::default(), BTreeSet::from_iter(names));
+    let mut described = Descriptions::default();
+    let mut awaited = BTreeSet::from_iter(names);
     for result in response.results {
         let name = TopicName::from(result.resource_name.as_str());
         if !awaited.remove(&name) {
@@ -107,7 +108,7 @@ async fn describe_batch(
         }
         for config in &result.configs {
             let bytes = config.name.len() + config.value.as_ref().map_or(0, String::len);
-            allowance.take(bytes).map_err(CallError::other)?;
+            allowance.take(bytes).map_err(|error| CallError::other(error.to_string()))?;
         }
         if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             described.unknown.push(name.clone());

@@ -28,6 +28,7 @@ use protocol::{Message, Reader};
 use tokio::time::timeout_at;
 
 use super::{OFFSETS_TOPIC, SourceChecker, Topics};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::sync::group_parts::keep_listed;
 use crate::mirrors::sync::groups::fetch;
@@ -45,13 +46,11 @@ impl SourceChecker<'_> {
         &self,
         metadata: &MetadataResponse,
         topics: &Topics,
-    ) -> Result<Vec<SourceGroupStatus>, String> {
-        let config = self.host.image().mirror_config(&self.shared.name);
-        let config = config.map_err(|error| error.to_string())?;
-        let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
-            .map_err(|error| error.to_string())?;
+    ) -> Result<Vec<SourceGroupStatus>, Error> {
+        let config = self.host.image().mirror_config(&self.shared.name)?;
+        let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
         if lacks_coordinator(metadata) {
-            return Err("some of the source's groups have no coordinator".to_owned());
+            return Err(Error::SourceCoordinatorsOffline);
         }
         let allowance = Allowance::default();
         let queries: Vec<_> = metadata
@@ -60,7 +59,7 @@ impl SourceChecker<'_> {
             .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics, &allowance))
             .collect();
         let groups = timeout_at(self.until, try_join_all(queries)).await;
-        Ok(groups.map_err(|_| "the source did not describe its groups in time")??.concat())
+        Ok(groups.map_err(|_| Error::GroupsTimedOut)??.concat())
     }
 
     async fn groups_of(
@@ -70,12 +69,11 @@ impl SourceChecker<'_> {
         metadata: &MetadataResponse,
         topics: &Topics,
         allowance: &Allowance,
-    ) -> Result<Vec<SourceGroupStatus>, String> {
+    ) -> Result<Vec<SourceGroupStatus>, Error> {
         let list: ListGroupsResponse =
             self.call(broker, ListGroupsRequest::default().into()).await?;
         if list.error_code != ErrorCode::None.code() {
-            let reason = ErrorCode::from_code(list.error_code).message();
-            return Err(format!("the source did not list its groups: {reason}"));
+            return Err(Error::GroupsNotListedForCheck(ErrorCode::from_code(list.error_code)));
         }
         let mut listed = list.groups;
         let is_relevant = |group: &ListedGroup| {
@@ -118,7 +116,7 @@ impl SourceChecker<'_> {
         broker: i32,
         listed: &[ListedGroup],
         excluded: &PatternSet,
-    ) -> Result<Vec<SourceGroupStatus>, String> {
+    ) -> Result<Vec<SourceGroupStatus>, Error> {
         let candidates = listed.iter().filter(|group| {
             group.protocol_type == CONNECT
                 && !group.group_state.eq_ignore_ascii_case("Empty")
@@ -148,7 +146,7 @@ impl SourceChecker<'_> {
         broker: i32,
         listed: Vec<ListedGroup>,
         topics: &Topics,
-    ) -> Result<BTreeMap<String, Option<bool>>, String> {
+    ) -> Result<BTreeMap<String, Option<bool>>, Error> {
         let mut subscribed = BTreeMap::new();
         subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
         let of_type = |name: &str| {
@@ -174,8 +172,8 @@ impl SourceChecker<'_> {
             }
         }
         let shares =
-            listed.iter().filter(|it| share_groups::has_offsets(&self.client, broker, it));
-        let shares = Vec::from_iter(shares.map(|it| it.group_id.clone()));
+            listed.iter().filter(|group| share_groups::has_offsets(&self.client, broker, group));
+        let shares = Vec::from_iter(shares.map(|group| group.group_id.clone()));
         if !shares.is_empty() {
             let request = ShareGroupDescribeRequest { group_ids: shares, ..Default::default() };
             let described: ShareGroupDescribeResponse = self.call(broker, request.into()).await?;
@@ -198,7 +196,8 @@ impl SourceChecker<'_> {
 
 /// No broker lists the groups of a partition without a leader.
 fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
-    let offsets = metadata.topics.iter().filter(|it| it.name.as_deref() == Some(OFFSETS_TOPIC));
+    let offsets =
+        metadata.topics.iter().filter(|topic| topic.name.as_deref() == Some(OFFSETS_TOPIC));
     offsets.flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
 }
 
@@ -227,7 +226,8 @@ fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
     let mut names = members()
         .flat_map(|member| &member.subscribed_topic_names)
         .chain(assigned.map(|topic| &topic.topic_name));
-    let regexes: BTreeSet<&String> = members().flat_map(|it| &it.subscribed_topic_regex).collect();
+    let regexes: BTreeSet<&String> =
+        members().flat_map(|member| &member.subscribed_topic_regex).collect();
     let may_match = PatternSet::new(&Vec::from_iter(regexes))
         .map_or(true, |patterns| topics.keys().any(|name| patterns.matches(name)));
     Some(may_match || names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
@@ -238,9 +238,9 @@ fn has_input(group: &StreamsGroup, topics: &Topics) -> Option<bool> {
     if group.error_code != 0 {
         return after_error(group.error_code);
     }
-    let mut names = group.topology.as_ref()?.subtopologies.as_ref()?.iter().flat_map(|it| {
-        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-        it.source_topics.iter().chain(internal.map(|topic| &topic.name))
+    let mut names = group.topology.as_ref()?.subtopologies.as_ref()?.iter().flat_map(|part| {
+        let internal = part.repartition_source_topics.iter().chain(&part.state_changelog_topics);
+        part.source_topics.iter().chain(internal.map(|topic| &topic.name))
     });
     Some(names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }
@@ -251,7 +251,7 @@ fn has_share_subscriber(group: &ShareGroup, topics: &Topics) -> Option<bool> {
         return after_error(group.error_code);
     }
     let mut names = group.members.iter().flat_map(|member| {
-        let assigned = member.assignment.topic_partitions.iter().map(|it| &it.topic_name);
+        let assigned = member.assignment.topic_partitions.iter().map(|topic| &topic.topic_name);
         assigned.chain(&member.subscribed_topic_names)
     });
     Some(names.any(|name| topics.contains_key(name.as_str())))
@@ -281,7 +281,8 @@ fn status(
         topics.contains_key(&TopicName::from(topic.name.as_str()))
             || ids.contains(&TopicId(topic.topic_id))
     });
-    let offsets = selected.flat_map(|topic| &topic.partitions).map(|it| it.committed_offset);
+    let offsets =
+        selected.flat_map(|topic| &topic.partitions).map(|partition| partition.committed_offset);
     let offset_sum = offsets.reduce(i64::wrapping_add);
     let has_members = subscribed.unwrap_or(offset_sum.is_some() || group.topics.is_empty());
     (has_members || has_pending_offsets || offset_sum.is_some()).then_some(SourceGroupStatus {

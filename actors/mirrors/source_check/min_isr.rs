@@ -9,8 +9,8 @@ use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataR
 use tokio::time::{Instant, timeout_at};
 
 use super::SourceChecker;
+use crate::mirrors::error::Error;
 use crate::mirrors::source::{TopicSettings, topic_configs};
-use crate::mirrors::sync::explain;
 
 /// What is known of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +32,14 @@ impl SourceChecker<'_> {
         errors: &mut Vec<String>,
     ) -> BTreeMap<(String, i32), Shortfall> {
         let mut suspects = topics.to_vec();
-        suspects.retain(|(_, topic)| topic.partitions.iter().any(|it| is_below(it, usize::MAX)));
+        suspects.retain(|(_, topic)| {
+            topic.partitions.iter().any(|partition| is_below(partition, usize::MAX))
+        });
         let names = suspects.iter().map(|(name, _)| name.clone()).collect();
         let left = self.until.saturating_duration_since(Instant::now());
         let reading = timeout_at(self.until, topic_configs(self.client.clone(), names, left));
         let settings = match reading.await {
-            Ok(settings) => settings.map_err(explain),
+            Ok(settings) => settings.map_err(|error| Error::from(error).to_string()),
             Err(_) => Err("no response in time".to_owned()),
         };
         let (mut below, mut first_error) = (BTreeMap::new(), None);
@@ -53,8 +55,12 @@ impl SourceChecker<'_> {
                     (usize::MAX, shortfall)
                 }
             };
-            let partitions = topic.partitions.iter().filter(|it| is_below(it, min_isr));
-            below.extend(partitions.map(|it| ((name.to_string(), it.partition_index), shortfall)));
+            let partitions =
+                topic.partitions.iter().filter(|partition| is_below(partition, min_isr));
+            below.extend(
+                partitions
+                    .map(|partition| ((name.to_string(), partition.partition_index), shortfall)),
+            );
         }
         errors.extend(first_error.map(|why| {
             format!("some replicas are out of sync, and min.insync.replicas is unknown: {why}")

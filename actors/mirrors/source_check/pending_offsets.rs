@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponseTopics,
@@ -19,73 +19,77 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{MetadataResponse, OffsetFetchRequest, OffsetFetchResponse};
 
 use super::{SourceChecker, Topics};
-use crate::mirrors::sync::groups::{MANY_GROUPS_VERSION, of_one};
+use crate::mirrors::error::Error;
 
-/// The first version of OffsetFetch that reports pending offsets, from Kafka 2.5 on.
-const STABLE_VERSION: i16 = 7;
-
-/// Groups per request.
+/// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
 
-/// If a broker has more pairs of a group and a partition, a group that has offsets is queried only
-/// about the topics in which it has them.
+/// Up to this many pairs of a group and a partition on one broker, every group is queried about
+/// every partition. Above it, a group that has offsets is queried only about their topics.
 const PAIRS_MAX: usize = 20_000;
 
 impl SourceChecker<'_> {
-    /// Those of a broker's groups that have pending offsets in the topics. `committed` has their
-    /// other offsets.
+    /// Returns the groups of one broker that have pending offsets in `topics`. `committed` lists
+    /// the broker's groups with their stable offsets.
     pub(super) async fn with_pending_offsets(
         &self,
         broker: i32,
         committed: &[OffsetFetchResponseGroup],
         metadata: &MetadataResponse,
         topics: &Topics,
-    ) -> Result<BTreeSet<String>, String> {
+    ) -> Result<BTreeSet<String>, Error> {
         let connection = self.client.reconnecting(broker, 0).open_connection();
         let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
-        if version.is_some_and(|version| version < STABLE_VERSION) {
+        if version.is_some_and(|version| version < OffsetFetchRequest::STABLE_VERSION) {
             return Ok(BTreeSet::new());
         }
-        let at_once = if version >= Some(MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
+        let groups_max =
+            if version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
         let queries = queries(committed, &partitions_of(metadata, topics));
-        let calls = queries.chunks(at_once).map(|part| self.fetch_stable(broker, part, at_once));
+        let calls =
+            queries.chunks(groups_max).map(|part| self.fetch_stable(broker, part, groups_max));
         let mut pending = BTreeSet::new();
         for group in try_join_all(Vec::from_iter(calls)).await?.into_iter().flatten() {
             let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
             let unstable = ErrorCode::UnstableOffsetCommit.code();
+            let code = ErrorCode::from_code(group.error_code);
             if partitions.any(|partition| partition.error_code == unstable) {
                 pending.insert(group.group_id);
-            } else if ErrorCode::from_code(group.error_code).is_retriable() {
-                let reason = ErrorCode::from_code(group.error_code).message();
-                return Err(format!("group {}: {reason}", group.group_id));
+            } else if code.is_retriable() {
+                return Err(Error::GroupRefused { group: group.group_id, code });
             }
         }
         Ok(pending)
     }
 
-    /// Sends one request to a broker that takes `at_once` groups in each.
+    /// Sends one request for stable offsets. `groups_max` is 1 if the broker needs the old layout.
     async fn fetch_stable(
         &self,
         broker: i32,
         groups: &[OffsetFetchRequestGroup],
-        at_once: usize,
-    ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
-        let mut request = OffsetFetchRequest { require_stable: true, ..Default::default() };
-        if let ([group], 1) = (groups, at_once) {
-            let topics = group.topics.iter().flatten().map(|topic| OffsetFetchRequestTopic {
-                name: topic.name.clone(),
-                partition_indexes: topic.partition_indexes.clone(),
-            });
-            (request.group_id, request.topics) = (group.group_id.clone(), Some(topics.collect()));
-            return Ok(vec![of_one(&group.group_id, self.call(broker, request.into()).await?)]);
+        groups_max: usize,
+    ) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
+        if groups_max == 1
+            && let [group] = groups
+        {
+            let request = OffsetFetchRequest {
+                require_stable: true,
+                ..OffsetFetchRequest::for_single_group(group.clone())
+            };
+            let response: OffsetFetchResponse = self.call(broker, request.into()).await?;
+            return Ok(vec![response.into_single_group(&group.group_id)]);
         }
-        request.groups = groups.to_vec();
+        let request = OffsetFetchRequest {
+            groups: groups.to_vec(),
+            require_stable: true,
+            ..Default::default()
+        };
         let response: OffsetFetchResponse = self.call(broker, request.into()).await?;
         Ok(response.groups)
     }
 }
 
-/// All partitions that the source has of the topics.
+/// Lists the source's partitions of `topics`.
 fn partitions_of(metadata: &MetadataResponse, topics: &Topics) -> Vec<OffsetFetchRequestTopics> {
     let selected = metadata.topics.iter().filter_map(|topic| {
         let name = topic.name.clone().filter(|name| topics.contains_key(name.as_str()))?;
@@ -96,20 +100,20 @@ fn partitions_of(metadata: &MetadataResponse, topics: &Topics) -> Vec<OffsetFetc
     selected.filter(|topic| !topic.partition_indexes.is_empty()).collect()
 }
 
-/// The partitions to name for each group.
+/// Chooses the partitions to query for each group.
 fn queries(
     committed: &[OffsetFetchResponseGroup],
     topics: &[OffsetFetchRequestTopics],
 ) -> Vec<OffsetFetchRequestGroup> {
     let partitions: usize = topics.iter().map(|topic| topic.partition_indexes.len()).sum();
-    let names_all = committed.len().saturating_mul(partitions) <= PAIRS_MAX;
+    let queries_all_topics = committed.len().saturating_mul(partitions) <= PAIRS_MAX;
     let queries = committed.iter().filter_map(|group| {
         let is_named = |topic: &&OffsetFetchRequestTopics| {
-            names_all
+            queries_all_topics
                 || group.topics.is_empty()
-                || group.topics.iter().any(|read| is_same(read, topic))
+                || group.topics.iter().any(|committed| is_same_topic(committed, topic))
         };
-        let named = Vec::from_iter(topics.iter().filter(is_named).cloned());
+        let named: Vec<_> = topics.iter().filter(is_named).cloned().collect();
         (!named.is_empty()).then(|| OffsetFetchRequestGroup {
             group_id: group.group_id.clone(),
             topics: Some(named),
@@ -120,6 +124,10 @@ fn queries(
 }
 
 /// A response names a topic either by its id or by its name.
-fn is_same(read: &OffsetFetchResponseTopics, topic: &OffsetFetchRequestTopics) -> bool {
-    if read.name.is_empty() { read.topic_id == topic.topic_id } else { read.name == topic.name }
+fn is_same_topic(committed: &OffsetFetchResponseTopics, topic: &OffsetFetchRequestTopics) -> bool {
+    if committed.name.is_empty() {
+        committed.topic_id == topic.topic_id
+    } else {
+        committed.name == topic.name
+    }
 }

@@ -13,6 +13,7 @@ use raft::acl::{Acl, AclRules, Permission};
 
 use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, counted, expect};
 use crate::host::controller_client;
+use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::{Step, StepResult};
 
 /// In a filter, the number that matches every value.
@@ -21,12 +22,20 @@ const ANY: i8 = 1;
 /// Bounds the memory for a source's ACLs, whose response names each resource only once.
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
-pub(super) const NO_AUTHORIZER: &str = "the source has no authorizer";
-pub(super) const NEEDS_DESCRIBE: &str = "the mirror's user needs DESCRIBE on the source cluster";
+/// What a mirror's rules make of the source's ACLs.
+pub(super) struct Selection {
+    pub(super) selected: Vec<SourceAcl>,
+    /// The denials that the rules leave out.
+    omitted: Vec<Acl>,
+    /// The number of ACLs that are invalid on this cluster.
+    pub(super) invalid: usize,
+}
 
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
-pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
-    let (host, mirror, status) = (&context.host, context.mirror(), &context.shared.syncs);
+pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
+    let host = &context.host;
+    let mirror = context.mirror();
+    let status = &context.shared.syncs;
     let image = host.image();
     if image.acl_rules(mirror).is_empty() {
         return status.remove(Step::Acls);
@@ -36,17 +45,14 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
     }
     let copied = match source {
         Ok(()) => copy(context, &image).await,
-        Err(error) => Err(error.to_owned()),
+        Err(error) => Err(error.clone()),
     };
     let is_enforced = host.config.authorizer.is_some();
     let result = match (copied, image.acls.pending_topics(mirror).next()) {
-        (Ok(_), _) if !is_enforced => {
-            Err("the ACLs are copied but not enforced: set 'authorizer.class.name'".to_owned())
+        (Ok(_), _) if !is_enforced => Err(Error::AclsNotEnforced),
+        (Err(error), Some(topic)) if is_enforced => {
+            Err(Error::TopicAwaitsAcls { topic: topic.to_string(), error: Box::new(error) })
         }
-        (Err(error), Some(topic)) if is_enforced => Err(format!(
-            "{error}; new topics such as {topic} cannot be read or written until this works or \
-             'mirror.acl.include' is removed"
-        )),
         (result, _) => result,
     };
     status.record(mirror, Step::Acls, host.clock.wall_time(), result);
@@ -54,31 +60,35 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
 
 /// `before` precedes the query of the source, so the response covers its new topics.
 async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
-    let (host, mirror) = (&context.host, context.mirror());
+    let host = &context.host;
+    let mirror = context.mirror();
     let rules = before.acl_rules(mirror);
-    let selection = AclRules::parse(&rules).map_err(|error| error.to_string())?;
-    let (acls, omitted, invalid) = select(describe(context).await?, &selection)?;
-    let theirs = BTreeSet::from_iter(acls.iter().filter_map(|acl| Acl::try_from(acl).ok()));
+    let selection = AclRules::parse(&rules)?;
+    let Selection { selected: acls, omitted, invalid } =
+        select(describe(context).await?, &selection)?;
+    let theirs: BTreeSet<_> = acls.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
     let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
     let new_topics = new.map(|id| id.0).collect();
     let request = RecordMirrorAclsRequest { mirror: mirror.to_owned(), rules, new_topics, acls };
     // Most syncs find no difference, and need not occupy the controller.
     let mut after = MetadataImage::clone(&host.image());
-    let changes = after.decide_record_mirror_acls(&request).map_err(|error| error.to_string())?;
+    let changes = after.decide_record_mirror_acls(&request)?;
     if !changes.records.is_empty() {
         let response: RecordMirrorAclsResponse =
             expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
         if response.error_code != 0 {
-            return Err(response.error_message.unwrap_or_default());
+            let message = response.error_message.unwrap_or_default();
+            return Err(Error::CommandRefused { message });
         }
         tracing::info!(mirror, changes = changes.records.len(), "copied the source's ACLs");
-        after.replay_batch(&changes.records).map_err(|error| error.to_string())?;
+        after.replay_batch(&changes.records)?;
     }
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
     let denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
     let late = denials.filter(|acl| !after.acls.contains(acl)).count();
-    let (denials, acls) = (["denial is", "denials are"], ["ACL is", "ACLs are"]);
+    let denials = ["denial is", "denials are"];
+    let acls = ["ACL is", "ACLs are"];
     let notes = [
         (missing, denials, "not copied, so users may have more rights here: add *;*;*;DENY"),
         (late, denials, "on stopped topics, and not copied"),
@@ -90,7 +100,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     Ok(notes.reduce(|a, b| format!("{a}; {b}")))
 }
 
-pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String> {
+pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, Error> {
     let all = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -104,19 +114,22 @@ pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsRespon
         expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        ErrorCode::SecurityDisabled => Err(NO_AUTHORIZER.to_owned()),
-        ErrorCode::ClusterAuthorizationFailed => Err(NEEDS_DESCRIBE.to_owned()),
-        other => Err(format!("the source does not list its ACLs: {other}")),
+        ErrorCode::SecurityDisabled => Err(Error::NoSourceAuthorizer),
+        ErrorCode::ClusterAuthorizationFailed => Err(Error::ClusterDenied),
+        code => Err(Error::ListRefused { items: "ACLs", code }),
     }
 }
 
-/// The ACLs that the rules select, the denials that they omit, and how many ACLs are invalid.
+/// Applies a mirror's rules to the source's ACLs.
 pub(super) fn select(
     response: DescribeAclsResponse,
     rules: &AclRules,
-) -> Result<(Vec<SourceAcl>, Vec<Acl>, usize), String> {
-    let (mut selected, mut invalid, mut bytes) = (Vec::new(), 0, 0);
-    let (mut omitted, mut omitted_bytes) = (Vec::new(), 0);
+) -> Result<Selection, Error> {
+    let mut selected = Vec::new();
+    let mut invalid = 0;
+    let mut bytes = 0;
+    let mut omitted = Vec::new();
+    let mut omitted_bytes = 0;
     for resource in response.resources {
         for entry in resource.acls {
             let theirs = SourceAcl {
@@ -144,9 +157,9 @@ pub(super) fn select(
                 Err(_) => invalid += 1,
             }
             if bytes > SELECTED_BYTES_MAX {
-                return Err("'mirror.acl.include' selects too many ACLs".to_owned());
+                return Err(Error::TooManyAcls);
             }
         }
     }
-    Ok((selected, omitted, invalid))
+    Ok(Selection { selected, omitted, invalid })
 }

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::MetadataImage;
 
-use super::locate::locate_offsets;
+use super::SyncContext;
+use super::locate::{START, locate_offsets};
 use super::offsets::{self, GroupOffsets};
-use super::{SyncContext, join_errors};
+use crate::mirrors::error::abbreviate;
 
 /// An offset of a group that is below the log's start here.
 struct Shortfall<'a> {
@@ -18,37 +19,36 @@ struct Shortfall<'a> {
     log_start: i64,
 }
 
-/// Records these groups in the status of their topics. A complete copy is not examined: a group
-/// that is behind its start cannot get those records from the source either.
+/// Records in each topic's status which groups are behind the start of its copy. A complete copy
+/// is not examined, because the source no longer has the older records either.
 pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &GroupOffsets) {
-    let mut partial = BTreeMap::new();
-    for (id, found) in groups.values().flatten() {
-        if found.offset < image.copy_start(*id).0 || !image.suspends_retention(id.topic_id) {
-            partial.insert(*id, vec![0]);
+    let mut partial_copies = BTreeMap::new();
+    for (id, commit) in groups.values().flatten() {
+        if commit.offset < image.copy_start(*id).0 || !image.suspends_retention(id.topic_id) {
+            partial_copies.insert(*id, vec![START]);
         }
     }
-    // Offset 0 is located at the log's start.
-    let located = locate_offsets(context, partial).await;
+    let located = locate_offsets(context, partial_copies).await;
     if !located.errors.is_empty() {
         return;
     }
     let mut shortfalls = Vec::new();
     for (group, committed) in groups {
-        for (id, found) in committed {
-            let log_start = located.offsets.get(&(*id, 0)).map_or(0, |start| start.offset);
-            if found.offset < log_start {
-                let source_offset = found.offset;
+        for (id, commit) in committed {
+            let log_start = located.offsets.get(&(*id, START)).map_or(0, |start| start.offset);
+            if commit.offset < log_start {
+                let source_offset = commit.offset;
                 shortfalls.push(Shortfall { group, id: *id, source_offset, log_start });
             }
         }
     }
-    let names = BTreeSet::from_iter(shortfalls.iter().map(|found| found.group.clone()));
+    let names: BTreeSet<_> = shortfalls.iter().map(|shortfall| shortfall.group.clone()).collect();
     let stored = offsets::stored(context, &names).await;
     let mut topics: BTreeMap<TopicId, BTreeMap<String, i64>> = BTreeMap::new();
     for Shortfall { group, id, source_offset, log_start } in shortfalls {
         // A group that has moved here no longer updates its offset at the source.
-        let here = stored.get(group).and_then(|committed| committed.get(&id));
-        if here.is_none_or(|offset| *offset <= log_start) {
+        let local_offset = stored.get(group).and_then(|committed| committed.get(&id));
+        if local_offset.is_none_or(|offset| *offset <= log_start) {
             let missing = topics.entry(id.topic_id).or_default().entry(group.clone()).or_default();
             *missing = missing.saturating_add(log_start.saturating_sub(source_offset));
         }
@@ -59,10 +59,10 @@ pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &
     }
 }
 
-/// A topic's problem, if it has such groups.
+/// Words the problem for the operator, given the number of records that each group would miss.
 pub fn describe(groups: &BTreeMap<String, i64>) -> Option<String> {
     let counts = groups.iter().map(|(group, missing)| format!("{group} (up to {missing})"));
-    let counts = join_errors(counts.collect()).err()?;
+    let counts = abbreviate(counts)?;
     Some(format!(
         "groups have yet to read records that are older than this copy, and cannot get them \
          here; let them catch up at the source before a failover: {counts}"

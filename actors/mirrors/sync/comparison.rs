@@ -14,21 +14,21 @@ use net::Dialect;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::group_settings::SourceGroupSettings;
 use super::write_rights::{self, NEEDS_WRITE};
 use super::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use super::{
-    SOURCE_DEADLINE, SyncContext, explain, group_settings, groups, join_errors, list_source,
-    settings,
+    SOURCE_DEADLINE, SyncContext, group_settings, groups, join_errors, list_source, settings,
 };
-use crate::mirrors::source;
+use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::TopicListing;
+use crate::mirrors::source::{self, SourceSettings};
 
 /// The findings on one subject, or why the source did not show it.
-type Findings = Result<Vec<Finding>, String>;
+type Findings = Result<Vec<Finding>, Error>;
 
-const LATE: &str = "the source did not answer in time";
-
-/// Not compared: it concerns only files that are deleted already, and `dev` and `drill` lower it.
+/// This setting is not compared. It affects only files that are already deleted, and `dev` and
+/// `drill` lower it.
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
 /// What every part of a comparison works with.
@@ -36,6 +36,7 @@ struct Comparer<'a> {
     context: &'a SyncContext,
     image: &'a MetadataImage,
     config: MirrorConfig,
+    /// The names that the operator has excluded from the check.
     ignored: PatternSet,
 }
 
@@ -54,31 +55,32 @@ pub fn patterns(image: &MetadataImage, mirror: &str, key: &str) -> PatternSet {
 ///
 /// # Errors
 /// The source does not respond, or is another cluster.
-pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, String> {
+pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Error> {
     let time_ms = context.host.clock.wall_time().0;
-    let left = || until.saturating_duration_since(Instant::now());
-    context.client.refresh(left()).await.map_err(|error| error.to_string())?;
-    let (config, survey) = timeout_at(until, list_source(context)).await.map_err(|_| LATE)??;
-    let dialect = context.client.dialect(left()).await.map_err(|error| error.to_string())?;
+    let time_left = || until.saturating_duration_since(Instant::now());
+    context.client.refresh(time_left()).await?;
+    let listing = timeout_at(until, list_source(context));
+    let (config, survey) = listing.await.map_err(|_| Error::SourceTimedOut)??;
+    let dialect = context.client.dialect(time_left()).await?;
     let source_can_mirror = [Dialect::Heliograph, Dialect::Kip1279].contains(&dialect);
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);
-    let it = Comparer { context, image, config, ignored };
+    let comparer = Comparer { context, image, config, ignored };
     let parts: [Vec<Finding>; 8] = tokio::join!(
-        it.part(Subject::Topics, until, async { it.topics(&survey.listing()) }),
-        it.part(Subject::Writes, until, Box::pin(it.writes())),
-        it.part(Subject::Groups, until, Box::pin(it.groups())),
-        it.part(Subject::Settings, until, Box::pin(it.settings())),
-        it.part(Subject::Logins, until, Box::pin(it.users())),
-        it.part(Subject::Acls, until, Box::pin(it.acls())),
-        it.part(Subject::Quotas, until, Box::pin(it.quotas())),
-        it.part(Subject::Transactions, until, Box::pin(it.transactions())),
+        comparer.part(Subject::Topics, until, async { comparer.topics(&survey.listing()) }),
+        comparer.part(Subject::Writes, until, Box::pin(comparer.writes())),
+        comparer.part(Subject::Groups, until, Box::pin(comparer.groups())),
+        comparer.part(Subject::Settings, until, Box::pin(comparer.settings())),
+        comparer.part(Subject::Logins, until, Box::pin(comparer.users())),
+        comparer.part(Subject::Acls, until, Box::pin(comparer.acls())),
+        comparer.part(Subject::Quotas, until, Box::pin(comparer.quotas())),
+        comparer.part(Subject::Transactions, until, Box::pin(comparer.transactions())),
     )
     .into();
     Ok(Comparison { time_ms, source_can_mirror, findings: parts.concat() })
 }
 
-/// The faults that were found, or else a finding that says what is in order.
+/// Returns the faults that were found. If there are none, returns one OK finding with `text`.
 fn or_ok(
     subject: Subject,
     faults: impl IntoIterator<Item = Option<Finding>>,
@@ -89,20 +91,21 @@ fn or_ok(
 }
 
 impl Comparer<'_> {
-    /// A subject that cannot be read keeps its earlier faults: the source may be failing right
-    /// now, and that is when they are needed.
+    /// Compares one subject. If the source cannot be read, the faults of the last comparison are
+    /// kept: the source may be failing right now, which is when the operator needs them.
     async fn part(
         &self,
         subject: Subject,
         until: Instant,
         compare: impl Future<Output = Findings>,
     ) -> Vec<Finding> {
-        let found = timeout_at(until, compare).await.unwrap_or_else(|_| Err(LATE.to_owned()));
+        let found = timeout_at(until, compare).await.unwrap_or(Err(Error::SourceTimedOut));
         found.unwrap_or_else(|error| {
             let earlier = stored(self.image, self.context.mirror());
-            let mut findings = earlier.map(|it| it.findings).unwrap_or_default();
-            findings
-                .retain(|it| it.subject == subject && [Blocker, Warning].contains(&it.severity));
+            let mut findings = earlier.map(|comparison| comparison.findings).unwrap_or_default();
+            findings.retain(|finding| {
+                finding.subject == subject && [Blocker, Warning].contains(&finding.severity)
+            });
             let again = if findings.is_empty() { "" } else { " again" };
             let text = format!("{} could not be compared{again}: {error}", subject.title());
             findings.push(subject.finding(Unknown, text));
@@ -111,41 +114,52 @@ impl Comparer<'_> {
     }
 
     fn topics(&self, listing: &TopicListing) -> Findings {
-        let excluded =
-            PatternSet::new(&self.config.topics_exclude).map_err(|it| it.to_string())?;
-        let ours = self.image.mirror_topics(self.context.mirror());
-        let ours = BTreeMap::from_iter(ours.map(|topic| (&topic.name, topic.partition_count())));
-        let included =
-            PatternSet::new(&self.config.topics_include).map_err(|it| it.to_string())?;
-        let (mut left_out, mut missing, mut short) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, theirs) in &listing.topics {
-            // With the same id, one is a copy of the other, by another mirror.
-            let is_wanted = || {
-                included.matches(name)
-                    && self.image.mirrors.listing(self.context.mirror(), name)
-                        != Some(Listing::Excluded)
-                    && self.image.topics.by_name(name).is_none_or(|it| it.id != theirs.topic_id)
-            };
-            match ours.get(name) {
-                _ if theirs.internal || self.ignored.matches(name) => {}
-                None if excluded.matches(name) => {}
-                None if is_wanted() => missing.push(name.as_str()),
-                None => left_out.push(name.as_str()),
-                Some(count) if *count < theirs.partitions => short.push(name.as_str()),
-                Some(_) => {}
+        let excluded = PatternSet::new(&self.config.topics_exclude)?;
+        let mirrored = self.image.mirror_topics(self.context.mirror());
+        let partition_counts: BTreeMap<_, _> =
+            mirrored.map(|topic| (&topic.name, topic.partition_count())).collect();
+        let included = PatternSet::new(&self.config.topics_include)?;
+        let mut left_out = Vec::new();
+        let mut missing = Vec::new();
+        let mut too_few_partitions = Vec::new();
+        for (name, listed) in &listing.topics {
+            if listed.internal || self.ignored.matches(name) {
+                continue;
+            }
+            if let Some(count) = partition_counts.get(name) {
+                if *count < listed.partitions {
+                    too_few_partitions.push(name.as_str());
+                }
+                continue;
+            }
+            if excluded.matches(name) {
+                continue;
+            }
+            let is_excluded =
+                self.image.mirrors.listing(self.context.mirror(), name) == Some(Listing::Excluded);
+            // If both topics have the same id, another mirror has copied one from the other.
+            let has_same_id = self.image.topics.id_of(name) == Some(listed.topic_id);
+            if included.matches(name) && !is_excluded && !has_same_id {
+                missing.push(name.as_str());
+            } else {
+                left_out.push(name.as_str());
             }
         }
-        let of = Subject::Topics;
+        let subject = Subject::Topics;
         let faults = [
-            of.finding(Warning, "topics of the source are not in this mirror")
+            subject
+                .finding(Warning, "topics of the source are not in this mirror")
                 .advise("Start them, or add them to mirror.topics.exclude.")
                 .about(left_out),
-            of.finding(Blocker, "topics match the mirror's patterns, but are not copied")
+            subject
+                .finding(Blocker, "topics match the mirror's patterns, but are not copied")
                 .advise("Unless they are new, kafka-mirrors --describe says why.")
                 .about(missing),
-            of.finding(Blocker, "topics have more partitions at the source").about(short),
+            subject
+                .finding(Blocker, "topics have more partitions at the source")
+                .about(too_few_partitions),
         ];
-        Ok(or_ok(of, faults, "all that the mirror can see are mirrored or excluded"))
+        Ok(or_ok(subject, faults, "all that the mirror can see are mirrored or excluded"))
     }
 
     async fn writes(&self) -> Findings {
@@ -159,97 +173,145 @@ impl Comparer<'_> {
     }
 
     async fn groups(&self) -> Findings {
-        let (config, of) = (&self.config, Subject::Groups);
-        let copied = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
-            .map_err(|error| error.to_string())?;
-        let (groups_include, groups_exclude) = (vec![".*".to_owned()], Vec::new());
-        let all = MirrorConfig { groups_include, groups_exclude, ..config.clone() };
+        let config = &self.config;
+        let subject = Subject::Groups;
+        let copied = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+        let all = MirrorConfig {
+            groups_include: vec![".*".to_owned()],
+            groups_exclude: Vec::new(),
+            ..config.clone()
+        };
         let topics = self.image.mirror_topics(self.context.mirror());
-        let topics = BTreeMap::from_iter(topics.map(|topic| (topic.name.as_str(), topic.id)));
-        let theirs = match groups::read(&self.context.client, &all, &topics, None).await {
-            Err(error) if error == groups::HIDDEN && !copied.include.is_empty() => {
-                return Ok(vec![of.finding(Blocker, error)]);
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
+        let at_source = match groups::read(&self.context.client, &all, &topics, None).await {
+            Err(error @ Error::GroupsHidden) if !copied.include.is_empty() => {
+                return Ok(vec![subject.finding(Blocker, error.to_string())]);
             }
             result => result?,
         };
         // The errors may name groups, which not every caller may see.
-        if theirs.errors.len() > theirs.denied.len() {
-            return Err("the source did not report the offsets of all groups".to_owned());
+        if at_source.errors.len() > at_source.denied.len() {
+            return Err(Error::SourceOffsetsIncomplete);
         }
-        let counts = |name: &&String| !self.ignored.matches(name);
-        let readers = BTreeSet::from_iter(theirs.offsets.keys().chain(&theirs.share_readers));
-        let shares = Vec::from_iter(theirs.share_readers.iter().filter(counts).cloned());
-        let (mut differing, mut unread) = (Vec::new(), Vec::new());
-        for (name, found) in group_settings::read(self.context, &shares).await? {
-            match found.map(|it| group_settings::differences(self.context, &name, &it, false)) {
-                Ok(phrases) if phrases.is_empty() => {}
-                Ok(_) => differing.push(name),
-                Err(_) => unread.push(name),
+        let is_checked = |name: &&String| !self.ignored.matches(name);
+        let readers: BTreeSet<_> =
+            at_source.offsets.keys().chain(&at_source.share_readers).collect();
+        let shares: Vec<_> = at_source.share_readers.iter().filter(is_checked).cloned().collect();
+        let mut differing = Vec::new();
+        let mut unreadable = Vec::new();
+        for SourceGroupSettings { group, settings } in
+            group_settings::read(self.context, &shares).await?
+        {
+            let Ok(settings) = settings else {
+                unreadable.push(group);
+                continue;
+            };
+            if !group_settings::differences(self.context, &group, &settings, false).is_empty() {
+                differing.push(group);
             }
         }
+        let left_out =
+            readers.into_iter().filter(is_checked).filter(|group| !copied.matches(group));
+        let denied =
+            at_source.denied.iter().filter(is_checked).filter(|group| copied.matches(group));
         let faults = [
-            of.finding(Warning, "the offsets of groups that read these topics are not copied")
+            subject
+                .finding(Warning, "the offsets of groups that read these topics are not copied")
                 .advise("See mirror.groups.include and mirror.groups.exclude.")
-                .about(readers.into_iter().filter(counts).filter(|it| !copied.matches(it))),
-            of.finding(Warning, "share groups would get other records here than at the source")
+                .about(left_out),
+            subject
+                .finding(Warning, "share groups would get other records here than at the source")
                 .advise("Compare their share.* settings, and this cluster's limits on them.")
                 .about(differing),
-            of.finding(Warning, "the settings of share groups cannot be read, and are not copied")
+            subject
+                .finding(
+                    Warning,
+                    "the settings of share groups cannot be read, and are not copied",
+                )
                 .advise("The mirror's user needs DESCRIBE_CONFIGS on them at the source.")
-                .about(unread),
-            of.finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
-                .about(theirs.denied.iter().filter(counts).filter(|it| copied.matches(it))),
+                .about(unreadable),
+            subject
+                .finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
+                .about(denied),
         ];
-        Ok(or_ok(of, faults, "none that the mirror can see is left out"))
+        Ok(or_ok(subject, faults, "none that the mirror can see is left out"))
     }
 
     async fn settings(&self) -> Findings {
         let SyncContext { host, client, .. } = self.context;
-        let names = self.image.mirror_topics(self.context.mirror()).map(|it| it.name.clone());
+        let names =
+            self.image.mirror_topics(self.context.mirror()).map(|topic| topic.name.clone());
         let names = names.filter(|name| !self.ignored.matches(name)).collect();
-        let found = source::topic_configs(client.clone(), names, SOURCE_DEADLINE).await;
-        let (mut refusing, mut differing, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-        // Most topics have the same settings.
-        let mut values = BTreeMap::new();
-        for (name, theirs) in found.map_err(explain)? {
-            let Ok(theirs) = theirs.map_err(|it| errors.push(it.to_string())) else { continue };
+        let found = source::topic_configs(client.clone(), names, SOURCE_DEADLINE).await?;
+        let mut refusing = Vec::new();
+        let mut differing = Vec::new();
+        let mut errors = Vec::new();
+        // Most topics have the same explicit settings, so the values in force are cached.
+        let mut effective_cache = BTreeMap::new();
+        for (name, result) in found {
+            let at_source = match result {
+                Ok(at_source) => at_source,
+                Err(error) => {
+                    errors.push(error.into());
+                    continue;
+                }
+            };
             let explicit = self.image.configs.topic_settings(&name);
-            let ours = values
+            let local = effective_cache
                 .entry(explicit)
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
-            let counts = |key: &str| {
-                key != DELETE_DELAY
-                    && !config::is_never_mirrored(key)
-                    && !self.ignored.matches(key)
-            };
-            // A stopped topic has its producers here already.
-            let is_copy =
-                self.image.topics.by_name(&name).is_some_and(|topic| topic.is_read_only());
-            let compared = theirs.effective.clone().into_iter().filter(|(key, _)| counts(key));
-            let (stricter, others): (ExplicitSettings, ExplicitSettings) = compared
-                .partition(|(key, _)| is_copy && refuses_more(key, ours, &theirs.effective));
-            let unknown = theirs.explicit.iter().filter(|(key, _)| {
-                !ours.contains_key(*key) && *key != OLD_TIMESTAMP_LIMIT && counts(key)
-            });
-            let mut phrases = settings::differences(ours, &others, false);
-            phrases.extend(unknown.map(|(key, there)| format!("{key} is {there} only there")));
-            let named = |phrases: Vec<String>| {
-                (!phrases.is_empty()).then(|| format!("{name} ({})", phrases.join("; ")))
-            };
-            refusing.extend(named(settings::differences(ours, &stricter, false)));
-            differing.extend(named(phrases));
+            let SettingDifferences { stricter, others } =
+                self.compare_topic(&name, local, &at_source);
+            if !stricter.is_empty() {
+                refusing.push(format!("{name} ({})", stricter.join("; ")));
+            }
+            if !others.is_empty() {
+                differing.push(format!("{name} ({})", others.join("; ")));
+            }
         }
         join_errors(errors)?;
-        let of = Subject::Settings;
+        let subject = Subject::Settings;
         let faults = [
-            of.finding(Blocker, "topics would refuse writes that the source accepts")
+            subject
+                .finding(Blocker, "topics would refuse writes that the source accepts")
                 .advise(
                     "Give these topics the source's values with kafka-configs, or remove the \
                      settings from mirror.topic.properties.exclude.",
                 )
                 .about(refusing),
-            of.finding(Warning, "topic settings differ").about(differing),
+            subject.finding(Warning, "topic settings differ").about(differing),
         ];
-        Ok(or_ok(of, faults, "the topics have the source's settings"))
+        Ok(or_ok(subject, faults, "the topics have the source's settings"))
     }
+
+    /// Compares one topic's settings. `local` holds all values in force on this cluster.
+    fn compare_topic(
+        &self,
+        name: &str,
+        local: &ExplicitSettings,
+        at_source: &SourceSettings,
+    ) -> SettingDifferences {
+        let is_checked = |key: &str| {
+            key != DELETE_DELAY && !config::is_never_mirrored(key) && !self.ignored.matches(key)
+        };
+        // A stricter setting is no blocker after a failover, because producers already write here.
+        let is_copy = self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
+        let compared = at_source.effective.clone().into_iter().filter(|(key, _)| is_checked(key));
+        let (stricter, others): (ExplicitSettings, ExplicitSettings) = compared
+            .partition(|(key, _)| is_copy && refuses_more(key, local, &at_source.effective));
+        let mut others = settings::differences(local, &others, false);
+        for (key, value) in &at_source.explicit {
+            if !local.contains_key(key) && key != OLD_TIMESTAMP_LIMIT && is_checked(key) {
+                others.push(format!("{key} is {value} only there"));
+            }
+        }
+        SettingDifferences { stricter: settings::differences(local, &stricter, false), others }
+    }
+}
+
+/// How a topic's settings differ from the source's, as one phrase for each setting.
+struct SettingDifferences {
+    /// The settings that would make this cluster refuse writes that the source accepts.
+    stricter: Vec<String>,
+    others: Vec<String>,
 }

@@ -13,13 +13,14 @@ use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 
 use super::{SyncContext, join_errors};
 use crate::host::controller_client;
+use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::Survey;
 use crate::runtime::crash_point::is_skipped;
 
 /// Deadline for the controller.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), String> {
+pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), Error> {
     let image = context.host.image();
     let mut topics = Vec::new();
     for topic in image.active_topics(context.mirror()) {
@@ -43,16 +44,13 @@ pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), S
         Ok(Response::BumpLeaderEpochs(response)) if response.error_code == 0 => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let refused = partitions.filter(|partition| partition.error_code != 0);
-            join_errors(
-                refused
-                    .map(|partition| {
-                        let code = ErrorCode::from_code(partition.error_code);
-                        format!("partition {}: {}", partition.partition_index, code.message())
-                    })
-                    .collect(),
-            )
+            let errors = refused.map(|partition| Error::PartitionRefused {
+                partition: partition.partition_index,
+                code: ErrorCode::from_code(partition.error_code),
+            });
+            join_errors(errors.collect())
         }
-        Ok(response) => Err(format!("the controller refused: error {}", response.error_code())),
-        Err(error) => Err(error.to_string()),
+        Ok(response) => Err(Error::EpochsRefused { code: response.error_code() }),
+        Err(error) => Err(error.into()),
     }
 }

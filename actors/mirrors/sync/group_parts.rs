@@ -6,11 +6,12 @@ use protocol::api::Response;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 
+use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 
-/// The groups that have yet to be requested. Yields those for one request at a time.
+/// An iterator over the groups that have yet to be requested. Each item fills one request.
 pub(super) struct Parts<'a> {
-    /// The next one is last.
+    /// A stack: the part to request next is at the end.
     remaining: Vec<&'a [String]>,
 }
 
@@ -19,24 +20,23 @@ impl<'a> Parts<'a> {
         Parts { remaining: names.chunks(groups_max).rev().collect() }
     }
 
-    /// Whether the response for `part` was too large to decode. Its halves then come next.
+    /// Returns whether the response for `part` was too large to decode. In that case, the iterator
+    /// yields the two halves of `part` next.
     ///
     /// # Errors
-    /// It was too large for a single group.
+    /// The response was too large even for a single group.
     pub(super) fn split_if_too_large(
         &mut self,
         part: &'a [String],
         response: &Result<Response, net::Error>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Error> {
         let Err(net::Error::Protocol { source: protocol::Error::BudgetExceeded { .. }, .. }) =
             response
         else {
             return Ok(false);
         };
         if let [name] = part {
-            return Err(format!(
-                "group {name} has too many offsets at the source: add it to mirror.groups.exclude"
-            ));
+            return Err(Error::TooManyOffsets { group: name.clone() });
         }
         let (first, second) = part.split_at(part.len() / 2);
         self.remaining.extend([second, first]);
@@ -52,34 +52,35 @@ impl<'a> Iterator for Parts<'a> {
     }
 }
 
-/// Keeps the first entry for each group that was requested.
+/// Removes duplicates, and groups that were not requested, from a response.
 pub(super) fn keep_requested<T>(groups: &mut Vec<T>, names: &[String], id: fn(&T) -> &String) {
     let mut awaited = BTreeSet::from_iter(names);
     groups.retain(|group| awaited.remove(id(group)));
     groups.shrink_to_fit();
 }
 
-/// Keeps the first entry for each listed group that is selected, and counts it.
+/// Removes duplicates and groups that are not selected, and charges the rest to the allowance.
 pub(in crate::mirrors) fn keep_listed(
     groups: &mut Vec<ListedGroup>,
     is_selected: impl Fn(&ListedGroup) -> bool,
     allowance: &Allowance,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     groups.retain(|group| is_selected(group) && seen.insert(group.group_id.clone()));
     groups.shrink_to_fit();
-    groups.iter().try_for_each(|group| {
+    for group in groups {
         let strings =
             [&group.group_id, &group.protocol_type, &group.group_state, &group.group_type];
-        allowance.take(strings.into_iter().map(String::len).sum())
-    })
+        allowance.take(strings.into_iter().map(String::len).sum())?;
+    }
+    Ok(())
 }
 
-/// Counts the offsets of groups.
+/// Charges the offsets of groups to the allowance.
 pub(super) fn count_offsets(
     groups: &[OffsetFetchResponseGroup],
     allowance: &Allowance,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     for topic in groups.iter().flat_map(|group| &group.topics) {
         allowance.take(topic.name.len())?;
         for partition in &topic.partitions {
@@ -96,11 +97,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_keeps_a_bounded_amount() {
+    fn offsets_are_refused_once_the_allowance_is_used_up() {
         let topics =
             vec![OffsetFetchResponseTopics { name: "t".repeat(1 << 20), ..Default::default() }];
-        let (groups, allowance) =
-            ([OffsetFetchResponseGroup { topics, ..Default::default() }], Allowance::default());
+        let groups = [OffsetFetchResponseGroup { topics, ..Default::default() }];
+        let allowance = Allowance::default();
         let kept = (0..1_000).take_while(|_| count_offsets(&groups, &allowance).is_ok());
         assert_eq!(kept.count(), 255);
     }

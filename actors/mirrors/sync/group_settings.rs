@@ -1,14 +1,15 @@
 //! Copies the `share.*` settings of share groups that read the mirror's topics. Other consumers
-//! bring theirs along, but a share group with the defaults here could skip its backlog.
+//! keep their settings in the client, but a share group's are on the broker. With this cluster's
+//! defaults, it could skip its backlog after a failover.
 //!
-//! A value that is set here stays, since the group may read other topics too. If it is known
-//! to, nothing is copied.
+//! A value that is already set here is never replaced, because the group may read other topics
+//! too. If the group is known to read other topics, none of its settings is copied.
 
 use std::collections::BTreeSet;
 
 use config::ShareGroupConfig;
 use protocol::error_code::ErrorCode;
-use protocol::messages::describe_configs_request::DescribeConfigsResource;
+use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -16,98 +17,150 @@ use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
 use super::groups::SourceGroups;
+use super::offsets::GroupQuery;
 use super::settings::{self, SET};
 use super::{SOURCE_DEADLINE, SyncContext, expect, join_errors, offsets};
+use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
 
-/// Groups per request.
+/// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
 
-/// `ConfigSource`: set on the group.
+/// DescribeConfigs' source of settings that are explicitly set on the group.
 const SET_ON_GROUP: i8 = 8;
 
 /// The settings that decide which records a group gets. No broker setting changes their defaults.
 const DECISIVE: [&str; 2] = ["share.auto.offset.reset", "share.isolation.level"];
 
-/// Remembers the groups that a copy of offsets has found, and copies the settings of new ones.
-pub(super) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
-    let new = {
-        let mut known = context.shared.syncs.share_readers.lock();
-        known.retain(|it| !source.errors.is_empty() || source.share_readers.contains(it));
-        Vec::from_iter(
-            source.share_readers.iter().filter(|it| known.insert((*it).clone())).cloned(),
-        )
-    };
-    // The next sync repeats and reports what fails.
-    drop(copy(context, &new, false).await);
+/// What a copy of settings reports as errors.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Report {
+    /// Only the requests that failed.
+    Failures,
+    /// Also the values that still differ afterwards, so that the summary of a stop names them.
+    Differences,
 }
 
-/// Completes the step that had the result `of_topics`. If it `is_last` before a stop, decisive
-/// values that differ count as errors, so that the summary names them.
+/// One group's settings at the source.
+pub(super) struct SourceGroupSettings {
+    pub(super) group: String,
+    /// The explicit `share.*` settings that are valid here, or why they cannot be read.
+    pub(super) settings: Result<ExplicitSettings, Error>,
+}
+
+/// What there is to copy for one group.
+struct CopyPlan {
+    group: String,
+    at_source: ExplicitSettings,
+    /// The source's settings that the group lacks here, and that this broker's limits allow.
+    missing: ExplicitSettings,
+}
+
+impl CopyPlan {
+    fn new(context: &SyncContext, group: String, at_source: ExplicitSettings) -> CopyPlan {
+        let image = context.host.image();
+        let local = image.configs.settings(ResourceKind::Group, &group);
+        let mut missing = merged(&context.host.config.groups.share, local, &at_source);
+        missing.retain(|name, _| !local.contains_key(name));
+        CopyPlan { group, at_source, missing }
+    }
+
+    fn into_change(self) -> AlterConfigsResource {
+        let set =
+            |(name, value)| AlterableConfig { name, config_operation: SET, value: Some(value) };
+        AlterConfigsResource {
+            resource_type: ResourceKind::Group.code(),
+            resource_name: self.group,
+            configs: self.missing.into_iter().map(set).collect(),
+        }
+    }
+}
+
+/// Remembers the groups that a copy of offsets has found, and copies the settings of new ones.
+pub(super) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
+    let mut new_groups = Vec::new();
+    {
+        let mut known = context.shared.syncs.share_readers.lock();
+        // After an error, a group that was not found may still exist.
+        if source.errors.is_empty() {
+            known.retain(|group| source.share_readers.contains(group));
+        }
+        for group in &source.share_readers {
+            if known.insert(group.clone()) {
+                new_groups.push(group.clone());
+            }
+        }
+    }
+    // If this fails, the next sync tries again and reports the error.
+    drop(copy(context, &new_groups, Report::Failures).await);
+}
+
+/// Copies the settings of all known share groups. The settings of topics belong to the same step,
+/// so the result includes `topics_result`.
 pub(super) async fn sync(
     context: &SyncContext,
-    of_topics: Result<(), String>,
-    is_last: bool,
+    topics_result: Result<(), Error>,
+    report: Report,
 ) -> StepResult {
     let mut names = Vec::new();
     if context.host.image().active_topics(context.mirror()).next().is_some() {
         names.extend(context.shared.syncs.share_readers.lock().iter().cloned());
     }
-    let of_groups = copy(context, &names, is_last).await;
-    join_errors(of_topics.err().into_iter().chain(of_groups.err()).collect()).map(|()| None)
+    let groups_result = copy(context, &names, report).await;
+    join_errors([topics_result, groups_result].into_iter().filter_map(Result::err).collect())?;
+    Ok(None)
 }
 
-async fn copy(context: &SyncContext, names: &[String], is_last: bool) -> Result<(), String> {
-    let (mut resources, mut errors, mut found) = (Vec::new(), Vec::new(), Vec::new());
-    for (group, theirs) in read(context, names).await? {
-        let Ok(theirs) = theirs.map_err(|error| errors.push(error)) else { continue };
-        let image = context.host.image();
-        let ours = image.configs.settings(ResourceKind::Group, &group);
-        let mut new = merged(&context.host.config.groups.share, ours, &theirs);
-        new.retain(|name, _| !ours.contains_key(name));
-        found.push((group, theirs, new));
-    }
-    let due = Vec::from_iter(found.iter().filter(|(.., new)| !new.is_empty()).map(|it| &it.0));
-    let allowed = Box::pin(changeable(context, &due, &mut errors)).await;
-    for (group, theirs, new) in found {
-        let is_copied = allowed.contains(&group);
-        if is_last {
-            let phrases = differences(context, &group, &theirs, is_copied);
-            errors.extend(phrases.iter().map(|it| format!("group {group}: {it}")));
+async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result<(), Error> {
+    let mut plans = Vec::new();
+    let mut errors = Vec::new();
+    for SourceGroupSettings { group, settings } in read(context, names).await? {
+        match settings {
+            Ok(settings) => plans.push(CopyPlan::new(context, group, settings)),
+            Err(error) => errors.push(error),
         }
-        let set =
-            |(name, value)| AlterableConfig { name, config_operation: SET, value: Some(value) };
+    }
+    let incomplete: Vec<&String> =
+        plans.iter().filter(|plan| !plan.missing.is_empty()).map(|plan| &plan.group).collect();
+    let allowed = Box::pin(changeable(context, &incomplete, &mut errors)).await;
+    let mut resources = Vec::new();
+    for plan in plans {
+        let is_copied = allowed.contains(&plan.group);
+        if report == Report::Differences {
+            for difference in differences(context, &plan.group, &plan.at_source, is_copied) {
+                errors.push(Error::GroupSettingDiffers { group: plan.group.clone(), difference });
+            }
+        }
         if is_copied {
-            resources.push(AlterConfigsResource {
-                resource_type: ResourceKind::Group.code(),
-                resource_name: group,
-                configs: new.into_iter().map(set).collect(),
-            });
+            resources.push(plan.into_change());
         }
     }
     for part in resources.chunks(GROUPS_MAX) {
-        let groups = Vec::from_iter(part.iter().map(|it| &it.resource_name));
+        let groups: Vec<_> = part.iter().map(|resource| &resource.resource_name).collect();
         tracing::info!(mirror = context.mirror(), ?groups, "copying group settings");
         errors.extend(settings::alter(context, part.to_vec()).await?);
     }
     join_errors(errors)
 }
 
-/// The groups that are known to have no start offsets here in topics outside the mirror.
+/// Selects the groups whose settings may be changed: on this cluster, they are known to have start
+/// offsets only in the mirror's topics.
 async fn changeable(
     context: &SyncContext,
     groups: &[&String],
-    errors: &mut Vec<String>,
+    errors: &mut Vec<Error>,
 ) -> BTreeSet<String> {
     if groups.is_empty() {
         return BTreeSet::new();
     }
-    let shares = Vec::from_iter(groups.iter().map(|it| (*it, true)));
+    let shares: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
     let mut known = offsets::load_offsets(context, &shares, errors).await;
-    let (image, mirror) = (context.host.image(), context.mirror());
-    let mirrored = BTreeSet::from_iter(image.mirror_topics(mirror).map(|it| it.id));
-    known.retain(|_, starts| starts.keys().all(|it| mirrored.contains(&it.topic_id)));
-    let skipped = Vec::from_iter(groups.iter().filter(|it| !known.contains_key(it.as_str())));
+    let image = context.host.image();
+    let mirror = context.mirror();
+    let mirrored: BTreeSet<_> = image.mirror_topics(mirror).map(|topic| topic.id).collect();
+    known.retain(|_, starts| starts.keys().all(|id| mirrored.contains(&id.topic_id)));
+    let skipped: Vec<_> =
+        groups.iter().filter(|group| !known.contains_key(group.as_str())).collect();
     if !skipped.is_empty() {
         tracing::info!(
             mirror,
@@ -118,15 +171,16 @@ async fn changeable(
     known.into_keys().collect()
 }
 
-/// Our settings, and those of theirs that we lack and that this broker's limits allow.
+/// Adds the source's settings that are missing here, as far as this broker's limits allow them.
 fn merged(
     limits: &ShareGroupConfig,
-    ours: &ExplicitSettings,
-    theirs: &ExplicitSettings,
+    local: &ExplicitSettings,
+    at_source: &ExplicitSettings,
 ) -> ExplicitSettings {
-    let mut all = ours.clone();
-    // Twice, because a heartbeat interval may be valid only with their session timeout.
-    for (name, value) in theirs.iter().chain(theirs) {
+    let mut all = local.clone();
+    // Two passes are needed, because the source's heartbeat interval may become valid only once
+    // its session timeout has been added.
+    for (name, value) in at_source.iter().chain(at_source) {
         if !all.contains_key(name) {
             all.insert(name.clone(), value.clone());
             if limits.check_group(&all).is_err() {
@@ -137,60 +191,67 @@ fn merged(
     all
 }
 
-/// What each group has set at the source, as far as it is valid here.
+/// Reads the settings of groups from the source.
 pub(super) async fn read(
     context: &SyncContext,
     names: &[String],
-) -> Result<Vec<(String, Result<ExplicitSettings, String>)>, String> {
+) -> Result<Vec<SourceGroupSettings>, Error> {
     let mut found = Vec::new();
     for part in names.chunks(GROUPS_MAX) {
-        let resources = Vec::from_iter(part.iter().map(|name| DescribeConfigsResource {
-            resource_type: ResourceKind::Group.code(),
-            resource_name: name.clone(),
-            configuration_keys: None,
-        }));
-        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let request = DescribeConfigsRequest::for_resources(
+            part.iter().map(|name| (ResourceKind::Group.code(), name.as_str())),
+            None,
+        );
         let response: DescribeConfigsResponse =
             expect(context.client.call_any(request, SOURCE_DEADLINE).await)?;
-        for result in response.results.into_iter().filter(|it| part.contains(&it.resource_name)) {
-            let own = result.configs.into_iter().filter(|it| it.config_source == SET_ON_GROUP);
-            let own = own.filter_map(|it| Some((it.name, it.value?))).filter(|(name, value)| {
-                name.starts_with("share.") && config::check_group_setting(name, value).is_ok()
-            });
-            let group = result.resource_name;
-            let settings = match ErrorCode::from_code(result.error_code) {
-                ErrorCode::None => Ok(own.collect()),
-                ErrorCode::GroupAuthorizationFailed => Err(format!(
-                    "the mirror's user lacks DESCRIBE_CONFIGS on group {group} at the source"
-                )),
-                code => Err(format!("group {group}: {}", code.message())),
-            };
-            found.push((group, settings));
+        for result in response.results {
+            if part.contains(&result.resource_name) {
+                let group = result.resource_name.clone();
+                found.push(SourceGroupSettings { group, settings: share_settings(result) });
+            }
         }
     }
     Ok(found)
 }
 
-/// A phrase for each decisive value that differs, now or even `after_copy`, and for each value
-/// that this broker's limits keep from being copied.
+fn share_settings(result: DescribeConfigsResult) -> Result<ExplicitSettings, Error> {
+    let group = result.resource_name;
+    match ErrorCode::from_code(result.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::GroupAuthorizationFailed => return Err(Error::GroupSettingsDenied { group }),
+        code => return Err(Error::GroupRefused { group, code }),
+    }
+    let valid = result
+        .configs
+        .into_iter()
+        .filter(|setting| setting.config_source == SET_ON_GROUP)
+        .filter_map(|setting| Some((setting.name, setting.value?)))
+        .filter(|(name, value)| {
+            name.starts_with("share.") && config::check_group_setting(name, value).is_ok()
+        });
+    Ok(valid.collect())
+}
+
+/// Describes each [`DECISIVE`] setting that differs from the source's, and each value that this
+/// broker's limits forbid. With `after_copy`, the missing settings count as already copied.
 pub(super) fn differences(
     context: &SyncContext,
     group: &str,
-    theirs: &ExplicitSettings,
+    at_source: &ExplicitSettings,
     after_copy: bool,
 ) -> Vec<String> {
     let decisive = |own: &ExplicitSettings| -> ExplicitSettings {
         let all = config::describe_group(own, context.host.settings().broker()).into_iter();
-        let decisive = all.filter(|it| DECISIVE.contains(&&*it.name));
-        decisive.filter_map(|it| Some((it.name.into_owned(), it.value?))).collect()
+        let decisive = all.filter(|setting| DECISIVE.contains(&&*setting.name));
+        decisive.filter_map(|setting| Some((setting.name.into_owned(), setting.value?))).collect()
     };
     let image = context.host.image();
-    let ours = image.configs.settings(ResourceKind::Group, group);
-    let after = merged(&context.host.config.groups.share, ours, theirs);
-    let ours = if after_copy { &after } else { ours };
-    let mut phrases = settings::differences(&decisive(ours), &decisive(theirs), false);
-    for (name, there) in theirs.iter().filter(|(name, _)| !after.contains_key(*name)) {
-        phrases.push(format!("{name} is {there} there, which the limits here do not allow"));
+    let local = image.configs.settings(ResourceKind::Group, group);
+    let after = merged(&context.host.config.groups.share, local, at_source);
+    let local = if after_copy { &after } else { local };
+    let mut phrases = settings::differences(&decisive(local), &decisive(at_source), false);
+    for (name, value) in at_source.iter().filter(|(name, _)| !after.contains_key(*name)) {
+        phrases.push(format!("{name} is {value} there, which the limits here do not allow"));
     }
     phrases
 }
@@ -208,10 +269,10 @@ mod tests {
                       listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0 \
                       controller.listener.names=CONTROLLER controller.quorum.voters=1@127.0.0.1:0";
         let broker = BrokerConfig::from_settings(parse(broker), Profile::Server).unwrap();
-        let ours = parse("share.delivery.count.limit=3");
-        let theirs = "share.auto.offset.reset=earliest share.delivery.count.limit=4 \
+        let local = parse("share.delivery.count.limit=3");
+        let at_source = "share.auto.offset.reset=earliest share.delivery.count.limit=4 \
                       share.record.lock.duration.ms=300000";
         let expected = parse("share.auto.offset.reset=earliest share.delivery.count.limit=3");
-        assert_eq!(merged(&broker.groups.share, &ours, &parse(theirs)), expected);
+        assert_eq!(merged(&broker.groups.share, &local, &parse(at_source)), expected);
     }
 }

@@ -17,7 +17,7 @@ use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+    OffsetFetchResponseGroup, OffsetFetchResponseTopics,
 };
 use protocol::messages::{
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
@@ -26,6 +26,7 @@ use protocol::messages::{
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::offsets::{GroupOffsets, SourceOffset};
 use super::{SOURCE_DEADLINE, expect, share_groups};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 
 /// Brokers that are queried at a time.
@@ -37,14 +38,8 @@ const GROUPS_MAX: usize = 100;
 /// Groups whose offsets are requested from one broker at a time.
 const GROUPS_IN_FLIGHT: usize = 1_600;
 
-/// First version with several groups in a request.
-pub(in crate::mirrors) const MANY_GROUPS_VERSION: i16 = 8;
-
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
-
-pub(super) const HIDDEN: &str =
-    "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
 
 /// Selects the topics whose offsets are kept.
 pub(in crate::mirrors) type TopicFilter<'a> =
@@ -61,7 +56,7 @@ pub(super) struct SourceGroups {
     /// Those of them that read the topics, even if they have no start offset yet.
     pub(super) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
-    pub(super) errors: Vec<String>,
+    pub(super) errors: Vec<Error>,
     /// The groups whose error is a missing right.
     pub(super) denied: Vec<String>,
     /// The patterns that selected them, unless the mirror copies no group.
@@ -74,10 +69,10 @@ pub(super) async fn read(
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
     floors: Option<&share_groups::Floors>,
-) -> Result<SourceGroups, String> {
-    let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
-        .map_err(|error| error.to_string())?;
-    let (mut groups, mut sees_groups) = (SourceGroups::default(), false);
+) -> Result<SourceGroups, Error> {
+    let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+    let mut groups = SourceGroups::default();
+    let mut sees_groups = false;
     if patterns.include.is_empty() {
         return Ok(groups);
     }
@@ -85,14 +80,15 @@ pub(super) async fn read(
     let allowance = &Allowance::default();
     let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
     let lists = in_turns(lists.collect()).await;
-    let ids = BTreeSet::from_iter(topics.values().map(|id| id.0));
+    let ids: BTreeSet<_> = topics.values().map(|id| id.0).collect();
     let is_wanted: TopicFilter<'_> =
         &|topic| topics.contains_key(topic.name.as_str()) || ids.contains(&topic.topic_id);
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_note(listed);
         sees_groups |= listed.has_any;
-        let (mut names, mut shares) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut shares = Vec::new();
         for group in listed.selected {
             if share_groups::has_offsets(client, broker, &group) {
                 groups.shares.insert(group.group_id.clone());
@@ -122,7 +118,7 @@ pub(super) async fn read(
                     groups.offsets.insert(group.group_id, mirrored(group.topics, topics));
                 }
                 code => {
-                    groups.errors.push(group_error("DESCRIBE on group", &group.group_id, code));
+                    groups.errors.push(group_error(group.group_id.clone(), code));
                     if code == ErrorCode::GroupAuthorizationFailed {
                         groups.denied.push(group.group_id);
                     }
@@ -131,7 +127,7 @@ pub(super) async fn read(
         }
     }
     if !sees_groups && groups.errors.is_empty() && are_groups_hidden(client).await? {
-        return Err(HIDDEN.to_owned());
+        return Err(Error::GroupsHidden);
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups.skipped.sort_unstable();
@@ -146,16 +142,17 @@ async fn in_turns<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
 
 impl SourceGroups {
     /// Notes a broker's failure, which does not keep the other brokers' groups from being copied.
-    fn or_note<T: Default>(&mut self, result: Result<T, String>) -> T {
+    fn or_note<T: Default>(&mut self, result: Result<T, Error>) -> T {
         result.map_err(|error| self.errors.push(error)).unwrap_or_default()
     }
 }
 
 /// Whether the mirror's user may not read groups. Kafka's list silently leaves those out, but
 /// offsets are refused, even those of a group that does not exist.
-async fn are_groups_hidden(client: &Client) -> Result<bool, String> {
+async fn are_groups_hidden(client: &Client) -> Result<bool, Error> {
     let Some(broker) = client.view().brokers.into_keys().next() else { return Ok(false) };
-    let (names, allowance) = (["heliograph".to_owned()], Allowance::default());
+    let names = ["heliograph".to_owned()];
+    let allowance = Allowance::default();
     let groups = fetch(client, broker, &names, &|_| false, &allowance).await?;
     let refused = ErrorCode::GroupAuthorizationFailed.code();
     Ok(groups.iter().any(|group| group.error_code == refused))
@@ -174,14 +171,15 @@ async fn list(
     broker: i32,
     patterns: &TopicPatterns,
     allowance: &Allowance,
-) -> Result<Listed, String> {
+) -> Result<Listed, Error> {
     let response = client.call(broker, ListGroupsRequest::default(), SOURCE_DEADLINE).await;
     let response: ListGroupsResponse = expect(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        code => return Err(format!("ListGroups at the source: {}", code.message())),
+        code => return Err(Error::GroupsNotListedForSync(code)),
     }
-    let (has_any, mut selected) = (!response.groups.is_empty(), response.groups);
+    let has_any = !response.groups.is_empty();
+    let mut selected = response.groups;
     keep_listed(&mut selected, |group| patterns.matches(&group.group_id), allowance)?;
     Ok(Listed { selected, has_any })
 }
@@ -193,10 +191,11 @@ pub(in crate::mirrors) async fn fetch(
     names: &[String],
     is_wanted: TopicFilter<'_>,
     allowance: &Allowance,
-) -> Result<Vec<OffsetFetchResponseGroup>, String> {
+) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
     let connection = client.reconnecting(broker, 0).open_connection();
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
-    let at_once = if version >= Some(MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
+    let at_once =
+        if version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
     for round in names.chunks(GROUPS_IN_FLIGHT) {
         let parts = round
@@ -216,13 +215,16 @@ async fn fetch_part(
     at_once: usize,
     is_wanted: TopicFilter<'_>,
     allowance: &Allowance,
-) -> Result<Vec<OffsetFetchResponseGroup>, String> {
-    let (mut groups, mut parts) = (Vec::new(), Parts::new(names, at_once));
+) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
+    let mut groups = Vec::new();
+    let mut parts = Parts::new(names, at_once);
     while let Some(part) = parts.next() {
         let only = part.first().filter(|_| at_once == 1);
-        let request = match only.cloned() {
-            Some(group_id) => OffsetFetchRequest { group_id, topics: None, ..Default::default() },
-            None => OffsetFetchRequest { groups: all_of(part), ..Default::default() },
+        let request = match only {
+            Some(name) => {
+                OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(name))
+            }
+            None => OffsetFetchRequest::for_groups(part),
         };
         let response = client.call(broker, request, SOURCE_DEADLINE).await;
         if parts.split_if_too_large(part, &response)? {
@@ -230,7 +232,7 @@ async fn fetch_part(
         }
         let response: OffsetFetchResponse = expect(response)?;
         let mut found = match only {
-            Some(name) => vec![of_one(name, response)],
+            Some(name) => vec![response.into_single_group(name)],
             None => response.groups,
         };
         keep_requested(&mut found, part, |group| &group.group_id);
@@ -242,44 +244,6 @@ async fn fetch_part(
         groups.extend(found);
     }
     Ok(groups)
-}
-
-/// Requests all offsets of some groups.
-pub(super) fn all_of(names: &[String]) -> Vec<OffsetFetchRequestGroup> {
-    let group = |name: &String| OffsetFetchRequestGroup {
-        group_id: name.clone(),
-        topics: None,
-        ..OffsetFetchRequestGroup::default()
-    };
-    names.iter().map(group).collect()
-}
-
-/// The response of an older version, in the form of newer ones.
-pub(in crate::mirrors) fn of_one(
-    name: &str,
-    response: OffsetFetchResponse,
-) -> OffsetFetchResponseGroup {
-    let topics = response.topics.into_iter().map(|topic| OffsetFetchResponseTopics {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .into_iter()
-            .map(|partition| OffsetFetchResponsePartitions {
-                partition_index: partition.partition_index,
-                committed_offset: partition.committed_offset,
-                committed_leader_epoch: partition.committed_leader_epoch,
-                metadata: partition.metadata,
-                error_code: partition.error_code,
-                ..OffsetFetchResponsePartitions::default()
-            })
-            .collect(),
-        ..OffsetFetchResponseTopics::default()
-    });
-    OffsetFetchResponseGroup {
-        group_id: name.to_owned(),
-        topics: topics.collect(),
-        error_code: response.error_code,
-    }
 }
 
 /// The offsets in topics that the mirror copies.
@@ -306,18 +270,19 @@ fn mirrored(
     offsets
 }
 
-fn group_error(right: &str, name: &str, code: ErrorCode) -> String {
+fn group_error(group: String, code: ErrorCode) -> Error {
     match code {
         ErrorCode::GroupAuthorizationFailed | ErrorCode::TopicAuthorizationFailed => {
-            format!("the mirror's user lacks {right} {name} at the source")
+            Error::GroupDenied { group }
         }
-        code => format!("group {name}: {}", code.message()),
+        code => Error::GroupRefused { group, code },
     }
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::api::Request;
+    use protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
     use uuid::Uuid;
 
     use super::*;
@@ -341,7 +306,8 @@ mod tests {
             topic("", 9, vec![partition(4, 1, 0)]),
             topic("other", 3, vec![partition(0, 7, 0)]),
         ];
-        let (orders, payments) = (TopicId(Uuid::from_u128(1)), TopicId(Uuid::from_u128(9)));
+        let orders = TopicId(Uuid::from_u128(1));
+        let payments = TopicId(Uuid::from_u128(9));
         let topics = BTreeMap::from([("orders", orders), ("payments", payments)]);
         let offsets: Vec<(TopicId, i32, i64)> = mirrored(found, &topics)
             .into_iter()
@@ -376,7 +342,7 @@ mod tests {
         let client = fake_source::start_with(limits, |_| Default::default(), respond).await;
         // Opens the connection, which shows the versions.
         client.call(BROKER, ListGroupsRequest::default(), SOURCE_DEADLINE).await.unwrap();
-        let names = Vec::from_iter((0..30).map(|number| number.to_string()));
+        let names: Vec<_> = (0..30).map(|number| number.to_string()).collect();
         let is_wanted: TopicFilter<'_> = &|topic| topic.topic_id == Uuid::from_u128(1);
         let found =
             fetch(&client, BROKER, &names, is_wanted, &Allowance::default()).await.unwrap();

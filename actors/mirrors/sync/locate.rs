@@ -16,6 +16,7 @@ use raft::{MetadataImage, TopicImage};
 
 use super::{CALL_DEADLINE, SyncContext, expect};
 use crate::host::leader_client;
+use crate::mirrors::error::Error;
 
 /// Offsets that are located at a log's start, and at its high watermark.
 pub(super) const START: i64 = 0;
@@ -36,7 +37,7 @@ pub(super) struct Located {
     /// The partitions that are copies of the source's.
     pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Why nodes did not respond.
-    pub(super) errors: Vec<String>,
+    pub(super) errors: Vec<Error>,
 }
 
 /// Active topics, by what is true of all their partitions.

@@ -12,9 +12,10 @@ use raft::{MetadataImage, MirrorEventKind};
 use super::groups::{self, SourceGroups};
 use super::offsets::{self, Committed};
 use super::rounds::{self, Release};
-use super::{SOURCE_DEADLINE, SyncContext, counted, explain, group_settings, join_errors};
+use super::{SOURCE_DEADLINE, SyncContext, counted, group_settings, join_errors};
+use crate::mirrors::error::{Error, abbreviate};
 use crate::mirrors::history;
-use crate::mirrors::source::check_cluster;
+use crate::mirrors::source::{CallError, check_cluster};
 use crate::mirrors::sync_status::{CopyPurpose, Step, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
@@ -39,9 +40,10 @@ struct Copied {
 pub async fn copy_offsets(
     context: &SyncContext,
     purpose: &CopyPurpose,
-) -> Result<UncopiedOffsets, String> {
+) -> Result<UncopiedOffsets, Error> {
     let _permit = context.shared.offset_copies.acquire().await;
-    let (image, syncs) = (context.host.image(), &context.shared.syncs);
+    let image = context.host.image();
+    let syncs = &context.shared.syncs;
     if image.active_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(Step::Groups);
@@ -69,8 +71,8 @@ async fn copy(
     image: &MetadataImage,
     began_at: TimestampMs,
     purpose: &CopyPurpose,
-) -> Result<Copied, String> {
-    let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
+) -> Result<Copied, Error> {
+    let config = image.mirror_config(context.mirror())?;
     let (mut partitions, first_copies) = begin(context, image);
     let source = read(context, image, &config).await?;
     Box::pin(group_settings::note_readers(context, &source)).await;
@@ -101,8 +103,11 @@ async fn copy(
     let waits_since = as_of.or(release.and_then(|release| release.pending_since));
     let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
     let long_holdup = holdup.clone().filter(|_| is_long);
-    if let Err(errors) = join_errors([source.errors, committed.errors].concat()) {
-        return Err(join([long_holdup, Some(errors)]).unwrap_or_default());
+    if let Err(error) = join_errors([source.errors, committed.errors].concat()) {
+        return Err(match long_holdup {
+            Some(holdup) => Error::WithHoldup { holdup, error: Box::new(error) },
+            None => error,
+        });
     }
     let name = |id: &TopicIdPartition| {
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
@@ -115,7 +120,8 @@ async fn copy(
         sentence(skipped, "skipped", source.skipped),
         sentence(partitions, "no offsets before the state MIRRORING", waiting),
     ]);
-    let (partitions, groups_in_use) = (committed.incomplete, committed.refused);
+    let partitions = committed.incomplete;
+    let groups_in_use = committed.refused;
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
 }
 
@@ -124,7 +130,8 @@ fn begin(
     context: &SyncContext,
     image: &MetadataImage,
 ) -> (BTreeSet<TopicIdPartition>, FirstCopies) {
-    let (mut partitions, mut first_copies) = (BTreeSet::new(), FirstCopies::new());
+    let mut partitions = BTreeSet::new();
+    let mut first_copies = FirstCopies::new();
     let syncs = &context.shared.syncs;
     for topic in image.active_topics(context.mirror()) {
         for (index, partition) in &topic.partitions {
@@ -150,11 +157,10 @@ async fn read(
     context: &SyncContext,
     image: &MetadataImage,
     config: &MirrorConfig,
-) -> Result<SourceGroups, String> {
+) -> Result<SourceGroups, Error> {
     let cluster = context.client.refresh(SOURCE_DEADLINE).await;
-    let cluster = cluster.map_err(|error| explain(error.into()))?;
-    check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())
-        .map_err(|error| error.to_string())?;
+    let cluster = cluster.map_err(CallError::from)?;
+    check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())?;
     let topics: BTreeMap<&str, TopicId> =
         image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
     let floors = Some(&context.shared.syncs.share_floors);
@@ -190,10 +196,13 @@ async fn note_vanished(
 ) {
     let syncs = &context.shared.syncs;
     let missing = partitions.iter().map(|id| {
-        let is_at_source =
-            |group: &str| source.offsets.get(group).is_some_and(|it| it.contains_key(id));
+        let is_at_source = |group: &str| {
+            source.offsets.get(group).is_some_and(|offsets| offsets.contains_key(id))
+        };
         let mut groups = syncs.offset_changes.lock().vanished(*id, is_at_source);
-        groups.retain(|group| source.patterns.as_ref().is_some_and(|it| it.matches(group)));
+        groups.retain(|group| {
+            source.patterns.as_ref().is_some_and(|patterns| patterns.matches(group))
+        });
         (*id, groups)
     });
     let missing: BTreeMap<_, _> = missing.collect();
@@ -224,7 +233,8 @@ fn note_topics(
     let consumed: BTreeSet<TopicId> =
         source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
     for mirrored in image.active_topics(context.mirror()) {
-        let (id, as_of) = (mirrored.id, as_of.filter(|_| purpose.covers(&mirrored.name)));
+        let id = mirrored.id;
+        let as_of = as_of.filter(|_| purpose.covers(&mirrored.name));
         let time = if consumed.contains(&id) { as_of } else { Some(NO_GROUPS) };
         context.shared.syncs.edit_topic(id, |topic| {
             if !incomplete.contains(&id) {
@@ -239,7 +249,7 @@ fn note_topics(
 
 fn sentence(subject: [&str; 2], rest: &str, names: Vec<String>) -> Option<String> {
     let subject = counted(names.len(), subject);
-    join_errors(names).err().map(|names| format!("{subject} {rest}: {names}"))
+    abbreviate(names).map(|names| format!("{subject} {rest}: {names}"))
 }
 
 fn join(sentences: impl IntoIterator<Item = Option<String>>) -> Option<String> {

@@ -20,13 +20,13 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
-use super::groups::all_of;
 use super::locate::{START, locate_offsets};
 use super::origins::Origins;
 use super::rounds::Release;
 use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
+use crate::mirrors::error::Error;
 
 /// How long a coordinator may take to load its state, and how often it is polled.
 const LOADING_PATIENCE: Duration = Duration::from_secs(5);
@@ -48,6 +48,14 @@ pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, Sourc
 /// The offsets that groups have committed here.
 pub(super) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
 
+/// A group whose offsets on this cluster are to be read.
+#[derive(Clone, Copy)]
+pub(super) struct GroupQuery<'a> {
+    pub(super) name: &'a str,
+    /// Whether to read the start offsets of a share group, and not committed offsets.
+    pub(super) is_share: bool,
+}
+
 /// The offsets here, and where they come from.
 #[derive(Default)]
 pub(super) struct StoredOffsets {
@@ -59,7 +67,7 @@ pub(super) struct StoredOffsets {
 #[derive(Default)]
 pub(super) struct Committed {
     /// An error for each group or node that refused.
-    pub(super) errors: Vec<String>,
+    pub(super) errors: Vec<Error>,
     /// Groups with members here: only they may commit.
     in_use: BTreeSet<String>,
     /// The same groups, by the topics in which their offsets were refused.
@@ -93,7 +101,8 @@ pub(super) async fn commit(
     if groups.is_empty() {
         return committed;
     }
-    let names = Vec::from_iter(groups.keys().map(|it| (it, shares.contains(it))));
+    let names: Vec<_> =
+        groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
     let StoredOffsets { offsets: mut known, origins } =
         load_stored(context, &names, &mut committed.errors).await;
     let image = context.host.image();
@@ -145,8 +154,8 @@ fn note_results(
     (due, sent): (&GroupOffsets, &GroupOffsets),
     committed: &mut Committed,
 ) {
-    let (mut changes, now) =
-        (context.shared.syncs.offset_changes.lock(), context.host.clock.now());
+    let mut changes = context.shared.syncs.offset_changes.lock();
+    let now = context.host.clock.now();
     for (group, offsets) in groups {
         let is_in_use = committed.in_use.contains(group);
         for (id, found) in offsets {
@@ -207,7 +216,8 @@ fn due_offsets(
     let image = context.host.image();
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
-        let (known, mut offsets) = (known.get(group)?, offsets.clone());
+        let known = known.get(group)?;
+        let mut offsets = offsets.clone();
         offsets.retain(|id, found| match known.get(id) {
             Some(here) if found.offset < *here => {
                 let has_moved =
@@ -263,8 +273,8 @@ fn hold_back(
 /// Like [`load_stored`], without the origins.
 pub(super) async fn load_offsets(
     context: &SyncContext,
-    groups: &[(&String, bool)],
-    errors: &mut Vec<String>,
+    groups: &[GroupQuery<'_>],
+    errors: &mut Vec<Error>,
 ) -> LocalOffsets {
     load_stored(context, groups, errors).await.offsets
 }
@@ -272,12 +282,12 @@ pub(super) async fn load_offsets(
 /// Like [`known_offsets`], but waits for coordinators that are loading.
 pub(super) async fn load_stored(
     context: &SyncContext,
-    groups: &[(&String, bool)],
-    errors: &mut Vec<String>,
+    groups: &[GroupQuery<'_>],
+    errors: &mut Vec<Error>,
 ) -> StoredOffsets {
     let host = &context.host;
     if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await {
-        errors.push(refusal.to_string());
+        errors.push(refusal.into());
         return StoredOffsets::default();
     }
     let until = Instant::now() + LOADING_PATIENCE;
@@ -300,7 +310,7 @@ fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
 /// Why groups are left out.
 #[derive(Default)]
 struct Refused {
-    errors: Vec<String>,
+    errors: Vec<Error>,
     /// Whether a coordinator will be available soon: the first group creates its topic.
     is_loading: bool,
 }
@@ -308,23 +318,25 @@ struct Refused {
 /// Like [`known_offsets`], without the reasons why groups are left out. Their types are
 /// not known, so both are tried.
 pub(super) async fn stored(context: &SyncContext, groups: &BTreeSet<String>) -> LocalOffsets {
-    let groups = groups.iter().flat_map(|it| [(it, false), (it, true)]).collect();
+    let groups = groups
+        .iter()
+        .flat_map(|name| [false, true].map(|is_share| GroupQuery { name, is_share }))
+        .collect();
     known_offsets(context, groups, &mut Refused::default()).await.offsets
 }
 
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
-/// Each name comes with whether it is that of a share group.
 async fn known_offsets(
     context: &SyncContext,
-    groups: Vec<(&String, bool)>,
+    groups: Vec<GroupQuery<'_>>,
     refused: &mut Refused,
 ) -> StoredOffsets {
     let errors = &mut refused.errors;
     let mut coordinators: BTreeMap<(NodeId, bool), Vec<String>> = BTreeMap::new();
-    for (group, is_share) in groups {
+    for GroupQuery { name: group, is_share } in groups {
         match coordinator(&context.host.image(), group) {
-            Some(node) => coordinators.entry((node, is_share)).or_default().push(group.clone()),
-            None => errors.push(format!("group {group} has no coordinator here")),
+            Some(node) => coordinators.entry((node, is_share)).or_default().push(group.to_owned()),
+            None => errors.push(Error::NoLocalCoordinator { group: group.to_owned() }),
         }
     }
     let mut known = StoredOffsets::default();
@@ -333,8 +345,8 @@ async fn known_offsets(
             let all = share_groups::all_of(&names);
             DescribeShareGroupOffsetsRequest { include_origins: true, ..all }.into()
         } else {
-            let groups = all_of(&names);
-            OffsetFetchRequest { groups, include_origins: true, ..Default::default() }.into()
+            OffsetFetchRequest { include_origins: true, ..OffsetFetchRequest::for_groups(&names) }
+                .into()
         };
         let leads = |image: &MetadataImage| {
             names.iter().any(|group| coordinator(image, group) == Some(node))
@@ -342,8 +354,8 @@ async fn known_offsets(
         let response =
             leader_client::call(&context.host, node, request, CALL_DEADLINE, leads).await;
         let groups = match is_share {
-            true => expect(response).map(|it| share_groups::as_commits(it, &|_| true)),
-            false => expect(response).map(|it: OffsetFetchResponse| it.groups),
+            true => expect(response).map(|response| share_groups::as_commits(response, &|_| true)),
+            false => expect(response).map(|response: OffsetFetchResponse| response.groups),
         };
         let groups = match groups {
             Ok(groups) => groups,
@@ -412,9 +424,9 @@ async fn send(
     group: &str,
     shares: &BTreeSet<String>,
     request: OffsetCommitRequest,
-) -> Result<bool, String> {
+) -> Result<bool, Error> {
     let Some(node) = coordinator(&context.host.image(), group) else {
-        return Err(format!("group {group} has no coordinator here"));
+        return Err(Error::NoLocalCoordinator { group: group.to_owned() });
     };
     let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
     let request = match shares.contains(group) {
@@ -425,10 +437,11 @@ async fn send(
     let codes: Vec<i16> = if shares.contains(group) {
         let response: AlterShareGroupOffsetsResponse = expect(response)?;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|it| it.error_code).chain([response.error_code]).collect()
+        partitions.map(|partition| partition.error_code).chain([response.error_code]).collect()
     } else {
         let response: OffsetCommitResponse = expect(response)?;
-        response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect()
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).collect()
     };
     match codes.into_iter().find(|code| *code != 0).map(ErrorCode::from_code) {
         None => Ok(true),
@@ -438,15 +451,16 @@ async fn send(
 }
 
 /// Why a group's offsets cannot be stored here, with the remedy if that will not pass by itself.
-fn refusal(group: &str, code: ErrorCode) -> String {
+fn refusal(group: &str, code: ErrorCode) -> Error {
+    let group = group.to_owned();
     let remedy = match code {
         ErrorCode::UnsupportedVersion => {
             "share groups are disabled here: upgrade the feature share.version to 1"
         }
         ErrorCode::GroupIdNotFound => "a group of another type has this id here: delete that one",
-        code => return format!("group {group}: {}", code.message()),
+        code => return Error::GroupRefused { group, code },
     };
-    format!("group {group}: {remedy}, or add the group to mirror.groups.exclude")
+    Error::GroupNotCopyable { group, remedy }
 }
 
 #[cfg(test)]

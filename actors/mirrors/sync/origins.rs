@@ -1,5 +1,7 @@
-//! What the origins of the offsets here mean for a copy, in a mirror that forwards writes. Its
-//! consumers may run on this cluster, so their progress must survive a stop and a start.
+//! Tracks who wrote each committed offset on this cluster: a client, or a mirror's copy.
+//!
+//! If a mirror forwards writes, consumers may run on this cluster while it is the standby. Their
+//! progress must survive when the mirror is stopped and started again.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +9,12 @@ use protocol::ids::TopicIdPartition;
 use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 use raft::MetadataImage;
 
-/// The origins of the offsets here, by group.
+/// The origins of this cluster's committed offsets, by group and partition.
 #[derive(Default)]
 pub(super) struct Origins(BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>);
 
 impl Origins {
+    /// Returns a group's entries for the caller to fill in.
     pub(super) fn of_group(
         &mut self,
         group: &str,
@@ -24,7 +27,7 @@ impl Origins {
     }
 
     /// Whether the group has committed here while the partition was being mirrored. If the mirror
-    /// forwards writes, that was no drill, and a start does not rewind the group.
+    /// forwards writes, that is real progress and not a drill, so a start does not rewind it.
     pub(super) fn has_moved(&self, group: &str, id: TopicIdPartition) -> bool {
         self.get(group, id).is_some_and(|origin| origin.author == OffsetAuthor::MovedClient)
     }

@@ -9,6 +9,7 @@ use protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use raft::NEW_PARTITIONS_MAX;
 
 use super::{SyncContext, join_errors, refusal, send_to_controller};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::Survey;
 
 /// Timeout for adding partitions, in milliseconds.
@@ -18,7 +19,7 @@ pub(super) async fn sync(
     context: &SyncContext,
     survey: &Survey,
     copied: &BTreeSet<TopicId>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let image = context.host.image();
     let topics = image.active_topics(context.mirror());
     let grown = topics.filter(|topic| copied.contains(&topic.id)).filter_map(|topic| {
@@ -65,7 +66,7 @@ fn growth_steps(
 async fn grow(
     context: &SyncContext,
     topics: Vec<CreatePartitionsTopic>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Error>, Error> {
     let request = CreatePartitionsRequest {
         topics,
         timeout_ms: GROWTH_TIMEOUT_MS,

@@ -11,38 +11,47 @@ use protocol::messages::{
 
 use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
 use crate::host::controller_client;
+use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::{Step, StepResult};
 
-/// One sync is one Raft entry, and a response names each entity only once.
+/// Bounds the size of all quotas together, because one sync becomes one Raft entry. They can be
+/// much larger than the source's response, which names each entity only once.
 const QUOTAS_BYTES_MAX: usize = 8 << 20;
 
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
-pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
-    let (image, mirror, status) = (context.host.image(), context.mirror(), &context.shared.syncs);
+pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
+    let image = context.host.image();
+    let mirror = context.mirror();
+    let status = &context.shared.syncs;
     let patterns = image.quota_patterns(mirror);
+    if patterns.is_empty() {
+        return status.remove(Step::Quotas);
+    }
+    if image.has_failed_over(mirror) {
+        return status.skip(Step::Quotas);
+    }
     let result = match source {
-        _ if patterns.is_empty() => return status.remove(Step::Quotas),
-        _ if image.has_failed_over(mirror) => return status.skip(Step::Quotas),
         Ok(()) => copy(context, patterns).await,
-        Err(error) => Err(error.to_owned()),
+        Err(error) => Err(error.clone()),
     };
     status.record(mirror, Step::Quotas, context.host.clock.wall_time(), result);
 }
 
 async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
-    let (host, mirror) = (&context.host, context.mirror());
-    let selection = PatternSet::new(&patterns).map_err(|error| error.to_string())?;
+    let host = &context.host;
+    let mirror = context.mirror();
+    let selection = PatternSet::new(&patterns)?;
     let mut quotas = describe(context).await?;
     quotas.retain(|quota| matches(&selection, quota));
     let request = RecordMirrorQuotasRequest { mirror: mirror.to_owned(), patterns, quotas };
     // Most syncs find no difference, and need not occupy the controller.
-    let decision = host.image().decide_record_mirror_quotas(&request);
-    let changes = decision.map_err(|error| error.to_string())?.records.len();
+    let changes = host.image().decide_record_mirror_quotas(&request)?.records.len();
     if changes > 0 {
         let response: RecordMirrorQuotasResponse =
             expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
         if response.error_code != 0 {
-            return Err(response.error_message.unwrap_or_default());
+            let message = response.error_message.unwrap_or_default();
+            return Err(Error::CommandRefused { message });
         }
         tracing::info!(mirror, changes, "copied the source's quotas");
     }
@@ -54,35 +63,39 @@ pub(super) fn matches(patterns: &PatternSet, quota: &SourceQuota) -> bool {
     quota.entity.iter().any(|part| patterns.matches(name(part)))
 }
 
+/// The user, client id or address in one part of a quota's entity.
 pub(super) fn name(part: &SourceEntity) -> &str {
     part.entity_name.as_deref().unwrap_or("<default>")
 }
 
-/// All quotas of the source.
-pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, String> {
+/// Reads all quotas of the source.
+pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, Error> {
     let all = DescribeClientQuotasRequest::default();
     let response: DescribeClientQuotasResponse =
         expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        ErrorCode::ClusterAuthorizationFailed => {
-            return Err("the mirror's user needs DESCRIBE_CONFIGS on the source cluster".into());
-        }
-        other => return Err(format!("the source does not list its quotas: {other}")),
+        ErrorCode::ClusterAuthorizationFailed => return Err(Error::ClusterSettingsDenied),
+        code => return Err(Error::ListRefused { items: "quotas", code }),
     }
-    let (mut quotas, mut bytes) = (Vec::new(), 0);
+    let mut quotas = Vec::new();
+    let mut bytes = 0;
     for entry in response.entries.unwrap_or_default() {
-        let entity = Vec::from_iter(entry.entity.into_iter().map(|part| SourceEntity {
-            entity_type: part.entity_type,
-            entity_name: part.entity_name,
-        }));
+        let entity: Vec<_> = entry
+            .entity
+            .into_iter()
+            .map(|part| SourceEntity {
+                entity_type: part.entity_type,
+                entity_name: part.entity_name,
+            })
+            .collect();
         let size =
             |part: &SourceEntity| size_of_val(part) + part.entity_type.len() + name(part).len();
         for value in entry.values {
             bytes +=
                 entity.iter().map(size).sum::<usize>() + value.key.len() + context.mirror().len();
             if bytes > QUOTAS_BYTES_MAX {
-                return Err("the source has too many quotas".to_owned());
+                return Err(Error::TooManyQuotas);
             }
             quotas.push(SourceQuota {
                 entity: entity.clone(),

@@ -1,12 +1,13 @@
 //! Holds back the offsets of groups until the records that were written before them are here
 //! (`mirror.groups.sync.after.records`). `mirror::watermarks` has the rule.
 //!
-//! A round is the groups' offsets, and the source's high watermarks from just after them. Every
-//! copy of offsets reads a new round. One older round stays pending until it is released, since a
-//! copy that lags would never reach the newest watermarks.
+//! A round consists of the groups' offsets and of the source's high watermarks, which are read
+//! right after them. It is released when the logs here have reached those watermarks. Every copy
+//! of offsets reads a new round. One older round stays pending until it is released, because a
+//! mirror that lags would never reach the newest watermarks.
 //!
-//! The topics of `mirror.offset.topics` hold offsets themselves. A round reads their ends together
-//! with the groups' offsets, and its release lets their copies go that far.
+//! The topics in `mirror.offset.topics` store offsets as records. A round also reads their log
+//! ends, and once it is released, these topics may be copied up to those ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +23,8 @@ use tokio::time::{Instant, sleep};
 use super::groups::SourceGroups;
 use super::locate::{self, Located};
 use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, SyncContext, explain};
+use super::{SOURCE_DEADLINE, SyncContext};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, SurveyPlan};
 use crate::mirrors::sync_status::CopyPurpose;
@@ -53,7 +55,7 @@ pub(super) struct Release {
     round: Option<Round>,
     /// What keeps the newest round from being released.
     pub(super) holdup: Option<Holdup>,
-    /// When the round began that is pending now.
+    /// When the pending round began, if there is one.
     pub(super) pending_since: Option<TimestampMs>,
     /// Where the logs here begin.
     pub(super) log_starts: BTreeMap<TopicIdPartition, Offset>,
@@ -65,7 +67,7 @@ impl Release {
         self.round.as_ref()?.offsets.get(group)?.get(&id)
     }
 
-    /// When the released offsets were read, if they are those of all groups.
+    /// When the released offsets were read; `None` if some groups could not be read.
     pub(super) fn offsets_read_at(&self) -> Option<TimestampMs> {
         self.round.as_ref().filter(|round| round.is_complete).map(|round| round.began_at)
     }
@@ -81,18 +83,20 @@ pub(super) async fn advance(
     groups: &SourceGroups,
     began_at: TimestampMs,
     purpose: &CopyPurpose,
-) -> Result<Release, String> {
+) -> Result<Release, Error> {
     let pending = &context.shared.syncs.pending_round;
     if let Some(round) = pending.lock().as_mut() {
         round.lower_to(&groups.offsets);
     }
     let newest = Round::read(context, config, groups, began_at).await?;
-    let (copies, mut holdup) = await_copies(context, &newest.watermarks, purpose).await;
+    let CopyStatus { copies, mut holdup } =
+        await_copies(context, &newest.watermarks, purpose).await;
     let image = context.host.image();
     let progress =
         |partition: &PartitionName| copies.progress(&image, context.mirror(), partition);
     let (round, pending_since) = {
         let mut pending = pending.lock();
+        // The pending round is discarded if either cluster has lost records since it was read.
         pending.take_if(|round| !round.watermarks.update(&newest.watermarks));
         pending.take_if(|round| round.was_truncated(&image));
         let older = pending.take_if(|round| round.watermarks.holdup(|_| true, progress).is_none());
@@ -114,19 +118,26 @@ pub(super) async fn advance(
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
         locate::raise_copy_limits(context, &round.offset_topic_ends).await;
         if holdup.is_none() && !matches!(purpose, CopyPurpose::Periodic) {
-            holdup = await_copies(context, &round.offset_topic_ends, purpose).await.1;
+            holdup = await_copies(context, &round.offset_topic_ends, purpose).await.holdup;
         }
     }
     Ok(Release { round, holdup, pending_since, log_starts: copies.log_starts() })
 }
 
-/// Queries how far the mirror's partitions are copied. Unless the copy of offsets is periodic, it
-/// waits a little for those of its topics to reach their watermarks.
+/// How far the mirror's partitions have been copied.
+struct CopyStatus {
+    copies: Located,
+    /// The first partition that has not reached its watermark.
+    holdup: Option<Holdup>,
+}
+
+/// Queries how far the mirror's partitions are copied. If an operator has requested the copy of
+/// offsets, waits up to [`PATIENCE`] for the partitions to reach their watermarks.
 async fn await_copies(
     context: &SyncContext,
     watermarks: &Watermarks,
     purpose: &CopyPurpose,
-) -> (Located, Option<Holdup>) {
+) -> CopyStatus {
     let until = Instant::now() + PATIENCE;
     loop {
         let copies = locate::log_bounds(context).await;
@@ -137,7 +148,7 @@ async fn await_copies(
         );
         if holdup.is_none() || matches!(purpose, CopyPurpose::Periodic) || Instant::now() >= until
         {
-            return (copies, holdup);
+            return CopyStatus { copies, holdup };
         }
         sleep(CHECK_PAUSE).await;
     }
@@ -150,14 +161,14 @@ impl Round {
         config: &MirrorConfig,
         groups: &SourceGroups,
         began_at: TimestampMs,
-    ) -> Result<Round, String> {
+    ) -> Result<Round, Error> {
         let image = context.host.image();
-        let offset_topics =
-            PatternSet::new(&config.offset_topics).map_err(|error| error.to_string())?;
+        let offset_topics = PatternSet::new(&config.offset_topics)?;
         let running = image.mirror_topics(context.mirror()).filter(|topic| !is_stopped(topic));
         let (with_offsets, with_output): (Vec<&TopicImage>, Vec<&TopicImage>) =
             running.map(AsRef::as_ref).partition(|topic| offset_topics.matches(&topic.name));
-        let names = |topics: &[&TopicImage]| topics.iter().map(|one| one.name.clone()).collect();
+        let names =
+            |topics: &[&TopicImage]| topics.iter().map(|topic| topic.name.clone()).collect();
 
         let mut offset_topic_ends = Watermarks::default();
         if !with_offsets.is_empty() {
@@ -165,11 +176,10 @@ impl Round {
             offset_topic_ends = query_ends(context, &survey, &with_offsets).await;
         }
 
-        let discovers = !config.topics_include.is_empty();
-        let survey = survey(context, (!discovers).then(|| names(&with_output))).await?;
+        let discovers_topics = !config.topics_include.is_empty();
+        let survey = survey(context, (!discovers_topics).then(|| names(&with_output))).await?;
         let mut watermarks = query_ends(context, &survey, &with_output).await;
-        let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)
-            .map_err(|error| error.to_string())?;
+        let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
         let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
         let absent = absent_partitions(&survey.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
@@ -190,13 +200,14 @@ impl Round {
         })
     }
 
-    /// A group that was reset at the source must not get its old offset here.
+    /// Lowers each offset that is above its `newer` value. A group that was reset at the source
+    /// must not get its old offset here.
     fn lower_to(&mut self, newer: &GroupOffsets) {
         for (group, offsets) in &mut self.offsets {
-            for (id, found) in offsets {
-                let now = newer.get(group).and_then(|offsets| offsets.get(id));
-                if let Some(now) = now.filter(|now| now.offset < found.offset) {
-                    found.clone_from(now);
+            for (id, pending) in offsets {
+                let latest = newer.get(group).and_then(|offsets| offsets.get(id));
+                if let Some(latest) = latest.filter(|latest| latest.offset < pending.offset) {
+                    pending.clone_from(latest);
                 }
             }
         }
@@ -228,23 +239,24 @@ fn is_stopped(topic: &TopicImage) -> bool {
     topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
 }
 
-async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, String> {
+async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, Error> {
     let plan = SurveyPlan { topics, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await;
-    Ok(survey.map_err(explain)?.with_local_ids(&context.host.image()))
+    let survey = source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await?;
+    Ok(survey.with_local_ids(&context.host.image()))
 }
 
-/// The high watermarks of all partitions that the source has of these mirror topics.
+/// Queries the source's high watermarks for all partitions of these mirror topics.
 async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImage]) -> Watermarks {
-    let (listing, mut watermarks) = (survey.listing(), Watermarks::default());
+    let listing = survey.listing();
+    let mut watermarks = Watermarks::default();
     let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
     for topic in topics {
-        let (count, mark) = match listing.topics.get(&topic.name) {
+        let (count, watermark) = match listing.topics.get(&topic.name) {
             Some(listed) => (listed.partitions, Watermark::Unknown),
             None => (topic.partition_count(), Watermark::Unlisted),
         };
         for partition in (0..count).map(PartitionIndex) {
-            watermarks.0.insert((topic.name.clone(), partition), mark);
+            watermarks.0.insert((topic.name.clone(), partition), watermark);
             let partition =
                 SourcePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
             if let Some(leader) = survey.leader(&partition).ok().and_then(|leader| leader.broker) {

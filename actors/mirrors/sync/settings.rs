@@ -16,7 +16,8 @@ use raft::{ExplicitSettings, ResourceKind};
 use super::delayed_settings::{Delay, DelayedSettings};
 use super::locate::CopiedTopics;
 use super::write_rules::refuses_more;
-use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors, refusal, send_to_controller};
+use super::{SOURCE_DEADLINE, SyncContext, join_errors, refusal, send_to_controller};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::{self, SourceSettings};
 
 /// `ConfigOperation`: set.
@@ -49,9 +50,8 @@ pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
-) -> Result<(), String> {
-    let excluded =
-        PatternSet::new(&config.topic_properties_exclude).map_err(|error| error.to_string())?;
+) -> Result<(), Error> {
+    let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
     let topics = image.active_topics(context.mirror());
     let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
@@ -60,21 +60,22 @@ pub(super) async fn sync(
     }
     let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
-    let found = found.map_err(explain).inspect_err(|error| note_unread(context, error))?;
+    let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
     for (name, theirs) in found {
         let Some(topic) = image.topics.by_name(&name) else { continue };
         let id = topic.id;
-        let theirs = theirs.map_err(|error| error.to_string());
-        let left_out =
-            theirs.as_ref().map(|theirs| not_copied(theirs, &excluded)).map_err(String::clone);
+        let left_out = theirs
+            .as_ref()
+            .map(|theirs| not_copied(theirs, &excluded))
+            .map_err(ToString::to_string);
         context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
         let wanted = match theirs {
             Ok(theirs) => to_copy(&theirs, &defaults),
             Err(error) => {
-                errors.push(error);
+                errors.push(error.into());
                 continue;
             }
         };
@@ -135,10 +136,10 @@ fn changes(
 }
 
 /// Notes why the settings are unknown, for the topics whose settings this broker has never read.
-pub(super) fn note_unread(context: &SyncContext, error: &str) {
+pub(super) fn note_unread(context: &SyncContext, error: &Error) {
     for topic in context.host.image().active_topics(context.mirror()) {
         context.shared.syncs.edit_topic(topic.id, |topic| {
-            topic.uncopied_settings.get_or_insert_with(|| Err(error.to_owned()));
+            topic.uncopied_settings.get_or_insert_with(|| Err(error.to_string()));
         });
     }
 }
@@ -201,7 +202,7 @@ fn differs(one: &str, other: &str) -> bool {
 pub(super) async fn alter(
     context: &SyncContext,
     resources: Vec<AlterConfigsResource>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Error>, Error> {
     let request =
         IncrementalAlterConfigsRequest { resources, ..IncrementalAlterConfigsRequest::default() };
     let response: IncrementalAlterConfigsResponse = send_to_controller(context, request).await?;

@@ -1,5 +1,10 @@
 //! Translates between the start offsets of share groups and committed offsets, so that the same
 //! rules apply to copies of both.
+//!
+//! Kafka reports a share group's start offset from before its last acknowledgement. But a group
+//! without lag has finished all records up to the log's end, so that end is copied instead. It is
+//! remembered as the group's *floor*: otherwise the next record, which brings the lag back, would
+//! look like a reset to the reported offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +31,7 @@ use tokio::time::Instant;
 
 use super::group_parts::{Parts, count_offsets, keep_requested};
 use super::{SOURCE_DEADLINE, expect};
+use crate::mirrors::error::Error;
 use crate::mirrors::source;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::survey::{Survey, metadata_request};
@@ -37,34 +43,38 @@ const GROUPS_MAX: usize = 1_000;
 /// What each group adds to the deadline of a request. Kafka can take 16 ms for one.
 const TIME_PER_GROUP: Duration = Duration::from_millis(50);
 
-/// Kafka can take seconds to find the groups' lag, and surveys must not wait behind that.
+/// These requests have their own connection. Kafka can take seconds to compute the groups' lag,
+/// and surveys must not wait behind that.
 const LANE: u16 = u16::MAX;
 
 /// How long a floor is remembered for a group that the source no longer shows.
 const FLOOR_MEMORY: Duration = Duration::from_secs(60 * 60);
 
-/// Whether it is a share group whose offsets its broker reports, which Kafka 4.0 does not.
+/// Whether `group` is a share group whose broker reports start offsets. Kafka 4.0 does not.
 pub(in crate::mirrors) fn has_offsets(client: &Client, broker: i32, group: &ListedGroup) -> bool {
     group.group_type.eq_ignore_ascii_case("share") && {
         let connection = client.reconnecting(broker, 0).open_connection();
-        connection.is_none_or(|it| it.version(ApiKey::DescribeShareGroupOffsets).is_some())
+        connection.is_none_or(|connection| {
+            connection.version(ApiKey::DescribeShareGroupOffsets).is_some()
+        })
     }
 }
 
-/// How far groups had got when they last had no lag, if the source reported less. Without this,
-/// the next record would look like a reset to the reported offset.
+/// The floors by group and partition.
 #[derive(Debug, Default)]
 pub(in crate::mirrors) struct Floors(Mutex<BTreeMap<(String, TopicIdPartition), Floor>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Floor {
+    /// The start offset that the source reported.
     reported: i64,
+    /// The log end at that time, up to which the group had finished all records.
     finished: i64,
     seen_at: Instant,
 }
 
 /// A group's start offset and lag in one partition.
-struct Start<'a> {
+struct StartOffset<'a> {
     group: &'a str,
     partition: SourcePartition,
     offset: &'a mut i64,
@@ -72,7 +82,7 @@ struct Start<'a> {
 }
 
 impl Floors {
-    /// Forgets old floors, and those that exceed what a pass may keep.
+    /// Forgets expired floors, and any that exceed the memory allowance.
     fn prune(&self) {
         let allowance = Allowance::default();
         self.0.lock().retain(|(group, _), floor| {
@@ -80,21 +90,28 @@ impl Floors {
         });
     }
 
-    /// A floor holds only while the source reports the same offset.
-    fn of(&self, start: &Start<'_>) -> Option<i64> {
+    /// Returns the group's floor, which is valid only while the source reports the same offset.
+    fn get(&self, start: &StartOffset<'_>) -> Option<i64> {
         let floor = *self.0.lock().get(&(start.group.to_owned(), start.partition.id()))?;
         (floor.reported == *start.offset).then_some(floor.finished)
     }
 
-    /// Raises a start offset, given log ends from `before` and `after` it was read.
-    fn raise(&self, start: &mut Start<'_>, before: Option<Offset>, after: Option<Offset>) {
-        // Only the lag shows a reset to the very offset that was reported.
-        let floor = self.of(start).filter(|floor| {
-            after.is_none_or(|end| end.0.saturating_sub(start.lag.max(0)) >= *floor)
+    /// Raises a start offset to its floor, and updates that floor. The log ends are from before
+    /// and after the start offset was read.
+    fn raise(
+        &self,
+        start: &mut StartOffset<'_>,
+        end_before: Option<Offset>,
+        end_after: Option<Offset>,
+    ) {
+        // If the group was reset to exactly the reported offset, only its lag shows that.
+        let floor = self.get(start).filter(|floor| {
+            end_after.is_none_or(|end| end.0.saturating_sub(start.lag.max(0)) >= *floor)
         });
-        let finished = before.filter(|_| start.lag == 0).map(|end| end.0).or(floor);
-        let (key, reported) = ((start.group.to_owned(), start.partition.id()), *start.offset);
-        if let Some(finished) = finished.filter(|it| *it > reported) {
+        let finished = end_before.filter(|_| start.lag == 0).map(|end| end.0).or(floor);
+        let key = (start.group.to_owned(), start.partition.id());
+        let reported = *start.offset;
+        if let Some(finished) = finished.filter(|finished| *finished > reported) {
             self.0.lock().insert(key, Floor { reported, finished, seen_at: Instant::now() });
             *start.offset = finished;
         } else {
@@ -103,10 +120,7 @@ impl Floors {
     }
 }
 
-/// The start offsets in the wanted topics, from the groups' coordinator at the source.
-///
-/// Kafka reports the start offset from before the last acknowledgement. But a group without lag
-/// has finished all records below any end that the log had earlier.
+/// Reads the start offsets in the wanted topics from the groups' coordinator at the source.
 pub(in crate::mirrors) async fn fetch(
     client: &Client,
     broker: i32,
@@ -114,8 +128,9 @@ pub(in crate::mirrors) async fn fetch(
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
     floors: Option<&Floors>,
     allowance: &Allowance,
-) -> Result<Vec<OffsetFetchResponseGroup>, String> {
-    let (mut groups, no_floors) = (Vec::new(), Floors::default());
+) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
+    let mut groups = Vec::new();
+    let no_floors = Floors::default();
     let floors = floors.unwrap_or(&no_floors);
     floors.prune();
     let mut parts = Parts::new(names, GROUPS_MAX);
@@ -127,20 +142,22 @@ pub(in crate::mirrors) async fn fetch(
         if parts.split_if_too_large(part, &first)? {
             continue;
         }
-        let mut response = requested_in(expect(first)?, part);
-        let idle = select(&starts(&mut response, is_wanted), |it| it.lag == 0);
-        let before = log_ends(client, broker, &idle).await?;
+        let mut response = only_requested(expect(first)?, part);
+        let idle = partitions_where(&starts(&mut response, is_wanted), |start| start.lag == 0);
+        let ends_before = log_ends(client, broker, &idle).await?;
         if !idle.is_empty() {
-            response = requested_in(expect(describe().await)?, part);
+            // A lag of zero proves something only if it was read after the log end.
+            response = only_requested(expect(describe().await)?, part);
         }
         let starts = starts(&mut response, is_wanted);
-        let doubtful = select(&starts, |it| it.lag > 0 && floors.of(it).is_some());
-        let after = log_ends(client, broker, &doubtful).await?;
+        let maybe_reset =
+            partitions_where(&starts, |start| start.lag > 0 && floors.get(start).is_some());
+        let ends_after = log_ends(client, broker, &maybe_reset).await?;
         for mut start in starts {
             let id = start.partition.id();
-            // A floor has a copy of the name of its group.
+            // Each floor stores the name of its group.
             allowance.take(start.group.len())?;
-            floors.raise(&mut start, before.get(&id).copied(), after.get(&id).copied());
+            floors.raise(&mut start, ends_before.get(&id).copied(), ends_after.get(&id).copied());
         }
         let commits = as_commits(response, is_wanted);
         count_offsets(&commits, allowance)?;
@@ -149,7 +166,7 @@ pub(in crate::mirrors) async fn fetch(
     Ok(groups)
 }
 
-fn requested_in(
+fn only_requested(
     mut response: DescribeShareGroupOffsetsResponse,
     names: &[String],
 ) -> DescribeShareGroupOffsetsResponse {
@@ -157,56 +174,69 @@ fn requested_in(
     response
 }
 
+/// The valid start offsets in the wanted topics, borrowed so that they can be raised in place.
 fn starts<'a>(
     response: &'a mut DescribeShareGroupOffsetsResponse,
     is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<Start<'a>> {
+) -> Vec<StartOffset<'a>> {
     let mut found = Vec::new();
     for group in &mut response.groups {
-        for of in group.topics.iter_mut().filter(|it| is_wanted(&it.topic_name)) {
-            let (topic, topic_id) =
-                (TopicName::from(of.topic_name.as_str()), TopicId(of.topic_id));
-            for it in
-                of.partitions.iter_mut().filter(|it| it.error_code == 0 && it.start_offset >= 0)
-            {
-                let (topic, partition) = (topic.clone(), PartitionIndex(it.partition_index));
-                let partition = SourcePartition { topic, topic_id, partition };
-                let (offset, lag) = (&mut it.start_offset, it.lag);
-                found.push(Start { group: &group.group_id, partition, offset, lag });
+        for topic in group.topics.iter_mut().filter(|topic| is_wanted(&topic.topic_name)) {
+            let name = TopicName::from(topic.topic_name.as_str());
+            for result in &mut topic.partitions {
+                if result.error_code != 0 || result.start_offset < 0 {
+                    continue;
+                }
+                let partition = SourcePartition {
+                    topic: name.clone(),
+                    topic_id: TopicId(topic.topic_id),
+                    partition: PartitionIndex(result.partition_index),
+                };
+                found.push(StartOffset {
+                    group: &group.group_id,
+                    partition,
+                    offset: &mut result.start_offset,
+                    lag: result.lag,
+                });
             }
         }
     }
     found
 }
 
-fn select(starts: &[Start<'_>], is_due: impl Fn(&Start<'_>) -> bool) -> Vec<SourcePartition> {
-    starts.iter().filter(|it| is_due(it)).map(|it| it.partition.clone()).collect()
+fn partitions_where(
+    starts: &[StartOffset<'_>],
+    is_selected: impl Fn(&StartOffset<'_>) -> bool,
+) -> Vec<SourcePartition> {
+    starts.iter().filter(|start| is_selected(start)).map(|start| start.partition.clone()).collect()
 }
 
 async fn log_ends(
     client: &Client,
     broker: i32,
     partitions: &[SourcePartition],
-) -> Result<BTreeMap<TopicIdPartition, Offset>, String> {
+) -> Result<BTreeMap<TopicIdPartition, Offset>, Error> {
     if partitions.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let names = BTreeSet::from_iter(partitions.iter().map(|it| it.topic.clone()));
+    let names: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
     let request = metadata_request(Some(&Vec::from_iter(names)));
     let survey = Survey::new(expect(client.call(broker, request, SOURCE_DEADLINE).await)?);
-    let (mut seen, mut ends) = (BTreeSet::new(), BTreeMap::new());
+    let mut seen = BTreeSet::new();
+    let mut ends = BTreeMap::new();
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
-    for partition in partitions.iter().filter(|it| seen.insert(it.id())) {
-        if let Some(leader) = survey.leader(partition).ok().and_then(|it| it.broker) {
+    for partition in partitions.iter().filter(|partition| seen.insert(partition.id())) {
+        if let Some(leader) = survey.leader(partition).ok().and_then(|leader| leader.broker) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let queries =
-        by_leader.iter().map(|(at, led)| source::log_ends(client, led, *at, SOURCE_DEADLINE));
+    let queries = by_leader
+        .iter()
+        .map(|(leader, led)| source::log_ends(client, led, *leader, SOURCE_DEADLINE));
     ends.extend(join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten());
-    // Otherwise the group would seem to have been rewound.
+    // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {
-        return Err("the source did not report the ends of partitions of share groups".to_owned());
+        return Err(Error::ShareLogEndsMissing);
     }
     Ok(ends)
 }
@@ -221,24 +251,25 @@ pub(super) fn all_of(names: &[String]) -> DescribeShareGroupOffsetsRequest {
     DescribeShareGroupOffsetsRequest { groups, include_origins: false }
 }
 
-/// Each partition has a coordinator of its own. If one fails, so does the group: otherwise the
-/// partition would seem to have no offset.
+/// Converts start offsets to committed offsets. Each partition has its own share coordinator. If
+/// one of them fails, so does the whole group, or that partition would seem to have no offset.
 pub(super) fn as_commits(
     response: DescribeShareGroupOffsetsResponse,
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> Vec<OffsetFetchResponseGroup> {
     let groups = response.groups.into_iter().map(|group| {
-        let (mut error_code, mut topics) = (group.error_code, Vec::new());
-        for topic in group.topics.into_iter().filter(|it| is_wanted(&it.topic_name)) {
+        let mut error_code = group.error_code;
+        let mut topics = Vec::new();
+        for topic in group.topics.into_iter().filter(|topic| is_wanted(&topic.topic_name)) {
             let mut partitions = Vec::new();
-            for it in topic.partitions {
-                if it.error_code != 0 {
-                    error_code = it.error_code;
-                } else if it.start_offset >= 0 {
+            for partition in topic.partitions {
+                if partition.error_code != 0 {
+                    error_code = partition.error_code;
+                } else if partition.start_offset >= 0 {
                     partitions.push(OffsetFetchResponsePartitions {
-                        partition_index: it.partition_index,
-                        committed_offset: it.start_offset,
-                        origin: it.origin,
+                        partition_index: partition.partition_index,
+                        committed_offset: partition.start_offset,
+                        origin: partition.origin,
                         ..Default::default()
                     });
                 }
@@ -261,9 +292,9 @@ pub(super) fn as_change(
 ) -> AlterShareGroupOffsetsRequest {
     let topics = commit.topics.iter().filter_map(|topic| {
         let partitions =
-            topic.partitions.iter().map(|it| AlterShareGroupOffsetsRequestPartition {
-                partition_index: it.partition_index,
-                start_offset: it.committed_offset,
+            topic.partitions.iter().map(|partition| AlterShareGroupOffsetsRequestPartition {
+                partition_index: partition.partition_index,
+                start_offset: partition.committed_offset,
             });
         let topic_name = image.topics.name_of(TopicId(topic.topic_id))?.to_string();
         Some(AlterShareGroupOffsetsRequestTopic { topic_name, partitions: partitions.collect() })
@@ -279,9 +310,10 @@ mod tests {
     fn new_records_do_not_rewind_a_share_group_but_resets_do() {
         let floors = Floors::default();
         let copied = |mut offset, lag, end| {
-            let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
+            let topic = TopicName::from("t");
+            let partition = PartitionIndex(0);
             let partition = SourcePartition { topic, topic_id: TopicId::ZERO, partition };
-            let mut start = Start { group: "g", partition, offset: &mut offset, lag };
+            let mut start = StartOffset { group: "g", partition, offset: &mut offset, lag };
             floors.raise(&mut start, Some(Offset(end)), Some(Offset(end)));
             offset
         };

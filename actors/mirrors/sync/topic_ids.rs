@@ -1,4 +1,4 @@
-//! Has the controller record the ids that topics got at the source in an upgrade.
+//! Reports to the controller the topic ids that a source has assigned when it was upgraded.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +10,24 @@ use super::SyncContext;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::watch;
 
-/// Ids per request; the next sync records the others.
+/// The maximum number of ids in one request. The next sync records the rest.
 const IDS_MAX: usize = 5_000;
 
-/// Only the ids of topics that are `mirroring` are accepted: fetchers compare the logs whenever
-/// they reconnect, and a topic that was created again fails there.
+/// Records the source's first id for each topic in `mirroring`. Only those are known to be the
+/// same topics as before: fetchers compare the logs whenever they reconnect, and a topic that was
+/// recreated fails that comparison.
 pub(super) async fn record_first(
     context: &SyncContext,
     survey: &Survey,
     mirroring: &BTreeSet<TopicId>,
 ) {
-    let agreeing = survey.first_ids().iter().filter(|(here, _)| mirroring.contains(here));
-    let source_topic_ids: Vec<SourceTopicId> = agreeing
+    let verified = survey.first_ids().iter().filter(|(local_id, _)| mirroring.contains(local_id));
+    let source_topic_ids: Vec<SourceTopicId> = verified
         .take(IDS_MAX)
-        .map(|(here, at_source)| SourceTopicId { topic_id: here.0, source_id: at_source.0 })
+        .map(|(local_id, source_id)| SourceTopicId {
+            topic_id: local_id.0,
+            source_id: source_id.0,
+        })
         .collect();
     if source_topic_ids.is_empty() {
         return;

@@ -16,10 +16,10 @@ use raft::{ExplicitSettings, Listing, MetadataImage};
 
 use super::settings::{effective, to_copy};
 use super::{
-    CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, explain, join_errors, refusal,
-    send_to_controller,
+    CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, join_errors, refusal, send_to_controller,
 };
 use crate::host::controller_client::{self, Forwarding};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::copy_ranges::{RangeQuery, copy_starts, is_compacted};
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, TopicSettings};
@@ -31,9 +31,8 @@ pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
     survey: &Survey,
-) -> Result<(), String> {
-    let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)
-        .map_err(|error| error.to_string())?;
+) -> Result<(), Error> {
+    let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
     let started = start(context, position(context, config), &patterns, &survey.listing()).await;
     let stopped = stop(context, &patterns).await;
     let errors = [started, stopped].map(|result| result.unwrap_or_else(|error| vec![error]));
@@ -43,7 +42,8 @@ pub(super) async fn sync(
 /// The start position is for the topics that a new mirror finds. Those that appear later have no
 /// history to leave out, and must not lose what is written until they are discovered.
 fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
-    let last_sync = context.shared.syncs.steps().get(&Step::Topics).and_then(|it| it.last_success);
+    let last_sync =
+        context.shared.syncs.steps().get(&Step::Topics).and_then(|step| step.last_success);
     let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
     if has_topics || last_sync.is_some() { StartPosition::Earliest } else { config.start_position }
 }
@@ -53,7 +53,7 @@ async fn start(
     position: StartPosition,
     patterns: &TopicPatterns,
     listing: &TopicListing,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Error>, Error> {
     let image = context.host.image();
     let new = unmirrored::new_topics(listing, &image, context.mirror(), patterns);
     if new.is_empty() {
@@ -61,8 +61,7 @@ async fn start(
     }
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
     let names = new.iter().map(|(name, _)| (*name).clone()).collect();
-    let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await;
-    let found = found.map_err(explain)?;
+    let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await?;
     let (mut topics, mut errors) = (Vec::new(), Vec::new());
     for (name, listed) in new {
         match found.get(name) {
@@ -71,8 +70,11 @@ async fn start(
                 topic_name: name.to_string(),
                 num_partitions: listed.partitions,
             }),
-            Some(Err(error)) => errors.push(format!("{name}: {error}")),
-            None => errors.push(format!("{name}: the source did not report its settings")),
+            Some(Err(error)) => {
+                let topic = name.clone();
+                errors.push(Error::TopicSettingsRefused { topic, error: error.clone() });
+            }
+            None => errors.push(Error::TopicSettingsMissing { topic: name.clone() }),
         }
     }
     let mirror_name = context.mirror().to_owned();
@@ -82,7 +84,7 @@ async fn start(
     }));
     let (client, now) = (&context.client, context.host.clock.wall_time());
     let ranges = RangeQuery { client, position, now, with_sizes: false }.run(&late).await;
-    let copy_starts = copy_starts(&ranges.map_err(explain)?);
+    let copy_starts = copy_starts(&ranges?);
     let request = StartMirroringRequest { mirror_name, topics, copy_starts, ..Default::default() };
     for part in parts(request, &image) {
         errors.extend(create(context, part, &found).await?);
@@ -95,7 +97,7 @@ async fn create(
     context: &SyncContext,
     request: StartMirroringRequest,
     settings: &TopicSettings,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Error>, Error> {
     let host = &context.host;
     let defaults = effective(&ExplicitSettings::new(), host.settings().broker());
     let topic_configs = request
@@ -127,7 +129,7 @@ async fn create(
     errors(response.error_code, response.error_message, refused)
 }
 
-async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<String>, String> {
+async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Error>, Error> {
     let image = context.host.image();
     let excluded = image.active_topics(context.mirror()).filter(|topic| {
         patterns.exclude.matches(&topic.name)
@@ -162,13 +164,11 @@ fn is_explicit(image: &MetadataImage, mirror: &str, topic: &str) -> bool {
 }
 
 /// The errors of single topics, unless the whole command was refused.
-fn errors(
-    code: i16,
-    message: Option<String>,
-    refused: Vec<String>,
-) -> Result<Vec<String>, String> {
+fn errors(code: i16, message: Option<String>, refused: Vec<Error>) -> Result<Vec<Error>, Error> {
     match code {
         0 => Ok(refused),
-        code => Err(message.unwrap_or_else(|| format!("error {code}"))),
+        code => Err(Error::CommandRefused {
+            message: message.unwrap_or_else(|| format!("error {code}")),
+        }),
     }
 }

@@ -1,18 +1,22 @@
-//! Finds out whether the source would accept forwarded writes, before a client has to.
+//! Checks whether the source would accept forwarded writes, so that the operator learns of a
+//! missing right before a producer fails.
 
 use protocol::messages::{MetadataRequest, MetadataResponse};
 use raft::acl::Operation;
 
 use super::{SOURCE_DEADLINE, SyncContext, expect};
+use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
 
+/// The problem that checks and descriptions report for a topic without that right.
 pub const NEEDS_WRITE: &str = "the mirror's user needs WRITE at the source to forward writes";
 
 /// The topics that forward writes, although the mirror's user may not write to them.
-pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, String> {
+pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, Error> {
     let image = context.host.image();
-    let topics = image.mirror_topics(context.mirror()).filter(|it| image.forwards_writes(it.id));
-    let names = Vec::from_iter(topics.map(|topic| topic.name.clone()));
+    let topics =
+        image.mirror_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
+    let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
         return Ok(Vec::new());
     }
@@ -22,16 +26,19 @@ pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, String>
     };
     let response: MetadataResponse =
         expect(context.client.call_any(request, SOURCE_DEADLINE).await)?;
-    let found = Vec::from_iter(response.topics.into_iter().filter(|it| it.error_code == 0));
+    let found: Vec<_> =
+        response.topics.into_iter().filter(|topic| topic.error_code == 0).collect();
     if found.iter().any(|topic| topic.topic_authorized_operations < 0) {
-        return Err("the source does not report the rights of the mirror's user".to_owned());
+        return Err(Error::RightsNotReported);
     }
-    let write = 1 << Operation::Write.code();
-    let denied = found.into_iter().filter(|it| it.topic_authorized_operations & write == 0);
+    let write_bit = 1 << Operation::Write.code();
+    let denied =
+        found.into_iter().filter(|topic| topic.topic_authorized_operations & write_bit == 0);
     Ok(denied.filter_map(|topic| topic.name).collect())
 }
 
-/// Notes those topics for descriptions. Without a response, the earlier notes stay.
+/// Records in each topic's status whether the source denies writes. If the source does not
+/// respond, the status stays as it is.
 pub(super) async fn note(context: &SyncContext) {
     let Ok(mut denied) = denied(context).await else { return };
     denied.sort_unstable();

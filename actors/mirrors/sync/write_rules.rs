@@ -5,7 +5,8 @@ use raft::ExplicitSettings;
 const TIMESTAMP_LIMITS: [&str; 2] =
     ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 
-/// Before Kafka 3.6 this was the only limit. Until 4.0 it stood in for those that were not set.
+/// Before Kafka 3.6, this was the only limit on timestamps. Until 4.0, it was the fallback for the
+/// two newer limits.
 pub const OLD_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
 
 const DECOMPRESSED_LIMIT: &str = "max.decompressed.message.bytes";
@@ -19,32 +20,34 @@ pub fn add_implied_limits(effective: &mut ExplicitSettings, explicit: &ExplicitS
             }
         }
     }
-    // The default of this setting is the highest value that it can have.
+    // A source without this setting has no limit, which matches our default: the highest value.
     let key = config::topic_keys().iter().find(|key| key.name == DECOMPRESSED_LIMIT);
     if let Some(highest) = key.and_then(|key| key.default) {
         effective.entry(DECOMPRESSED_LIMIT.to_owned()).or_insert_with(|| highest.to_owned());
     }
 }
 
-/// Whether our value of `key` can make us refuse a write that the source accepts. Both arguments
-/// are all values in force.
-pub fn refuses_more(key: &str, ours: &ExplicitSettings, theirs: &ExplicitSettings) -> bool {
-    let (Some(here), Some(there)) = (ours.get(key), theirs.get(key)) else { return false };
-    let is_lower = || limit(ours, key) < limit(theirs, key);
+/// Whether the local value of `key` can make this cluster refuse a write that the source accepts.
+/// Both maps must hold all settings in force, including defaults.
+pub fn refuses_more(key: &str, local: &ExplicitSettings, source: &ExplicitSettings) -> bool {
+    let (Some(local_value), Some(source_value)) = (local.get(key), source.get(key)) else {
+        return false;
+    };
+    let is_lower = || limit(local, key) < limit(source, key);
     match key {
         // Compacted topics refuse records without a key.
-        "cleanup.policy" => here.contains("compact") && !there.contains("compact"),
+        "cleanup.policy" => local_value.contains("compact") && !source_value.contains("compact"),
         // The size limit applies again to a batch that was compressed differently.
-        "compression.type" => here != there && here != "producer",
+        "compression.type" => local_value != source_value && local_value != "producer",
         "max.message.bytes" | DECOMPRESSED_LIMIT => is_lower(),
         // A batch has to fit into one segment.
-        "segment.bytes" => is_lower() && limit(ours, key) < limit(theirs, "max.message.bytes"),
+        "segment.bytes" => is_lower() && limit(local, key) < limit(source, "max.message.bytes"),
         "message.timestamp.type" => {
-            checks_timestamps(ours)
-                && !checks_timestamps(theirs)
-                && TIMESTAMP_LIMITS.iter().any(|key| limit(ours, key) < i64::MAX)
+            checks_timestamps(local)
+                && !checks_timestamps(source)
+                && TIMESTAMP_LIMITS.iter().any(|key| limit(local, key) < i64::MAX)
         }
-        _ => TIMESTAMP_LIMITS.contains(&key) && checks_timestamps(ours) && is_lower(),
+        _ => TIMESTAMP_LIMITS.contains(&key) && checks_timestamps(local) && is_lower(),
     }
 }
 
@@ -52,6 +55,7 @@ fn checks_timestamps(settings: &ExplicitSettings) -> bool {
     settings.get("message.timestamp.type").is_none_or(|value| value != "LogAppendTime")
 }
 
+/// The value of a numeric setting. One that is missing or invalid counts as unlimited.
 fn limit(settings: &ExplicitSettings, key: &str) -> i64 {
     settings.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(i64::MAX)
 }
@@ -84,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn old_timestamp_limit_stands_in_for_those_that_are_not_set() {
+    fn old_timestamp_limit_is_the_fallback_for_unset_limits() {
         let mut effective = settings(&[(OLD_TIMESTAMP_LIMIT, "7"), (AFTER, "5")]);
         add_implied_limits(&mut effective, &settings(&[]));
         assert_eq!(TIMESTAMP_LIMITS.map(|key| limit(&effective, key)), [5, 7]);

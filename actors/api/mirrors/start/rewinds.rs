@@ -26,7 +26,7 @@ enum PredictionError {
     #[error("the offsets were not read in time")]
     TimedOut,
     #[error(transparent)]
-    Offsets(Box<dyn std::error::Error + Send + Sync>),
+    Offsets(crate::mirrors::error::Error),
 }
 
 /// Adds the groups to `results`, which must have their truncations already. If the offsets cannot
@@ -80,5 +80,5 @@ async fn predict(
     let shared = Arc::clone(handle.shared());
     rewinds::predict(&SyncContext { host, shared, client }, start)
         .await
-        .map_err(|error| PredictionError::Offsets(error.into()))
+        .map_err(PredictionError::Offsets)
 }

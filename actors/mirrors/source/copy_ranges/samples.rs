@@ -17,58 +17,63 @@ use crate::partition::mirror::services::SourcePartition;
 /// Time limit for all partitions of one leader.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Requests in flight. Each has one partition, since only the first gets a large batch whole.
+/// The maximum number of fetches in flight. Each names one partition, because a broker exceeds the
+/// size limit for a large batch only in the first partition of a fetch.
 const REQUESTS_MAX: usize = 16;
 
 /// What the first batches of a range show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sample {
-    /// This many bytes hold this many offsets.
+    /// The total size of the batches, and the number of offsets that they span.
     Batches { bytes: i64, offsets: i64 },
     /// The record at this offset has format v0 or v1, which cannot be copied.
     OldFormat { offset: i64 },
 }
 
-/// Samples the ranges that are not empty, as far as the source responds in time.
+/// Adds a sample to each range that is not empty, until the deadline has passed. `ranges` is in
+/// the order of `partitions`.
 pub(super) async fn add(
     client: &Client,
     leader: i32,
-    led: &[SourcePartition],
+    partitions: &[SourcePartition],
     ranges: &mut [CopyRange],
 ) {
     let until = Instant::now() + DEADLINE;
-    let filled = led.iter().zip(ranges).filter(|(_, range)| range.start < range.end);
-    let mut filled = Vec::from_iter(filled);
-    for round in filled.chunks_mut(REQUESTS_MAX) {
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+    let non_empty = partitions.iter().zip(ranges).filter(|(_, range)| range.start < range.end);
+    let mut non_empty = Vec::from_iter(non_empty);
+    for round in non_empty.chunks_mut(REQUESTS_MAX) {
+        let time_left = until.saturating_duration_since(Instant::now());
+        if time_left.is_zero() {
             return;
         }
         let mut reads = Vec::new();
         for (partition, range) in round.iter() {
-            reads.push(source::sample(client, partition, leader, Offset(range.start), left));
+            reads.push(source::sample(client, partition, leader, Offset(range.start), time_left));
         }
         let responses = join_all(reads).await;
         for ((_, range), response) in round.iter_mut().zip(responses) {
-            let records = response.ok().flatten().and_then(|found| found.records);
+            let records = response.ok().flatten().and_then(|data| data.records);
             range.sample = records.and_then(measure);
         }
     }
 }
 
+/// Measures the complete batches at the start of `records`.
 fn measure(records: Bytes) -> Option<Sample> {
-    let (mut first, mut sample, mut bytes) = (None, None, 0);
-    for found in batch::split(records) {
-        let header = match found {
-            Ok(found) => found.header,
+    let mut first_offset = None;
+    let mut sample = None;
+    let mut bytes = 0;
+    for parsed in batch::split(records) {
+        let header = match parsed {
+            Ok(parsed) => parsed.header,
             Err(batch::Error::OldMagic { base_offset, .. }) => {
                 return Some(Sample::OldFormat { offset: base_offset.0 });
             }
             Err(_) => break,
         };
         bytes += i64::try_from(header.size_in_bytes()).ok()?;
-        let first = *first.get_or_insert(header.base_offset.0);
-        let offsets = header.next_offset().0.checked_sub(first)?;
+        let first_offset = *first_offset.get_or_insert(header.base_offset.0);
+        let offsets = header.next_offset().0.checked_sub(first_offset)?;
         sample = Some(Sample::Batches { bytes, offsets });
     }
     sample

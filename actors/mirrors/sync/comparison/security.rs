@@ -1,5 +1,5 @@
-//! Whether the source's applications could log in here, with the same rights and limits. The
-//! mirror's own user is no application, and is left out.
+//! Checks whether the source's applications could log in to this cluster, with the same rights and
+//! quotas. The mirror's own user is not an application, so it is left out.
 
 use std::collections::BTreeSet;
 
@@ -18,34 +18,44 @@ use raft::{MetadataImage, ResourceKind};
 
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::host::Host;
+use crate::mirrors::error::Error;
 use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect, quotas};
 
 const MISSING_USERS: &str = "SCRAM users of the source cannot log in here";
 
-/// The mechanism and the user of a login.
-fn login(sasl: &SaslConfig) -> (&'static str, Option<&str>) {
+fn mechanism_name(sasl: &SaslConfig) -> &'static str {
     match sasl {
-        SaslConfig::Plain(it) => ("PLAIN", Some(&it.username)),
-        SaslConfig::ScramSha256(it) => (ScramMechanism::Sha256.name(), Some(&it.username)),
-        SaslConfig::ScramSha512(it) => (ScramMechanism::Sha512.name(), Some(&it.username)),
-        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => ("OAUTHBEARER", None),
+        SaslConfig::Plain(_) => "PLAIN",
+        SaslConfig::ScramSha256(_) => ScramMechanism::Sha256.name(),
+        SaslConfig::ScramSha512(_) => ScramMechanism::Sha512.name(),
+        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => "OAUTHBEARER",
     }
 }
 
-/// Whether this broker accepts clients that connect as the mirror does to its source. That is all
-/// we know of how applications connect, and it needs no response of the source.
+fn username(sasl: &SaslConfig) -> Option<&str> {
+    match sasl {
+        SaslConfig::Plain(login)
+        | SaslConfig::ScramSha256(login)
+        | SaslConfig::ScramSha512(login) => Some(&login.username),
+        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => None,
+    }
+}
+
+/// Checks whether this broker offers the protocol and the SASL mechanism that the mirror uses at
+/// its source. That is our only clue to how applications connect. The source is not contacted.
 pub fn local_findings(host: &Host, image: &MetadataImage, mirror: &str) -> Vec<Finding> {
     let protocol = config::source_protocol(image.configs.settings(ResourceKind::Mirror, mirror));
     let sasl = image.mirror_config(mirror).ok().and_then(|config| config.security.sasl);
-    let mechanism = sasl.as_ref().map(|sasl| login(sasl).0);
+    let mechanism = sasl.as_ref().map(mechanism_name);
     let is_offered = host.config.listeners.iter().any(|listener| {
         let enabled = host.config.sasl.get(&listener.name).into_iter();
-        let mut enabled = enabled.flat_map(|it| &it.mechanisms);
+        let mut enabled = enabled.flat_map(|sasl| &sasl.mechanisms);
         listener.kind == ListenerKind::Broker
             && listener.protocol == protocol
-            && mechanism.is_none_or(|name| enabled.any(|it| it.name == name))
+            && mechanism.is_none_or(|name| enabled.any(|offered| offered.name == name))
     });
-    let (protocol, of) = (protocol.name(), Subject::Logins);
+    let protocol = protocol.name();
+    let subject = Subject::Logins;
     let mut findings = Vec::new();
     if patterns(image, mirror, CHECK_EXCLUDE).matches(protocol) {
         return findings;
@@ -53,14 +63,14 @@ pub fn local_findings(host: &Host, image: &MetadataImage, mirror: &str) -> Vec<F
     if !is_offered {
         let with = mechanism.map(|name| format!(" with {name}")).unwrap_or_default();
         let text = format!("the source uses {protocol}{with}, but no listener here does");
-        findings.push(of.finding(Blocker, text).advise(format!(
+        findings.push(subject.finding(Blocker, text).advise(format!(
             "Add one or, if applications connect differently, add {protocol} to {CHECK_EXCLUDE}."
         )));
-    } else if let Some(name) = mechanism.filter(|it| ScramMechanism::from_name(it).is_none()) {
+    } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");
-        findings.push(of.finding(Unknown, text).advise("Try the applications' logins here."));
+        findings.push(subject.finding(Unknown, text).advise("Try the applications' logins here."));
     } else if mechanism.is_some() && image.scram.records().next().is_none() {
-        findings.push(of.finding(Blocker, "this cluster has no SCRAM users"));
+        findings.push(subject.finding(Blocker, "this cluster has no SCRAM users"));
     }
     findings
 }
@@ -68,19 +78,22 @@ pub fn local_findings(host: &Host, image: &MetadataImage, mirror: &str) -> Vec<F
 fn can_log_in(host: &Host, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> bool {
     let mut enabled = host.config.sasl.values().flat_map(|listener| &listener.mechanisms);
     image.scram.get(user, mechanism).is_some()
-        && enabled.any(|it| matches!(it.check, LoginCheck::Scram(its) if its == mechanism))
+        && enabled
+            .any(|offered| matches!(offered.check, LoginCheck::Scram(scram) if scram == mechanism))
 }
 
-/// Takes the users that have been created since out of an earlier comparison.
+/// Updates the findings of an earlier comparison: removes the users that have since been created.
 pub fn remove_created_users(host: &Host, image: &MetadataImage, findings: &mut Vec<Finding>) {
+    // The names have the form "alice (SCRAM-SHA-256)".
     let is_created = |name: &str| {
         let (user, mechanism) = name.strip_suffix(')')?.rsplit_once(" (")?;
         Some(can_log_in(host, image, user, ScramMechanism::from_name(mechanism)?))
     };
-    for finding in findings.iter_mut().filter(|it| it.text == MISSING_USERS) {
-        finding.count -= finding.names.extract_if(.., |it| is_created(it) == Some(true)).count();
+    for finding in findings.iter_mut().filter(|finding| finding.text == MISSING_USERS) {
+        finding.count -=
+            finding.names.extract_if(.., |name| is_created(name) == Some(true)).count();
     }
-    findings.retain(|it| it.text != MISSING_USERS || it.count > 0);
+    findings.retain(|finding| finding.text != MISSING_USERS || finding.count > 0);
 }
 
 /// The topics on which none of the ACLs allows anything.
@@ -88,19 +101,20 @@ fn without_permission<'a>(
     topics: &BTreeSet<&'a str>,
     acls: impl Iterator<Item = &'a Acl>,
 ) -> Vec<String> {
-    let mut left = topics.clone();
+    let mut remaining = topics.clone();
     for acl in acls.filter(|acl| acl.permission == Permission::Allow) {
-        while let Some(topic) = first_match(acl, &left) {
-            left.remove(topic);
+        while let Some(topic) = first_match(acl, &remaining) {
+            remaining.remove(topic);
         }
     }
-    left.into_iter().map(str::to_owned).collect()
+    remaining.into_iter().map(str::to_owned).collect()
 }
 
 impl Comparer<'_> {
-    fn counts(&self, user: &str) -> bool {
-        let own = self.config.security.sasl.as_ref().and_then(|sasl| login(sasl).1);
-        own != Some(user) && !self.ignored.matches(user)
+    /// Whether a name takes part in the check: it is neither the mirror's user nor excluded.
+    fn is_checked(&self, user: &str) -> bool {
+        let mirror_user = self.config.security.sasl.as_ref().and_then(username);
+        mirror_user != Some(user) && !self.ignored.matches(user)
     }
 
     pub(super) async fn users(&self) -> Findings {
@@ -110,15 +124,15 @@ impl Comparer<'_> {
             expect(self.context.client.call_any(all, SOURCE_DEADLINE).await)?;
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {}
-            ErrorCode::ClusterAuthorizationFailed => return Err(acls::NEEDS_DESCRIBE.to_owned()),
-            other => return Err(format!("the source does not list its users: {other}")),
+            ErrorCode::ClusterAuthorizationFailed => return Err(Error::ClusterDenied),
+            code => return Err(Error::ListRefused { items: "users", code }),
         }
         let mut missing = Vec::new();
-        for theirs in response.results.iter().filter(|it| self.counts(&it.user)) {
-            let ids = theirs.credential_infos.iter().map(|it| it.mechanism);
+        for result in response.results.iter().filter(|result| self.is_checked(&result.user)) {
+            let ids = result.credential_infos.iter().map(|credential| credential.mechanism);
             for mechanism in BTreeSet::from_iter(ids.filter_map(ScramMechanism::from_id)) {
-                if !can_log_in(&self.context.host, self.image, &theirs.user, mechanism) {
-                    missing.push(format!("{} ({})", theirs.user, mechanism.name()));
+                if !can_log_in(&self.context.host, self.image, &result.user, mechanism) {
+                    missing.push(format!("{} ({})", result.user, mechanism.name()));
                 }
             }
         }
@@ -131,32 +145,38 @@ impl Comparer<'_> {
     }
 
     pub(super) async fn acls(&self) -> Findings {
-        let (of, authorizer) = (Subject::Acls, self.context.host.config.authorizer.as_ref());
-        let theirs = match acls::describe(self.context).await {
-            Err(error) if error == acls::NO_AUTHORIZER => {
-                let is_closed = authorizer.is_some_and(|it| !it.allow_everyone_if_no_acl_found)
+        let subject = Subject::Acls;
+        let authorizer = self.context.host.config.authorizer.as_ref();
+        let described = match acls::describe(self.context).await {
+            Err(error @ Error::NoSourceAuthorizer) => {
+                let denies_everyone = authorizer
+                    .is_some_and(|authorizer| !authorizer.allow_everyone_if_no_acl_found)
                     && self.image.acls.iter().next().is_none();
                 let text = "the source allows everything, but here applications need ACLs";
-                let severity = if is_closed { Blocker } else { Warning };
-                return Ok(or_ok(of, [authorizer.map(|_| of.finding(severity, text))], &error));
+                let severity = if denies_everyone { Blocker } else { Warning };
+                let fault = authorizer.map(|_| subject.finding(severity, text));
+                return Ok(or_ok(subject, [fault], &error.to_string()));
             }
             response => response?,
         };
         let Some(authorizer) = authorizer else {
             let text = "the source enforces ACLs, but here everyone may do everything";
-            return Ok(vec![of.finding(Warning, text).advise("Set authorizer.class.name.")]);
+            return Ok(vec![subject.finding(Warning, text).advise("Set authorizer.class.name.")]);
         };
-        let all = AclRules::parse(&["*".to_owned()]).map_err(|error| error.to_string())?;
-        let (theirs, _, invalid) = acls::select(theirs, &all)?;
+        let all = AclRules::parse(&["*".to_owned()])?;
+        let acls::Selection { selected, invalid, .. } = acls::select(described, &all)?;
         let topics = self.image.mirror_topics(self.context.mirror());
-        let topics = BTreeSet::from_iter(topics.map(|topic| topic.name.as_str()));
-        let mut missing = Vec::from_iter(theirs.iter().filter_map(|it| Acl::try_from(it).ok()));
-        let mut closed = without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
-        closed
-            .retain(|it| !authorizer.allow_everyone_if_no_acl_found && !self.ignored.matches(it));
+        let topics: BTreeSet<_> = topics.map(|topic| topic.name.as_str()).collect();
+        let mut missing: Vec<_> =
+            selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
+        let mut inaccessible =
+            without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
+        inaccessible.retain(|topic| {
+            !authorizer.allow_everyone_if_no_acl_found && !self.ignored.matches(topic)
+        });
         missing.retain(|acl| {
             !self.image.acls.contains(acl)
-                && self.counts(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
+                && self.is_checked(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
                 && !authorizer.super_users.contains(&acl.principal)
                 && acl.operation != Operation::ClusterAction
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
@@ -168,27 +188,31 @@ impl Comparer<'_> {
                     acl.principal, acl.operation, acl.resource_type, acl.name
                 )
             });
-            of.finding(severity, text).advise("Copy them with mirror.acl.include.").about(names)
+            subject
+                .finding(severity, text)
+                .advise("Copy them with mirror.acl.include.")
+                .about(names)
         };
         let faults = [
             fault(Permission::Allow, Blocker, "ACLs that allow access are missing here"),
             fault(Permission::Deny, Warning, "ACLs that deny access are missing here"),
-            of.finding(Warning, "topics have no ACL, so only super users can use them here")
+            subject
+                .finding(Warning, "topics have no ACL, so only super users can use them here")
                 .advise("Compare super.users and allow.everyone.if.no.acl.found with the source.")
-                .about(closed),
+                .about(inaccessible),
             (invalid > 0)
-                .then(|| of.finding(Warning, "some of the source's ACLs are invalid here")),
+                .then(|| subject.finding(Warning, "some of the source's ACLs are invalid here")),
         ];
-        Ok(or_ok(of, faults, "none is missing"))
+        Ok(or_ok(subject, faults, "none is missing"))
     }
 
     pub(super) async fn quotas(&self) -> Findings {
-        let mut theirs = quotas::describe(self.context).await?;
-        theirs.retain(|quota| {
-            quota.entity.iter().all(|part| self.counts(quotas::name(part)))
+        let mut missing = quotas::describe(self.context).await?;
+        missing.retain(|quota| {
+            quota.entity.iter().all(|part| self.is_checked(quotas::name(part)))
                 && !self.image.quotas.contains(quota)
         });
-        let names = theirs.iter().map(|quota| {
+        let names = missing.iter().map(|quota| {
             let parts = quota.entity.iter();
             let parts = parts.map(|part| format!("{} {}", part.entity_type, quotas::name(part)));
             format!("{} of {}", quota.key, Vec::from_iter(parts).join(" with "))
@@ -200,19 +224,23 @@ impl Comparer<'_> {
     }
 
     pub(super) async fn transactions(&self) -> Findings {
-        let (client, mut ids) = (&self.context.client, Vec::new());
+        let client = &self.context.client;
+        let mut ids = Vec::new();
         let list =
             |broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_DEADLINE);
-        for response in join_all(Vec::from_iter(client.view().brokers.into_keys().map(list))).await
-        {
+        let requests: Vec<_> = client.view().brokers.into_keys().map(list).collect();
+        for response in join_all(requests).await {
             let response: ListTransactionsResponse = expect(response)?;
             if response.error_code != 0 {
-                return Err(ErrorCode::from_code(response.error_code).to_string());
+                let code = ErrorCode::from_code(response.error_code);
+                return Err(Error::TransactionsNotListed(code));
             }
-            ids.extend(response.transaction_states.into_iter().map(|it| it.transactional_id));
+            ids.extend(
+                response.transaction_states.into_iter().map(|state| state.transactional_id),
+            );
         }
         if ids.is_empty() && self.are_transactions_hidden().await? {
-            return Err("the mirror's user needs DESCRIBE on transactional ids".to_owned());
+            return Err(Error::TransactionsHidden);
         }
         ids.retain(|id| !self.ignored.matches(id));
         let fault = Subject::Transactions
@@ -221,13 +249,13 @@ impl Comparer<'_> {
         Ok(or_ok(Subject::Transactions, [fault.about(ids)], "no transactional id is missing"))
     }
 
-    /// The list silently leaves out what the user may not see, but a description is refused, even
-    /// that of an id that does not exist.
-    async fn are_transactions_hidden(&self) -> Result<bool, String> {
+    /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits
+    /// such ids, but DescribeTransactions returns an error, even for an id that does not exist.
+    async fn are_transactions_hidden(&self) -> Result<bool, Error> {
         let probe = DescribeTransactionsRequest { transactional_ids: vec!["heliograph".into()] };
         let response: DescribeTransactionsResponse =
             expect(self.context.client.call_any(probe, SOURCE_DEADLINE).await)?;
         let refused = ErrorCode::TransactionalIdAuthorizationFailed.code();
-        Ok(response.transaction_states.iter().any(|it| it.error_code == refused))
+        Ok(response.transaction_states.iter().any(|state| state.error_code == refused))
     }
 }
