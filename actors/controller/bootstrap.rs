@@ -73,7 +73,9 @@ async fn finds_cluster(host: &Host) -> bool {
     loop {
         let states = survey_bootstrap_servers(host).await;
         if states.iter().any(|(_, state)| {
-            state.as_ref().is_ok_and(|it| !it.instance_id.is_nil() || !it.voters.is_empty())
+            state
+                .as_ref()
+                .is_ok_and(|state| !state.instance_id.is_nil() || !state.voters.is_empty())
         }) {
             return true;
         }

@@ -87,8 +87,8 @@ impl IncomingRequest {
 
     /// Whose account pays for it.
     pub(super) fn owner(&self) -> Owner {
-        let principal = self.envelope().and_then(|it| it.principal.as_deref());
-        principal.map_or(Owner::Process, |it| Owner::Principal(it.into()))
+        let principal = self.envelope().and_then(|envelope| envelope.principal.as_deref());
+        principal.map_or(Owner::Process, |name| Owner::Principal(name.into()))
     }
 
     /// How many new topic ids it may need: one for each of its topics, and one for an internal
@@ -285,7 +285,8 @@ fn register(
         // The response only has room for a code.
         tracing::warn!(%error, "a registration was refused");
     })?;
-    let partitions = registered.records.iter().filter(|it| leaves_no_eligible(image, it)).count();
+    let partitions =
+        registered.records.iter().filter(|record| leaves_no_eligible(image, record)).count();
     if partitions > 0 {
         tracing::warn!(
             broker = request.broker_id,
@@ -304,7 +305,7 @@ fn leaves_no_eligible(image: &MetadataImage, record: &MetadataRecord) -> bool {
     let at = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
     let isr = change.isr.as_ref().or(image.topics.partition(at).map(|known| &known.isr));
     isr.is_some_and(Vec::is_empty)
-        && change.eligibility.as_ref().is_some_and(|it| it.elr.is_empty())
+        && change.eligibility.as_ref().is_some_and(|eligibility| eligibility.elr.is_empty())
 }
 
 /// Converts a decision or a refusal to a response.

@@ -307,9 +307,8 @@ impl ControllerLeaderState {
         let (threads, myself) = (Arc::clone(&self.pattern_threads), self.myself.clone());
         let image = self.working.image().clone();
         tokio::spawn(async move {
-            let mut is_done = false;
-            while !is_done && !reply.is_closed() {
-                (work, is_done) = work.prepare(&threads, image.clone(), inputs.clone()).await?;
+            while !work.is_prepared && !reply.is_closed() {
+                work = work.prepare(&threads, image.clone(), inputs.clone()).await?;
             }
             myself.cast(ControllerLeaderMsg::Prepared { work, reply }).ok()
         });

@@ -21,7 +21,7 @@ macro_rules! decidable {
         impl<'a> Decidable<'a> {
             pub(super) fn of(request: &'a Request) -> Option<Self> {
                 match request {
-                    $(Request::$api(it) => Some(Self::$api(it)),)*
+                    $(Request::$api(request) => Some(Self::$api(request)),)*
                     _ => None,
                 }
             }

@@ -132,7 +132,10 @@ async fn own_cluster_remains(host: &Host) -> bool {
         return true;
     }
     let (states, me) = (survey(host).await, host.node_id().0);
-    states.values().flatten().any(|it| it.node_id != me && it.instance_id == host.instance_id())
+    states
+        .values()
+        .flatten()
+        .any(|state| state.node_id != me && state.instance_id == host.instance_id())
 }
 
 /// Uses the address at which a voter has responded, if it does not at the one that is known for

@@ -1,4 +1,4 @@
-//! Remembers when topics that clients could write to became mirror topics, as this node saw it.
+//! Remembers when this node saw a writable topic being demoted to a mirror topic.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,24 @@ use parking_lot::RwLock;
 use protocol::ids::{TimestampMs, TopicId};
 use raft::{MetadataDelta, MetadataImage, MirrorDesired};
 
-/// The times of those starts on the monotonic clock, until the topics are stopped or deleted.
+/// The demotions of topics. An entry stays until its topic is stopped or deleted.
 #[derive(Debug, Default)]
-pub struct Demotions(RwLock<BTreeMap<TopicId, TimestampMs>>);
+pub struct Demotions {
+    /// When each topic was demoted, on the monotonic clock.
+    times: RwLock<BTreeMap<TopicId, TimestampMs>>,
+}
 
 impl Demotions {
-    /// When a start last made one of the topics read-only.
+    /// The time of the most recent demotion among `topics`.
     pub fn latest_of(&self, topics: impl IntoIterator<Item = TopicId>) -> Option<TimestampMs> {
-        let all = Some(self.0.read()).filter(|all| !all.is_empty())?;
-        topics.into_iter().filter_map(|topic| all.get(&topic).copied()).max()
+        let times = self.times.read();
+        if times.is_empty() {
+            return None;
+        }
+        topics.into_iter().filter_map(|topic| times.get(&topic).copied()).max()
     }
 
+    /// Applies a change of the metadata image.
     pub(super) fn update(
         &self,
         before: &MetadataImage,
@@ -26,9 +33,9 @@ impl Demotions {
     ) {
         for id in delta.topics.iter().chain(delta.removed_topics.keys()) {
             if is_mirrored(after, *id) != Some(true) {
-                self.0.write().remove(id);
+                self.times.write().remove(id);
             } else if is_mirrored(before, *id) == Some(false) {
-                self.0.write().insert(*id, now);
+                self.times.write().insert(*id, now);
             }
         }
     }
@@ -37,5 +44,5 @@ impl Demotions {
 /// Whether a topic is in a mirror and no stop was requested; `None` if it does not exist.
 pub fn is_mirrored(image: &MetadataImage, topic: TopicId) -> Option<bool> {
     let membership = image.topics.by_id(topic)?.mirror.as_ref();
-    Some(membership.is_some_and(|it| it.desired != MirrorDesired::Stopped))
+    Some(membership.is_some_and(|membership| membership.desired != MirrorDesired::Stopped))
 }

@@ -413,7 +413,7 @@ impl NodeDirectory {
             let mut stored = self.stored.lock();
             let known = if stored.voters.is_empty() { founders } else { stored.voters.as_slice() };
             let is_known =
-                known.len() == voters.len() && known.iter().all(|it| voters.contains(it));
+                known.len() == voters.len() && known.iter().all(|voter| voters.contains(voter));
             if is_known || stored.instance_id.is_none() {
                 return;
             }

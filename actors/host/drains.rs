@@ -1,5 +1,5 @@
-//! The topics that an operator is draining. The tool renews a short lease on every broker, so a
-//! tool that is killed leaves nothing behind, and nothing has to be stored.
+//! Tracks the topics that an operator is draining. The tool keeps renewing a short lease on every
+//! broker. If the tool is killed, the lease expires, so nothing has to be stored or cleaned up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use raft::{MetadataImage, MirrorName};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// Upper limit for the duration in a request.
+/// The longest lease that a request can get.
 const LEASE_MAX: Duration = Duration::from_secs(30);
 
 /// The leases of drains on this broker.
@@ -24,8 +24,9 @@ pub struct Drains {
 #[derive(Debug)]
 struct DrainLease {
     until: Instant,
-    /// The mirror whose bootstrap port refuses connections meanwhile.
+    /// The mirror whose bootstrap port refuses connections during the drain.
     closed_port: Option<MirrorName>,
+    /// Whether writes wait for the topic's stop, instead of being forwarded.
     holds_writes: bool,
 }
 
@@ -48,15 +49,16 @@ impl Drains {
         leases.get(&topic).is_some_and(|lease| lease.holds_writes && lease.until > Instant::now())
     }
 
-    /// Replaces the leases of topics, each with the mirror whose port it closes. A duration of
-    /// zero ends them.
+    /// Grants or renews the leases of topics. Each topic comes with the mirror whose bootstrap
+    /// port is to be closed, if any. A duration of zero releases the leases.
     pub(crate) fn lease(
         &self,
         topics: impl IntoIterator<Item = (TopicId, Option<MirrorName>)>,
         duration: Duration,
         holds_writes: bool,
     ) {
-        let (mut leases, now) = (self.leases.lock(), Instant::now());
+        let mut leases = self.leases.lock();
+        let now = Instant::now();
         let until = now + duration.min(LEASE_MAX);
         for (topic, closed_port) in topics {
             leases.insert(topic, DrainLease { until, closed_port, holds_writes });
@@ -72,17 +74,21 @@ impl Drains {
         mirror: &str,
     ) -> Option<BootstrapTarget> {
         image.bootstrap_port(mirror)?;
-        Some(match (image.mirrors.port_leads_here(mirror), self.closed_until(mirror)) {
-            (true, _) => BootstrapTarget::Here,
-            (false, Some(_)) => BootstrapTarget::Nowhere,
-            (false, None) => BootstrapTarget::Source,
-        })
+        if image.mirrors.port_leads_here(mirror) {
+            Some(BootstrapTarget::Here)
+        } else if self.closed_until(mirror).is_some() {
+            Some(BootstrapTarget::Nowhere)
+        } else {
+            Some(BootstrapTarget::Source)
+        }
     }
 
-    /// Waits for a condition that depends on whether drains close a mirror's port.
+    /// Waits until `condition` holds. It is checked whenever a lease changes, and when the leases
+    /// that close the mirror's bootstrap port expire.
     pub(crate) async fn wait_for(&self, mirror: &str, condition: impl Fn() -> bool) {
         loop {
-            let (changed, expiry) = (self.changed.notified(), self.closed_until(mirror));
+            let changed = self.changed.notified();
+            let expiry = self.closed_until(mirror);
             if condition() {
                 return;
             }
@@ -96,7 +102,7 @@ impl Drains {
 
     fn closed_until(&self, mirror: &str) -> Option<Instant> {
         let leases = self.leases.lock();
-        let closing = leases.values().filter(|it| it.closed_port.as_deref() == Some(mirror));
+        let closing = leases.values().filter(|lease| lease.closed_port.as_deref() == Some(mirror));
         closing.map(|lease| lease.until).max().filter(|until| *until > Instant::now())
     }
 }
@@ -109,13 +115,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leases_end_separately_when_released_or_not_renewed() {
-        let (drains, began) = (Drains::default(), Instant::now());
-        let topics @ [a, b, c] = [1, 2, 3].map(|id| TopicId(Uuid::from_u128(id)));
+        let drains = Drains::default();
+        let began = Instant::now();
+        let topics @ [released, short, long] = [1, 2, 3].map(|id| TopicId(Uuid::from_u128(id)));
         let draining = || topics.map(|topic| drains.is_draining(topic));
-        let (port, lease) = (|| Some(MirrorName::from("m")), Duration::from_secs(5));
-        drains.lease([(a, port()), (b, port())], lease, false);
-        drains.lease([(c, None)], Duration::MAX, false);
-        drains.lease([(a, port())], Duration::ZERO, false);
+        let port = || Some(MirrorName::from("m"));
+        let lease = Duration::from_secs(5);
+        drains.lease([(released, port()), (short, port())], lease, false);
+        drains.lease([(long, None)], Duration::MAX, false);
+        drains.lease([(released, port())], Duration::ZERO, false);
         assert_eq!((draining(), drains.closed_until("other")), ([false, true, true], None));
         drains.wait_for("m", || drains.closed_until("m").is_none()).await;
         assert_eq!((draining(), began.elapsed()), ([false, false, true], lease));

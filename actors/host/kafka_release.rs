@@ -8,13 +8,18 @@ use std::sync::LazyLock;
 use protocol::api::ApiKey;
 use raft::{FeatureLevel, MetadataRecord};
 
-/// The cells of each row, by its kind and name.
+/// The rows of `kafka_releases.txt` by their kind and name. Each has one cell for each release.
 type Table = BTreeMap<(&'static str, &'static str), Vec<&'static str>>;
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let lines = include_str!("kafka_releases.txt").lines().filter(|line| !line.starts_with('#'));
-    let rows = lines.map(str::split_whitespace);
-    rows.filter_map(|mut row| Some(((row.next()?, row.next()?), row.collect()))).collect()
+    let parse_row = |line: &'static str| {
+        let mut cells = line.split_whitespace();
+        let kind = cells.next()?;
+        let name = cells.next()?;
+        Some(((kind, name), cells.collect()))
+    };
+    lines.filter_map(parse_row).collect()
 });
 
 /// The features of Kafka whose level changes what the cluster does. Others are only shown.
@@ -29,14 +34,16 @@ const EFFECTIVE_FEATURES: [&str; 5] = [
 /// A release of Apache Kafka, such as 3.9.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KafkaRelease {
+    /// The index of this release's cell in each row of the table.
     column: usize,
 }
 
-/// The text names no release of the table.
+/// The requested release is not in the table.
 #[derive(Debug, thiserror::Error)]
 #[error("the Kafka version must be one of {}", names().join(", "))]
 pub struct UnknownRelease;
 
+/// The names of the releases, from the table's header row.
 fn names() -> &'static [&'static str] {
     &TABLE[&("kind", "name")]
 }
@@ -46,9 +53,15 @@ impl FromStr for KafkaRelease {
 
     /// A patch number, as in 3.9.1, is ignored.
     fn from_str(text: &str) -> Result<KafkaRelease, UnknownRelease> {
-        let patched = text.rsplit_once('.').filter(|(_, patch)| patch.parse::<u8>().is_ok());
-        let is_meant = |name: &&str| *name == text || patched.is_some_and(|it| it.0 == *name);
-        Ok(KafkaRelease { column: names().iter().position(is_meant).ok_or(UnknownRelease)? })
+        let without_patch = text
+            .rsplit_once('.')
+            .filter(|(_, patch)| patch.parse::<u8>().is_ok())
+            .map(|(release, _)| release);
+        let column = names()
+            .iter()
+            .position(|name| *name == text || Some(*name) == without_patch)
+            .ok_or(UnknownRelease)?;
+        Ok(KafkaRelease { column })
     }
 }
 

@@ -36,9 +36,11 @@ pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     };
     let failure = if is_known {
         let link = host.peers.link(node, plane);
-        link.call(ProbeRequest::default().into(), deadline(host)).await.err().map(|it| match it {
-            LinkError::Unreachable { reason } => reason,
-            other => other.to_string(),
+        link.call(ProbeRequest::default().into(), deadline(host)).await.err().map(|error| {
+            match error {
+                LinkError::Unreachable { reason } => reason,
+                other => other.to_string(),
+            }
         })
     } else {
         (node != NodeId::NONE).then(|| "it does not know this node".to_owned())

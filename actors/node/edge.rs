@@ -107,7 +107,7 @@ impl Supervisor for EdgeState {
     async fn handle(&mut self, message: EdgeMsg) -> ActorResult {
         match message {
             EdgeMsg::ImageChanged(delta) => {
-                delta.mirrors.iter().for_each(|it| self.reconcile_port(it))
+                delta.mirrors.iter().for_each(|mirror| self.reconcile_port(mirror))
             }
             EdgeMsg::Child(message) => self.on_child_message(message).await?,
         }

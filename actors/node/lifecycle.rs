@@ -309,7 +309,8 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
 /// The logs that have everything they had when the broker last ran. None is known to after a power
 /// cut, which a clean stop without a registration does not make up for.
 fn complete_replicas(log_dir: &LogDir) -> Vec<CompleteTopic> {
-    let was_clean = log_dir.previous_broker_epoch().is_some_and(|it| it != BrokerEpoch::NONE);
+    let was_clean =
+        log_dir.previous_broker_epoch().is_some_and(|epoch| epoch != BrokerEpoch::NONE);
     let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
     for log in log_dir.found_whole().filter(|_| was_clean || log_dir.was_killed()) {
         topics.entry(log.topic_id.0).or_default().push(log.partition.0);
@@ -337,8 +338,9 @@ async fn heartbeat(
 ) -> Result<BrokerHeartbeatResponse, Error> {
     // Once its own image has the registration, this node has caught up with it.
     let me = host.node_id();
-    let has_registration =
-        |image: &MetadataImage| image.cluster.broker(me).is_some_and(|it| it.epoch == epoch);
+    let has_registration = |image: &MetadataImage| {
+        image.cluster.broker(me).is_some_and(|broker| broker.epoch == epoch)
+    };
     // It usually arrives a moment after the response, and a heartbeat before then would be
     // useless.
     let registered = host.wait_for_image(FENCED_RETRY, has_registration).await;

@@ -430,7 +430,8 @@ pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], deadline: Duration
         brokers.iter().all(|node| {
             let host = &node.host;
             let registered = image.cluster.broker(host.node_id());
-            registered.is_some_and(|it| it.is_active() && it.epoch == host.broker_epoch())
+            registered
+                .is_some_and(|broker| broker.is_active() && broker.epoch == host.broker_epoch())
         })
     };
     let wait = async {

@@ -27,7 +27,7 @@ use crate::node::StopScope;
 use crate::process::chaos::Chaos;
 use crate::process::cluster;
 use crate::runtime::clock::Clock;
-use crate::runtime::login_threads::{self, LoginThreads};
+use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
 use access::Caller;
 pub use api::Refusal;
 
@@ -163,7 +163,9 @@ impl Port {
                 Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
             }
         });
-        if let Some((_, rest)) = Arc::clone(&self.threads).run(address, connection).await {
+        if let Some(LoggedIn { rest, .. }) =
+            Arc::clone(&self.threads).run(address, connection).await
+        {
             rest.await;
         }
     }

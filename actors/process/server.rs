@@ -179,7 +179,8 @@ async fn waiting_for(host: &Host) -> Option<String> {
     if let Some(lost) = voters::lost_metadata(&states) {
         return Some(lost);
     }
-    let is_new = up.clone().any(|it| it.empty) && up.clone().all(|it| it.voters.is_empty());
+    let is_new =
+        up.clone().any(|state| state.empty) && up.clone().all(|state| state.voters.is_empty());
     Some(match voters::missing(host, &states) {
         Some(missing) if is_new => format!("{missing}: a new cluster needs all its controllers"),
         Some(missing) if up.count() * 2 <= states.len() => {

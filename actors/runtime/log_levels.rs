@@ -87,7 +87,7 @@ impl LogLevels {
     pub fn new(directives: &str, apply: impl Fn(&str) + Send + Sync + 'static) -> LogLevels {
         let mut levels = BTreeMap::from([(ROOT.to_owned(), OFF)]);
         let mut other_directives = Vec::new();
-        for directive in directives.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        for directive in directives.split(',').map(str::trim).filter(|text| !text.is_empty()) {
             match parse_directive(directive) {
                 Some((logger, level)) => drop(levels.insert(logger, level)),
                 None => other_directives.push(directive.to_owned()),
@@ -117,7 +117,8 @@ impl LogLevels {
     pub fn describe(&self) -> Vec<(String, &'static str)> {
         let levels = self.levels.lock();
         let effective = |logger: &str| {
-            let lineage = std::iter::successors(Some(logger), |it| Some(it.rsplit_once('.')?.0));
+            let lineage =
+                std::iter::successors(Some(logger), |name| Some(name.rsplit_once('.')?.0));
             lineage.chain([ROOT]).find_map(|name| levels.get(name).copied()).unwrap_or(OFF)
         };
         self.loggers.iter().map(|logger| (logger.clone(), effective(logger))).collect()
@@ -160,8 +161,9 @@ impl LogLevels {
 
 /// Reads `level`, `module=level`, or `module`, which stands for everything that it logs.
 fn parse_directive(directive: &str) -> Option<(String, &'static str)> {
-    let level_of =
-        |text: &str| LEVELS.into_iter().chain([OFF]).find(|it| it.eq_ignore_ascii_case(text));
+    let level_of = |text: &str| {
+        LEVELS.into_iter().chain([OFF]).find(|level| level.eq_ignore_ascii_case(text))
+    };
     if let Some(level) = level_of(directive) {
         return Some((ROOT.to_owned(), level));
     }
@@ -196,7 +198,10 @@ mod tests {
     fn logger_without_a_level_inherits_and_other_directives_are_kept() {
         let (levels, filter) = started("warn,actors=info,net::dial,[span]=debug,sled=off");
         let described = ["root", "storage", "actors.partition.mirror", "net.dial", "sled"];
-        assert_eq!(described.map(|it| level(&levels, it)), ["WARN", "WARN", "INFO", "TRACE", OFF]);
+        assert_eq!(
+            described.map(|logger| level(&levels, logger)),
+            ["WARN", "WARN", "INFO", "TRACE", OFF]
+        );
         let changes = [("actors", None), ("root", Some("DEBUG")), ("net.dial", Some("FATAL"))];
         levels.change(&changes.into(), false).unwrap();
         assert_eq!(level(&levels, "actors.partition.mirror"), "DEBUG");

@@ -25,68 +25,77 @@ const THREADS_MAX: usize = 4;
 const QUEUES: usize = 1 << u8::BITS;
 
 tokio::task_local! {
-    /// Set by [`leave`].
+/// Whether the connection's peer is another node. It is `None` until [`leave`] sets it.
     static IS_NODE: Cell<Option<bool>>;
 }
 
-/// The threads start with the first connection.
+/// The login threads of one port. They are started for its first connection.
 #[derive(Debug, Default)]
 pub(crate) struct LoginThreads {
-    started: Mutex<Option<Started>>,
+    pool: Mutex<Option<ThreadPool>>,
     hasher: RandomState,
 }
 
 #[derive(Debug)]
-struct Started {
+struct ThreadPool {
     runtime: Runtime,
-    /// Each has one permit for each thread.
+    /// The queues in which addresses take turns. Each has as many permits as there are threads.
     queues: Vec<Arc<Semaphore>>,
 }
 
+/// A connection that has left the login threads.
+pub(crate) struct LoggedIn<F> {
+    /// Whether the peer is another node of the cluster.
+    pub(crate) is_node: bool,
+    /// The future that serves the rest of the connection.
+    pub(crate) rest: F,
+}
+
 impl LoginThreads {
-    /// Runs a connection until it calls [`leave`], and returns that call's argument and the rest.
-    /// `None` if it has ended before. Dropping this future drops the connection.
+    /// Runs a connection until it calls [`leave`]. Returns `None` if it closes before that.
+    /// Dropping this future drops the connection.
     pub(crate) async fn run(
         self: Arc<Self>,
         address: IpAddr,
         connection: BoxFuture<'static, ()>,
-    ) -> Option<(bool, impl Future<Output = ()> + Send + 'static)> {
+    ) -> Option<LoggedIn<impl Future<Output = ()> + Send + 'static>> {
         let task = {
-            let mut started = self.started.lock();
-            if started.is_none() {
+            let mut pool = self.pool.lock();
+            if pool.is_none() {
                 let report = |error: &io::Error| tracing::warn!(%error, "cannot start a login");
-                *started = start().inspect_err(report).ok();
+                *pool = start().inspect_err(report).ok();
             }
-            let Started { runtime, queues } = started.as_ref()?;
+            let ThreadPool { runtime, queues } = pool.as_ref()?;
             let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
             let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
             AbortOnDropHandle::new(runtime.spawn(IS_NODE.scope(Cell::new(None), polled)))
         };
-        let (is_node, rest) = task.await.ok()??;
-        Some((is_node, async move {
+        let LoggedIn { is_node, rest } = task.await.ok()??;
+        let rest = async move {
             rest.await;
-            // Timers from before the login still belong to this runtime.
+            // Keep the runtime alive until now: it drives the timers from before the login.
             drop(self);
-        }))
+        };
+        Some(LoggedIn { is_node, rest })
     }
 }
 
 impl Drop for LoginThreads {
     fn drop(&mut self) {
-        if let Some(started) = self.started.get_mut().take() {
-            started.runtime.shutdown_background();
+        if let Some(pool) = self.pool.get_mut().take() {
+            pool.runtime.shutdown_background();
         }
     }
 }
 
 /// Moves the calling connection off the login threads, if it is on them.
 pub(crate) async fn leave(is_node: bool) {
-    if IS_NODE.try_with(|it| it.set(Some(is_node))).is_ok() {
+    if IS_NODE.try_with(|cell| cell.set(Some(is_node))).is_ok() {
         yield_now().await;
     }
 }
 
-fn start() -> io::Result<Started> {
+fn start() -> io::Result<ThreadPool> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (cores / 2).clamp(1, THREADS_MAX);
     let runtime = Builder::new_multi_thread()
@@ -96,16 +105,17 @@ fn start() -> io::Result<Started> {
         .enable_all()
         .build()?;
     let queues = (0..QUEUES).map(|_| Arc::new(Semaphore::new(threads))).collect();
-    Ok(Started { runtime, queues })
+    Ok(ThreadPool { runtime, queues })
 }
 
-/// A connection holds a permit only while it is polled, so a silent one delays no other.
+/// Polls a connection until it leaves or closes. It holds a permit only while it is being polled,
+/// so a silent connection delays no other.
 async fn poll_in_turns(
     queue: Arc<Semaphore>,
     mut connection: BoxFuture<'static, ()>,
-) -> Option<(bool, BoxFuture<'static, ()>)> {
-    let woken = Arc::new(Woken(Notify::new()));
-    let waker = Waker::from(Arc::clone(&woken));
+) -> Option<LoggedIn<BoxFuture<'static, ()>>> {
+    let signal = Arc::new(WakeSignal(Notify::new()));
+    let waker = Waker::from(Arc::clone(&signal));
     loop {
         let turn = queue.acquire().await;
         // Lets the other connections of this address line up behind the permit.
@@ -114,15 +124,16 @@ async fn poll_in_turns(
         drop(turn);
         match (polled, IS_NODE.with(Cell::get)) {
             (Poll::Ready(()), _) => return None,
-            (Poll::Pending, Some(is_node)) => return Some((is_node, connection)),
-            (Poll::Pending, None) => woken.0.notified().await,
+            (Poll::Pending, Some(is_node)) => return Some(LoggedIn { is_node, rest: connection }),
+            (Poll::Pending, None) => signal.0.notified().await,
         }
     }
 }
 
-struct Woken(Notify);
+/// A waker that notifies [`poll_in_turns`], which then queues for a permit again.
+struct WakeSignal(Notify);
 
-impl Wake for Woken {
+impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
@@ -143,11 +154,8 @@ mod tests {
             assert!(!is_on_login_thread());
             timer.await;
         });
-        Arc::<LoginThreads>::default()
-            .run([10, 0, 0, 1].into(), connection)
-            .await
-            .unwrap()
-            .1
-            .await;
+        let threads = Arc::<LoginThreads>::default();
+        let logged_in = threads.run([10, 0, 0, 1].into(), connection).await.unwrap();
+        logged_in.rest.await;
     }
 }

@@ -35,7 +35,9 @@ impl Accepted {
                 || (entry.index >= committed.index && theirs < ours)
         };
         has_two_leaders
-            || self.committed.is_some_and(|committed| entries.any(|it| conflicts(committed, it)))
+            || self
+                .committed
+                .is_some_and(|committed| entries.any(|entry| conflicts(committed, entry)))
     }
 }
 

@@ -57,7 +57,7 @@ impl Server {
     /// Returns once a leader has contradicted what this member accepted.
     pub(crate) async fn diverged(&self) {
         let mut has_diverged = self.has_diverged.subscribe();
-        has_diverged.wait_for(|it| *it).await.expect("the sender is borrowed");
+        has_diverged.wait_for(|diverged| *diverged).await.expect("the sender is borrowed");
     }
 
     /// Whether this call of a leader, or an earlier one, contradicts what this member accepted.

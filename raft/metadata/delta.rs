@@ -168,11 +168,14 @@ impl MetadataDelta {
         };
         // Brokers read a mirror's status when they need it, and never react to it.
         let without_status = |image: &MetadataImage, mirror: &str| {
-            let mut data = image.mirrors.get(mirror).map(|it| (**it).clone()).unwrap_or_default();
+            let mut data =
+                image.mirrors.get(mirror).map(|data| (**data).clone()).unwrap_or_default();
             (data.timeline, data.comparison) = Default::default();
             data
         };
-        delta.mirrors.retain(|it| without_status(before, it) != without_status(after, it));
+        delta
+            .mirrors
+            .retain(|mirror| without_status(before, mirror) != without_status(after, mirror));
         for resource in &delta.configs {
             if resource.kind == ResourceKind::Mirror {
                 delta.mirrors.insert(MirrorName::from(&*resource.name));
@@ -192,8 +195,8 @@ impl MetadataDelta {
     ) {
         // The topic may have been deleted and recreated under its id in between.
         let gone = before.filter(|before| {
-            after.is_none_or(|it| {
-                it.log_incarnation != before.log_incarnation || it.name != before.name
+            after.is_none_or(|after| {
+                after.log_incarnation != before.log_incarnation || after.name != before.name
             })
         });
         if let Some(gone) = gone {

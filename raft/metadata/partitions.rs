@@ -57,7 +57,8 @@ impl MetadataImage {
             (at, ReplicaFault::from_code(report.fault))
         }));
         let changes = latest.into_iter().filter_map(|(at, fault)| {
-            let image = self.topics.partition(at).filter(|it| it.fault_of(broker) != fault)?;
+            let image =
+                self.topics.partition(at).filter(|image| image.fault_of(broker) != fault)?;
             let mut eligibility = image.eligibility.clone();
             eligibility.faults.retain(|(id, _)| *id != broker);
             eligibility.faults.extend(fault.map(|fault| (broker, fault)));

@@ -122,8 +122,8 @@ impl ScramImage {
         &self,
         request: &AlterUserScramCredentialsRequest,
     ) -> Decision<AlterUserScramCredentialsResponse> {
-        let deletions = request.deletions.iter().map(|it| (&it.name, self.deletion(it)));
-        let upsertions = request.upsertions.iter().map(|it| (&it.name, upsertion(it)));
+        let deletions = request.deletions.iter().map(|entry| (&entry.name, self.deletion(entry)));
+        let upsertions = request.upsertions.iter().map(|entry| (&entry.name, upsertion(entry)));
         let mut changes: BTreeMap<&String, Result<ScramRecord, Error>> = BTreeMap::new();
         for (user, change) in deletions.chain(upsertions) {
             let change = match changes.remove(user) {
@@ -134,7 +134,8 @@ impl ScramImage {
         }
         let mut decision = Decision::unchanged(AlterUserScramCredentialsResponse::default());
         for (user, change) in changes {
-            let error = change.map(|it| decision.records.push(MetadataRecord::Scram(it))).err();
+            let error =
+                change.map(|record| decision.records.push(MetadataRecord::Scram(record))).err();
             let (user, (error_code, error_message)) = (user.clone(), outcome(error));
             let result = AlterUserScramCredentialsResult { user, error_code, error_message };
             decision.response.results.push(result);
@@ -203,8 +204,12 @@ mod tests {
     fn describe(image: &MetadataImage, users: &[&str]) -> Vec<(i16, Vec<i32>)> {
         let users = Some(users.iter().map(|name| UserName { name: (*name).to_owned() }).collect());
         let results = image.scram.describe(&DescribeUserScramCredentialsRequest { users }).results;
-        let iterations = |infos: &[CredentialInfo]| infos.iter().map(|it| it.iterations).collect();
-        results.iter().map(|it| (it.error_code, iterations(&it.credential_infos))).collect()
+        let iterations =
+            |infos: &[CredentialInfo]| infos.iter().map(|info| info.iterations).collect();
+        results
+            .iter()
+            .map(|result| (result.error_code, iterations(&result.credential_infos)))
+            .collect()
     }
 
     #[test]

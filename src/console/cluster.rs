@@ -123,7 +123,11 @@ pub async fn describe(console: State<Console>, headers: HeaderMap) -> Json<Clust
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now_ms: now_ms(),
         chaos: chaos_access(chaos, &headers),
-        read_only: chaos.cluster().members().values().any(|it| is_read_only(&it.config, &headers)),
+        read_only: chaos
+            .cluster()
+            .members()
+            .values()
+            .any(|member| is_read_only(&member.config, &headers)),
         controller,
         nodes,
         topics: image.topics.names().filter(|name| !raft::is_internal(name)).count(),
@@ -149,7 +153,8 @@ fn chaos_access(chaos: &Chaos, headers: &HeaderMap) -> ChaosAccess {
 async fn nodes(chaos: &Chaos, image: &MetadataImage) -> Vec<NodeOverview> {
     let (local, members) = (chaos.status().await.nodes, chaos.cluster().members());
     let mut nodes: BTreeMap<i32, NodeOverview> = BTreeMap::new();
-    let newest = chaos.cluster().brokers().into_values().max_by_key(|it| it.host.image_version());
+    let newest =
+        chaos.cluster().brokers().into_values().max_by_key(|broker| broker.host.image_version());
     let listed = || members.values().flat_map(|member| member.config.voters.clone()).collect();
     for voter in newest.map_or_else(listed, |node| node.host.voter_addresses()) {
         nodes.entry(voter.node_id).or_default().voter = true;

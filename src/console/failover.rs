@@ -106,10 +106,11 @@ pub async fn describe(
 
 fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
     let describe = |listener: &ListenerConfig| {
-        let advertised = survey.image.cluster.brokers.values().flat_map(|it| &it.listeners);
+        let advertised =
+            survey.image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
         let servers = advertised
-            .filter(|at| at.name == listener.name)
-            .map(|at| HostPort::new(&at.host, at.port).to_string());
+            .filter(|endpoint| endpoint.name == listener.name)
+            .map(|endpoint| HostPort::new(&endpoint.host, endpoint.port).to_string());
         ClientListener {
             name: listener.name.clone(),
             protocol: listener.protocol.name(),
@@ -117,11 +118,11 @@ fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
         }
     };
     let config = &survey.broker.host.config;
-    let mut listeners =
-        Vec::from_iter(config.listeners.iter().filter(|it| it.kind == ListenerKind::Broker));
+    let mut listeners: Vec<_> =
+        config.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker).collect();
     // Clients share the brokers' own listener only if there is no other.
     if listeners.len() > 1 {
-        listeners.retain(|it| config.inter_broker_listener.as_ref() != Some(&it.name));
+        listeners.retain(|listener| config.inter_broker_listener.as_ref() != Some(&listener.name));
     }
     listeners.into_iter().map(describe).collect()
 }
@@ -136,14 +137,14 @@ impl From<&Report> for LossReport {
             missing: missing.into(),
         });
         let rows = || report.losses.iter().map(|loss| &loss.row);
-        // -1 is unknown. Below that, a topic had no groups.
-        let copies = rows().map(|row| row.offsets_copied_ms).filter(|time| *time >= -1);
+        // A time of -1 means unknown. A lower one marks a topic without groups, which is skipped.
+        let copy_times = rows().map(|row| row.offsets_copied_ms).filter(|time| *time >= -1);
         LossReport {
             total: topics.len(),
             topics: listed.collect(),
             missing: topics.iter().map(|(_, missing, _)| *missing).sum::<Count>().into(),
-            source_heard_ms: rows().map(|row| row.source_heard_ms).min().filter(|it| *it >= 0),
-            offsets_copied_ms: copies.min().filter(|it| *it >= 0),
+            source_heard_ms: rows().map(|row| row.source_heard_ms).min().filter(|time| *time >= 0),
+            offsets_copied_ms: copy_times.min().filter(|time| *time >= 0),
             details: abridged(wording::report::details(report)),
         }
     }

@@ -313,8 +313,10 @@ fn summary(
         last_error: sync.last_error.clone(),
     });
     // From the metadata, which is there even if the description is not.
-    let topics: BTreeMap<_, _> =
-        image.mirror_topics(&listed.mirror).map(|it| (it.id, it.partitions.len())).collect();
+    let topics: BTreeMap<_, _> = image
+        .mirror_topics(&listed.mirror)
+        .map(|topic| (topic.id, topic.partitions.len()))
+        .collect();
     ListedMirror {
         source: listed.source_bootstrap,
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),

@@ -1,5 +1,5 @@
-//! The state of a mirror and the findings of `kafka-mirrors --check`, in the form of this API. The
-//! brokers compute both.
+//! Converts a mirror's state and the findings of `kafka-mirrors --check` to the JSON of the HTTP
+//! API. The brokers compute both.
 
 use std::time::Duration;
 
@@ -75,14 +75,16 @@ pub async fn latest_check(
 ) -> Reply<MirrorCheck> {
     let (survey, admin) = Survey::of_mirrors(&console).await?;
     check_mirror_exists(&survey.image, &name)?;
-    let kept = survey.require("the check", Box::pin(admin.check(&name, Duration::ZERO))).await?;
-    Ok(Json(kept.into()))
+    let readiness =
+        survey.require("the check", Box::pin(admin.check(&name, Duration::ZERO))).await?;
+    Ok(Json(readiness.into()))
 }
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
         let recovery_point = wording::check::recovery_point(&protection);
-        let zero_recovery_point = protection.forwarding.as_ref().map(|it| it.zero_recovery_point);
+        let zero_recovery_point =
+            protection.forwarding.as_ref().map(|forwarding| forwarding.zero_recovery_point);
         let Protection { state, cause, reason, since_ms, behind_ms, .. } = protection;
         MirrorProtection {
             state,

@@ -165,7 +165,7 @@ pub async fn list(
         partitions_read += usize::from(read.is_some());
         records.extend(read.unwrap_or_default());
         if partitions.len() > 1 {
-            records.sort_by_key(|it| (it.timestamp_ms, it.offset, it.partition));
+            records.sort_by_key(|record| (record.timestamp_ms, record.offset, record.partition));
             if order == Order::NewestFirst {
                 records.reverse();
             }
@@ -282,7 +282,7 @@ fn add_records(
 
 /// About how much work a record is to decode.
 fn size(record: &Record) -> usize {
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |it| it.len()) + 1;
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |bytes| bytes.len()) + 1;
     let headers = record.headers.iter().map(|header| header.key.len() + length(&header.value));
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
@@ -311,7 +311,9 @@ impl Excerpt {
         let text = text.map(|text| &text[..text.floor_char_boundary(bytes_max)]);
         let (text, encoding) = match text.filter(|text| !text.contains(is_binary)) {
             Some(text) => (text.to_owned(), "utf-8"),
-            None => (bytes.iter().take(bytes_max).map(|it| format!("{it:02x}")).collect(), "hex"),
+            None => {
+                (bytes.iter().take(bytes_max).map(|byte| format!("{byte:02x}")).collect(), "hex")
+            }
         };
         Excerpt { text, encoding, bytes: bytes.len(), truncated: bytes.len() > bytes_max }
     }

@@ -180,7 +180,7 @@ pub fn partitions(topic: &TopicImage) -> impl Iterator<Item = TopicPartition> {
 }
 
 fn mirror(topic: &TopicImage) -> Option<String> {
-    topic.mirror.as_ref().map(|it| it.mirror.to_string())
+    topic.mirror.as_ref().map(|membership| membership.mirror.to_string())
 }
 
 fn settings(survey: &Survey<'_>, topic: &str) -> Vec<TopicSetting> {

@@ -129,7 +129,11 @@ fn outline(tree: &[ActorInfo], limit: usize) -> Vec<&ActorInfo> {
     }
     let (mut paths, mut listed) = (BTreeSet::new(), Vec::new());
     for (index, actor) in tree.iter().enumerate() {
-        if actor.parent.as_ref().is_none_or(|it| chosen.contains(&index) && paths.contains(it)) {
+        if actor
+            .parent
+            .as_ref()
+            .is_none_or(|parent| chosen.contains(&index) && paths.contains(parent))
+        {
             paths.insert(&actor.path);
             listed.push(actor);
         }

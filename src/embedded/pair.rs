@@ -13,7 +13,13 @@ use crate::error::{Error, Result};
 const DEADLINE: Duration = Duration::from_secs(60);
 const ALL_TOPICS: &str = ".*";
 
-/// A `source` cluster, and a `destination` that mirrors all its topics, also later ones; see
+/// When a failover stops the topics.
+enum StopMode {
+    Immediately,
+    AfterDrain,
+}
+
+/// A `source` cluster, and a `destination` that mirrors all its current and future topics; see
 /// [`start_pair`](crate::builder::ClusterBuilder::start_pair). Each wait ends after 60 seconds.
 #[derive(Debug)]
 #[must_use = "the clusters stop when the pair is dropped"]
@@ -60,40 +66,43 @@ impl MirroredPair {
             }
             Ok(Some(wording::wait::failures(&caught_up)))
         })?;
-        let late = || Error::TimedOut(format!("the mirror did not catch up within {DEADLINE:?}"));
-        check(&failures.ok_or_else(late)?)
+        let timed_out =
+            || Error::TimedOut(format!("the mirror did not catch up within {DEADLINE:?}"));
+        ensure_no_failures(&failures.ok_or_else(timed_out)?)
     }
 
     /// Makes the destination's topics writable, even if the source is gone.
     pub fn fail_over(&self) -> Result<()> {
-        self.stop_topics(false)
+        self.stop_topics(StopMode::Immediately)
     }
 
     /// Waits until the source's clients have left, and all records and offsets of groups are
     /// copied, and then fails over.
     pub fn fail_over_after_drain(&self) -> Result<()> {
-        self.stop_topics(true)
+        self.stop_topics(StopMode::AfterDrain)
     }
 
-    fn stop_topics(&self, drain: bool) -> Result<()> {
+    fn stop_topics(&self, mode: StopMode) -> Result<()> {
         let topics = TopicSelector::parse(ALL_TOPICS);
         let request = TopicRequest::new(Self::MIRROR, &topics);
         let failures = self.destination.admin(async |admin| {
             let options = WaitOptions::silent(DEADLINE);
-            let stopped = if drain {
-                let of_drain = WaitOptions::silent(DEADLINE);
-                Box::pin(stop::after_drain(admin, &request, None, of_drain, options)).await?
-            } else {
-                stop::run(admin, &request, options).await?
+            let stopped = match mode {
+                StopMode::Immediately => stop::run(admin, &request, options).await?,
+                StopMode::AfterDrain => {
+                    let drain_options = WaitOptions::silent(DEADLINE);
+                    let drain = stop::after_drain(admin, &request, None, drain_options, options);
+                    Box::pin(drain).await?
+                }
             };
             Ok(wording::outcome::failure_lines(&stopped.outcome, Self::MIRROR))
         })?;
-        check(&failures)?;
+        ensure_no_failures(&failures)?;
         self.has_failed_over.store(true, Ordering::Relaxed);
         Ok(())
     }
 }
 
-fn check(failures: &[String]) -> Result<()> {
+fn ensure_no_failures(failures: &[String]) -> Result<()> {
     if failures.is_empty() { Ok(()) } else { Err(Error::Mirror(failures.join("\n"))) }
 }

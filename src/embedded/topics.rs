@@ -25,7 +25,7 @@ pub struct NewTopic {
 
 impl NewTopic {
     pub(crate) fn creatable(&self) -> CreatableTopic {
-        let partitions = self.partitions.map_or(-1, |it| it.try_into().unwrap_or(i32::MAX));
+        let partitions = self.partitions.map_or(-1, |count| count.try_into().unwrap_or(i32::MAX));
         new_topic(&self.name, partitions, -1, &[])
     }
 }

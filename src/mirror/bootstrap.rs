@@ -19,7 +19,7 @@ impl BootstrapTarget {
 
     /// `None` for a mirror without a port.
     pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Source, Self::Here, Self::Nowhere].into_iter().find(|it| it.code() == code)
+        [Self::Source, Self::Here, Self::Nowhere].into_iter().find(|target| target.code() == code)
     }
 
     /// Its name in JSON and in logs.

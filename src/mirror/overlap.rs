@@ -41,9 +41,12 @@ pub fn compare(
     let mut overlap = Overlap::Nothing;
     for ours in records_below(ours, end)? {
         let ours = ours?;
-        while theirs.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < ours.offset)).is_some() {}
+        while theirs
+            .next_if(|record| record.as_ref().is_ok_and(|record| record.offset < ours.offset))
+            .is_some()
+        {}
         let Some(same_offset) =
-            theirs.next_if(|it| !matches!(it, Ok(it) if it.offset > ours.offset))
+            theirs.next_if(|record| !matches!(record, Ok(record) if record.offset > ours.offset))
         else {
             continue;
         };
@@ -73,8 +76,11 @@ fn records_below(
     end: Offset,
 ) -> Result<impl Iterator<Item = Result<Record, batch::Error>>, batch::Error> {
     let base_offset = batch.header.base_offset;
-    let below = batch.records()?.take_while(move |it| !matches!(it, Ok(it) if it.offset >= end));
-    Ok(below.map(move |it| it.map_err(|source| batch::Error::Record { base_offset, source })))
+    let below = batch
+        .records()?
+        .take_while(move |record| !matches!(record, Ok(record) if record.offset >= end));
+    Ok(below
+        .map(move |record| record.map_err(|source| batch::Error::Record { base_offset, source })))
 }
 
 /// The names of the fields in which two records differ.

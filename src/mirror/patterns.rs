@@ -206,7 +206,8 @@ fn compile(patterns: &[&str]) -> Result<Regex, Error> {
         .which_captures(WhichCaptures::Implicit)
         .onepass(false);
     Regex::builder().configure(config).build_from_hir(&whole).map_err(|error| {
-        let limit = error.size_limit().map(|it| format!("the size limit is {it} compiled bytes"));
+        let limit =
+            error.size_limit().map(|bytes| format!("the size limit is {bytes} compiled bytes"));
         Error::TooComplex { reason: limit.unwrap_or_else(|| error.to_string()) }
     })
 }

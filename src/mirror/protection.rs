@@ -1,4 +1,4 @@
-//! The one state of a whole mirror: protected, not protected since some time, or failed over.
+//! The overall state of a mirror: protected, not protected since some time, or failed over.
 //! Brokers compute it here; the tool, the metrics and the console only show it.
 //!
 //! All times are wall times in milliseconds.
@@ -19,7 +19,8 @@ const RENEWAL_MS: i64 = 60_000;
 /// How long a source counts as in use after a write to it was seen.
 const IN_USE_FOR_MS: i64 = 600_000;
 
-/// The lag is also unknown for a moment whenever fetching begins.
+/// How long a source must be silent to be reported. An unknown lag alone is not enough, because
+/// the lag is briefly unknown whenever fetching begins.
 const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
 
 /// Whether this cluster has a current copy of a mirror's topics.
@@ -28,7 +29,7 @@ const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
 pub enum ProtectionState {
     /// Every partition has caught up once, and is being copied from a source that responds.
     Protected,
-    /// At least one is not.
+    /// At least one partition has not caught up yet, or is not being copied.
     NotProtected,
     /// All topics are stopped, and so writable here until a push-back ends that.
     FailedOver,
@@ -59,7 +60,7 @@ pub enum Cause {
     Paused,
     PartlyStopped,
     CatchingUp,
-    /// This cause and the next go with a failover.
+    /// This cause and the next occur only in the state [`ProtectionState::FailedOver`].
     SourceInUse,
     PushedBack,
 }
@@ -92,14 +93,14 @@ pub struct Protection {
     pub cause: Option<Cause>,
     /// The cause as a phrase, with the topics that it concerns.
     pub reason: Option<String>,
-    /// When protection ended, or the failover did.
+    /// When the protection ended, or when the failover completed.
     pub since_ms: Option<i64>,
     /// No missing record has been at the source for longer than this. `None` if the copy has never
     /// been complete.
     pub behind_ms: Option<i64>,
     /// How many offsets the source is ahead of a protected mirror.
     pub lag: Option<i64>,
-    /// Includes paused and stopped topics.
+    /// The number of topics, including paused and stopped ones.
     pub topics: usize,
     /// Only with `mirror.writes=forward`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,11 +108,29 @@ pub struct Protection {
 }
 
 impl Protection {
+    /// A state without times or lag.
+    fn untimed(
+        state: ProtectionState,
+        cause: Option<Cause>,
+        partitions: &[PartitionFacts<'_>],
+    ) -> Protection {
+        let topics: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic).collect();
+        Protection {
+            state,
+            cause,
+            reason: cause.map(|cause| cause.phrase().to_owned()),
+            since_ms: None,
+            behind_ms: None,
+            lag: None,
+            topics: topics.len(),
+            forwarding: None,
+        }
+    }
+
     /// Adds the recovery point of a mirror that forwards writes.
     #[must_use]
     pub fn with_forwarding(self, partitions: &[PartitionFacts<'_>]) -> Protection {
-        let rows =
-            Vec::from_iter(partitions.iter().filter(|it| !it.is_writable()).map(|it| it.row));
+        let rows: Vec<_> = mirrored_rows(partitions).collect();
         let forwarding = Forwarding::of(&rows, self.state == ProtectionState::Protected);
         Protection { forwarding: Some(forwarding), ..self }
     }
@@ -122,7 +141,7 @@ impl Protection {
 pub struct Timeline {
     /// The copy has all that the source had at this time. It advances only while protected.
     pub protected_ms: Option<i64>,
-    /// Since when it has not been.
+    /// When the protection ended; `None` while the mirror is protected.
     pub lapsed_ms: Option<i64>,
     /// When the source was last seen to grow after a failover.
     pub source_written_ms: Option<i64>,
@@ -132,7 +151,9 @@ impl Timeline {
     /// The timeline after an observation. It changes rarely, because each change is a record.
     #[must_use]
     pub fn after(self, seen: &Protection, has_source_grown: bool, now_ms: i64) -> Timeline {
-        let renewed = |at: Option<i64>, to: i64| at.filter(|at| to - at < RENEWAL_MS).or(Some(to));
+        let renewed = |stored_ms: Option<i64>, new_ms: i64| {
+            stored_ms.filter(|stored_ms| new_ms - stored_ms < RENEWAL_MS).or(Some(new_ms))
+        };
         match seen.state {
             ProtectionState::Protected => {
                 let complete_ms = now_ms - seen.behind_ms.unwrap_or(0);
@@ -165,28 +186,29 @@ pub struct PartitionFacts<'a> {
 }
 
 impl PartitionFacts<'_> {
-    fn is(&self, state: MirroringState) -> bool {
+    fn is_in_state(&self, state: MirroringState) -> bool {
         self.row.state == state.name()
     }
 
     fn is_writable(&self) -> bool {
-        self.desired == DesiredState::Stopped && self.is(MirroringState::Stopped)
+        self.desired == DesiredState::Stopped && self.is_in_state(MirroringState::Stopped)
     }
 
     fn is_pushed_back(&self) -> bool {
         self.row.push_back_phase == PushPhase::Finished.code()
     }
 
+    /// Why this partition is not protected; `None` if it is, or if it does not count.
     fn cause(&self, is_source_down: bool) -> Option<Cause> {
         let row = self.row;
-        let is_current = self.is(MirroringState::Mirroring) && row.lag >= 0;
+        let is_current = self.is_in_state(MirroringState::Mirroring) && row.lag >= 0;
         Some(match self.desired {
             DesiredState::Stopped if !self.is_writable() => Cause::Stopping,
             DesiredState::Stopped if self.is_excluded => return None,
             DesiredState::Stopped => Cause::PartlyStopped,
             DesiredState::Paused => Cause::Paused,
             DesiredState::Active if is_source_down => Cause::SourceDown,
-            DesiredState::Active if self.is(MirroringState::Failed) => Cause::Failed,
+            DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
             DesiredState::Active if row.destination_offset < 0 => Cause::Offline,
             DesiredState::Active if is_current && !row.copy_incomplete => return None,
             DesiredState::Active if row.source_offset_age_ms >= SILENCE_MIN_MS => {
@@ -207,6 +229,18 @@ impl PartitionFacts<'_> {
             }
         }
     }
+
+    /// Whether the copy has ever had all records of the source.
+    fn was_complete(&self, timeline: Timeline) -> bool {
+        !self.row.copy_incomplete
+            && (self.row.source_offset >= 0 || timeline.protected_ms.is_some())
+    }
+}
+
+/// A partition that is not protected.
+struct Fault<'a> {
+    cause: Cause,
+    partition: PartitionFacts<'a>,
 }
 
 /// The state of a mirror. `source_problem` says why its source cannot be used, if it cannot.
@@ -217,63 +251,90 @@ pub fn assess(
     timeline: Timeline,
     now_ms: i64,
 ) -> Protection {
-    let topics = BTreeSet::from_iter(partitions.iter().map(|it| it.topic)).len();
-    let of = |state, cause: Option<Cause>, since_ms| {
-        let reason = cause.map(|cause| cause.phrase().to_owned());
-        Protection {
-            state,
-            cause,
-            reason,
-            since_ms,
-            behind_ms: None,
-            lag: None,
-            topics,
-            forwarding: None,
-        }
-    };
     if partitions.is_empty() {
-        return of(ProtectionState::NotProtected, Some(Cause::NoTopics), None);
+        return Protection::untimed(ProtectionState::NotProtected, Some(Cause::NoTopics), &[]);
     }
     if partitions.iter().all(PartitionFacts::is_writable) {
-        let stopped_ms = partitions.iter().filter_map(|it| it.stopped_ms).max();
-        let written_ms = timeline.source_written_ms.filter(|at| now_ms - at < IN_USE_FOR_MS);
-        let cause = (written_ms > stopped_ms).then_some(Cause::SourceInUse);
-        let is_back = partitions.iter().all(PartitionFacts::is_pushed_back);
-        let cause = is_back.then_some(Cause::PushedBack).or(cause);
-        return of(ProtectionState::FailedOver, cause, stopped_ms);
+        return failed_over(partitions, timeline, now_ms);
     }
-    let faults =
-        partitions.iter().filter_map(|it| Some((it.cause(source_problem.is_some())?, it)));
-    let faults = Vec::from_iter(faults);
-    let Some(cause) = faults.iter().map(|(cause, _)| *cause).min() else {
-        let rows = || partitions.iter().filter(|it| !it.is_writable()).map(|it| it.row);
-        return Protection {
-            behind_ms: rows().map(|row| row.lag_ms).max(),
-            lag: Some(rows().map(|row| row.lag).fold(0, i64::saturating_add)),
-            ..of(ProtectionState::Protected, None, None)
-        };
+    let is_source_down = source_problem.is_some();
+    let faults: Vec<Fault<'_>> = partitions
+        .iter()
+        .filter_map(|&partition| {
+            Some(Fault { cause: partition.cause(is_source_down)?, partition })
+        })
+        .collect();
+    let Some(cause) = faults.iter().map(|fault| fault.cause).min() else {
+        return protected(partitions);
     };
-    let ended_ms = faults.iter().filter_map(|(_, it)| it.ended_ms(timeline)).min();
+    let reason = match source_problem {
+        Some(problem) if cause == Cause::SourceDown => problem.to_owned(),
+        Some(_) | None => describe_cause(cause, &faults),
+    };
+    let ended_ms = faults.iter().filter_map(|fault| fault.partition.ended_ms(timeline)).min();
     let since_ms = timeline.lapsed_ms.or(ended_ms).unwrap_or(now_ms);
-    let names = faults.iter().filter(|(its, _)| *its == cause).map(|(_, it)| it.topic);
-    let names = Vec::from_iter(BTreeSet::from_iter(names));
-    let reason = match source_problem.filter(|_| cause == Cause::SourceDown) {
-        Some(problem) => problem.to_owned(),
-        None => format!("{} ({})", cause.phrase(), abbreviated(&names, names.len())),
-    };
-    let was_complete = |it: &PartitionFacts<'_>| {
-        !it.row.copy_incomplete && (it.row.source_offset >= 0 || timeline.protected_ms.is_some())
-    };
-    let has_copy = faults.iter().all(|(_, it)| was_complete(it));
-    // A copy that was lagging also lacks records from before the trouble.
-    let mut rows = partitions.iter().filter(|it| !it.is_writable()).map(|it| it.row);
-    let may_lag = rows.any(|row| !(0..=row.destination_offset).contains(&row.source_offset));
-    let complete_ms = timeline.protected_ms.filter(|_| may_lag).unwrap_or(since_ms).min(since_ms);
+    let has_copy = faults.iter().all(|fault| fault.partition.was_complete(timeline));
+    let behind_ms = (now_ms - last_complete_ms(partitions, timeline, since_ms)).max(0);
     Protection {
         reason: Some(reason),
-        behind_ms: has_copy.then_some((now_ms - complete_ms).max(0)),
-        ..of(ProtectionState::NotProtected, Some(cause), Some(since_ms))
+        since_ms: Some(since_ms),
+        behind_ms: has_copy.then_some(behind_ms),
+        ..Protection::untimed(ProtectionState::NotProtected, Some(cause), partitions)
     }
+}
+
+fn protected(partitions: &[PartitionFacts<'_>]) -> Protection {
+    Protection {
+        behind_ms: mirrored_rows(partitions).map(|row| row.lag_ms).max(),
+        lag: Some(mirrored_rows(partitions).map(|row| row.lag).fold(0, i64::saturating_add)),
+        ..Protection::untimed(ProtectionState::Protected, None, partitions)
+    }
+}
+
+fn failed_over(partitions: &[PartitionFacts<'_>], timeline: Timeline, now_ms: i64) -> Protection {
+    let stopped_ms = partitions.iter().filter_map(|partition| partition.stopped_ms).max();
+    let recent_write_ms =
+        timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
+    let cause = if partitions.iter().all(PartitionFacts::is_pushed_back) {
+        Some(Cause::PushedBack)
+    } else if recent_write_ms > stopped_ms {
+        Some(Cause::SourceInUse)
+    } else {
+        None
+    };
+    Protection {
+        since_ms: stopped_ms,
+        ..Protection::untimed(ProtectionState::FailedOver, cause, partitions)
+    }
+}
+
+/// The cause's phrase, followed by the topics that have this cause.
+fn describe_cause(cause: Cause, faults: &[Fault<'_>]) -> String {
+    let topics: BTreeSet<&str> = faults
+        .iter()
+        .filter(|fault| fault.cause == cause)
+        .map(|fault| fault.partition.topic)
+        .collect();
+    let topics = Vec::from_iter(topics);
+    format!("{} ({})", cause.phrase(), abbreviated(&topics, topics.len()))
+}
+
+/// When the copy last had all records of the source. If it was lagging, that is before the
+/// protection ended at `lapsed_ms`.
+fn last_complete_ms(partitions: &[PartitionFacts<'_>], timeline: Timeline, lapsed_ms: i64) -> i64 {
+    let may_lag = mirrored_rows(partitions)
+        .any(|row| row.source_offset < 0 || row.source_offset > row.destination_offset);
+    match timeline.protected_ms {
+        Some(protected_ms) if may_lag => protected_ms.min(lapsed_ms),
+        Some(_) | None => lapsed_ms,
+    }
+}
+
+/// The descriptions of the partitions that have not failed over.
+fn mirrored_rows<'a>(
+    partitions: &[PartitionFacts<'a>],
+) -> impl Iterator<Item = &'a DescribedMirrorPartition> {
+    partitions.iter().filter(|partition| !partition.is_writable()).map(|partition| partition.row)
 }
 
 #[cfg(test)]
@@ -325,7 +386,8 @@ mod tests {
 
     #[test]
     fn stopped_topic_that_is_excluded_does_not_count() {
-        let (good, stopped) = (row("MIRRORING"), row("STOPPED"));
+        let good = row("MIRRORING");
+        let stopped = row("STOPPED");
         let excluded = PartitionFacts { is_excluded: true, ..facts(Stopped, &stopped) };
         let found = assess(&[facts(Active, &good), excluded], None, Timeline::default(), NOW);
         assert_eq!(found.state, ProtectionState::Protected);

@@ -1,5 +1,6 @@
-//! What the brokers know of a push-back, in which a tool produces the records that were written
-//! here since a stop to the source. KIP-1279 has no such thing: its sources can mirror.
+//! The brokers' view of a push-back. In a push-back, a tool takes the records that were written to
+//! this cluster since a failover, and produces them to the source. KIP-1279 does not need that,
+//! because it assumes that the source can mirror them back.
 
 use protocol::ids::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ pub const LAST_WRITE: i64 = -10_000;
 pub enum PushPhase {
     /// Clients still write here.
     Writable = 1,
-    /// They may not, so that the last records can be pushed.
+    /// Clients may no longer write here, so that the last records can be pushed.
     ReadOnly = 2,
     /// The source has all records and the groups' offsets. The partition stays read-only.
     Finished = 3,
@@ -28,7 +29,9 @@ impl PushPhase {
 
     /// `None` for a partition that is not being pushed back.
     pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Writable, Self::ReadOnly, Self::Finished].into_iter().find(|it| it.code() == code)
+        [Self::Writable, Self::ReadOnly, Self::Finished]
+            .into_iter()
+            .find(|phase| phase.code() == code)
     }
 
     /// Whether the leader refuses records.
@@ -40,19 +43,19 @@ impl PushPhase {
 /// The offsets here whose committed records have been pushed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushedRange {
-    /// Where the two logs part.
+    /// The offset at which this log and the source's diverge.
     pub start: Offset,
     /// The first offset that has not been pushed.
     pub end: Offset,
     /// The offset after the last of these records at the source.
     pub source_end: Offset,
-    /// The leader epoch of that record there; `NONE` if there is none.
+    /// The source's leader epoch for the last pushed record; `NONE` if no record was pushed.
     pub source_epoch: LeaderEpoch,
 }
 
 impl PushedRange {
-    /// The source's log start as an offset here, or a later one: shifted records lie closer
-    /// together at the source.
+    /// Translates the source's log start to an offset on this cluster. The result may be too high,
+    /// because pushed records can have fewer gaps between their offsets at the source.
     #[must_use]
     pub fn translate_start(self, source_start: Offset) -> Offset {
         if source_start <= self.start {
@@ -62,10 +65,13 @@ impl PushedRange {
         Offset(self.end.0.saturating_sub(kept)).max(source_start)
     }
 
-    /// The offset from which a truncation to `to` loses records. Pushed ones count as lost if the
-    /// source has lost any since: their epoch then has an earlier `source_end`.
+    /// The first offset whose record would be lost if this log were truncated to `to`.
+    ///
+    /// `source_end` is where [`Self::source_epoch`] now ends at the source. If that is earlier
+    /// than it was, the source has lost pushed records, and none of them counts as saved.
     #[must_use]
     pub fn first_unsaved(self, to: Offset, source_end: Offset) -> Offset {
-        if self.start <= to && self.source_end <= source_end { self.end.max(to) } else { to }
+        let is_intact_at_source = self.source_end <= source_end;
+        if self.start <= to && is_intact_at_source { self.end.max(to) } else { to }
     }
 }

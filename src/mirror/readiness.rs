@@ -9,19 +9,20 @@ use serde::{Deserialize, Serialize};
 use crate::protection::{Cause, Protection, ProtectionState};
 use crate::watermarks::OFFSETS_WAIT;
 
-/// Names that a finding keeps; the rest are only counted.
+/// How many names a finding keeps. The rest are only counted.
 const NAMES_KEPT_MAX: usize = 100;
 
-/// Names in a sentence.
+/// How many names a sentence lists.
 const NAMES_SHOWN_MAX: usize = 5;
 
-/// A source chooses the names and the error messages, and the controller stores them.
+/// Names and messages are truncated to this size, because they come from the source and end up
+/// in the controller's log.
 const TEXT_BYTES_MAX: usize = 400;
 
 /// A copy that is this far behind gets a warning.
 const BEHIND_WARNING_MS: i64 = 5_000;
 
-/// One that is this far behind is not ready. The sample alert rules have the same limit.
+/// A copy that is this far behind is not ready. The sample alert rules have the same limit.
 const BEHIND_MAX_MS: i64 = 300_000;
 
 /// A sync may fail this often while coordinators are loading.
@@ -66,7 +67,7 @@ impl Subject {
     /// A finding without names or advice.
     #[must_use]
     pub fn finding(self, severity: Severity, text: impl Into<String>) -> Finding {
-        let text = bounded(text.into());
+        let text = truncated(text.into());
         Finding { subject: self, severity, text, names: Vec::new(), count: 0, advice: None }
     }
 }
@@ -77,7 +78,7 @@ impl Subject {
 pub enum Severity {
     /// Applications would lose data, or not work here.
     Blocker,
-    /// The source did not show it.
+    /// The comparison was not possible, because the source did not provide the information.
     Unknown,
     /// A difference that may be intended.
     Warning,
@@ -90,9 +91,9 @@ pub struct Finding {
     pub subject: Subject,
     pub severity: Severity,
     pub text: String,
-    /// The first of the things that it concerns, if the caller may see them.
+    /// The first few of the affected topics, groups or users, if the caller may see them.
     pub names: Vec<String>,
-    /// How many there are.
+    /// How many are affected, including those that `names` leaves out.
     pub count: usize,
     /// A sentence that says what to do.
     pub advice: Option<String>,
@@ -104,10 +105,10 @@ impl Finding {
         Finding { advice: Some(advice.into()), ..self }
     }
 
-    /// The finding about these things; `None` if there are none.
+    /// Adds the affected topics, groups or users. Returns `None` if nothing is affected.
     #[must_use]
     pub fn about(self, names: impl IntoIterator<Item = impl Into<String>>) -> Option<Finding> {
-        let all = BTreeSet::from_iter(names.into_iter().map(|name| bounded(name.into())));
+        let all: BTreeSet<_> = names.into_iter().map(|name| truncated(name.into())).collect();
         let count = all.len();
         let names = all.into_iter().take(NAMES_KEPT_MAX).collect();
         (count > 0).then_some(Finding { names, count, ..self })
@@ -126,16 +127,14 @@ impl fmt::Display for Finding {
     }
 }
 
-fn bounded(text: String) -> String {
-    match text.floor_char_boundary(TEXT_BYTES_MAX) {
-        end if end < text.len() => format!("{}…", &text[..end]),
-        _ => text,
-    }
+fn truncated(text: String) -> String {
+    let end = text.floor_char_boundary(TEXT_BYTES_MAX);
+    if end < text.len() { format!("{}…", &text[..end]) } else { text }
 }
 
-/// The first of `count` names.
+/// Lists the first few names, and says how many of the total `count` are left out.
 pub(crate) fn abbreviated(names: &[impl AsRef<str>], count: usize) -> String {
-    let shown = Vec::from_iter(names.iter().take(NAMES_SHOWN_MAX).map(AsRef::as_ref));
+    let shown: Vec<_> = names.iter().take(NAMES_SHOWN_MAX).map(AsRef::as_ref).collect();
     match count.saturating_sub(shown.len()) {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
@@ -180,21 +179,24 @@ impl Readiness {
         source_error: Option<String>,
         now_ms: i64,
     ) -> Readiness {
-        let checked_ms = comparison.as_ref().map(|it| it.time_ms);
-        let source_can_mirror = comparison.as_ref().map(|it| it.source_can_mirror);
+        let checked_ms = comparison.as_ref().map(|comparison| comparison.time_ms);
+        let source_can_mirror = comparison.as_ref().map(|comparison| comparison.source_can_mirror);
         findings.push(of_copy(&protection));
         findings.extend(of_direct_writers(&protection));
         if comparison.is_none() {
             let text = "users, ACLs and quotas have never been compared with the source's";
             findings.push(Subject::Logins.finding(Severity::Blocker, text));
         }
-        findings.extend(comparison.into_iter().flat_map(|it| it.findings));
-        let faulty = findings.iter().filter(|it| it.severity != Severity::Ok);
-        let faulty = BTreeSet::from_iter(faulty.map(|it| it.subject));
-        findings.retain(|it| it.severity != Severity::Ok || !faulty.contains(&it.subject));
-        findings.sort_by_key(|it| (it.severity, it.subject));
-        let is_ready = findings.iter().all(|it| it.severity != Severity::Blocker);
-        let age_ms = checked_ms.map(|at| (now_ms - at).max(0));
+        findings.extend(comparison.into_iter().flat_map(|comparison| comparison.findings));
+        // A subject that has a fault must not also be listed as OK.
+        let faulty = findings.iter().filter(|finding| finding.severity != Severity::Ok);
+        let faulty: BTreeSet<_> = faulty.map(|finding| finding.subject).collect();
+        findings.retain(|finding| {
+            finding.severity != Severity::Ok || !faulty.contains(&finding.subject)
+        });
+        findings.sort_by_key(|finding| (finding.severity, finding.subject));
+        let is_ready = findings.iter().all(|finding| finding.severity != Severity::Blocker);
+        let age_ms = checked_ms.map(|checked_ms| (now_ms - checked_ms).max(0));
         Readiness {
             is_ready,
             protection,
@@ -217,7 +219,7 @@ pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
 }
 
-/// If offsets wait for records: their age, and the partition that holds them back.
+/// If offsets are waiting for records, reports their age and the partition that holds them back.
 #[must_use]
 pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let remarks =
@@ -236,8 +238,9 @@ pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
 /// A warning if producers bypass a mirror that forwards writes.
 #[must_use]
 pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
-    let seen = protection.forwarding.as_ref().filter(|it| it.direct_writer_count > 0)?;
-    let records = match seen.direct_records {
+    let forwarding =
+        protection.forwarding.as_ref().filter(|forwarding| forwarding.direct_writer_count > 0)?;
+    let records = match forwarding.direct_records {
         1 => "1 record was".to_owned(),
         records => format!("{records} records were"),
     };
@@ -246,10 +249,11 @@ pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
         "A disaster can lose the newest records of such producers: give them this cluster's \
          address.",
     );
-    let names = seen.direct_writers.iter().map(ToString::to_string).collect();
-    Some(Finding { names, count: seen.direct_writer_count, ..finding })
+    let names = forwarding.direct_writers.iter().map(ToString::to_string).collect();
+    Some(Finding { names, count: forwarding.direct_writer_count, ..finding })
 }
 
+/// The finding on the mirror's state and lag.
 fn of_copy(protection: &Protection) -> Finding {
     let (severity, text) = match (protection.state, protection.lag.unwrap_or(0)) {
         (ProtectionState::FailedOver, _) => {
@@ -309,12 +313,15 @@ mod tests {
 
     #[test]
     fn offset_sync_blocks_only_if_it_keeps_failing() {
-        let blocks = |(last_success_ms, errors)| {
+        let blocks = |last_success_ms, errors| {
             let last_error = Some("no coordinator".to_owned());
             let sync = MirrorSync { last_success_ms, errors, last_error, ..Default::default() };
             of_offset_sync(&sync, BEHIND_MAX_MS).is_some()
         };
-        assert_eq!([(0, 9), (-1, 9), (1, 9), (-1, 1)].map(blocks), [true, true, false, false]);
+        assert!(blocks(0, 9), "the last success is old");
+        assert!(blocks(-1, 9), "it has never succeeded");
+        assert!(!blocks(1, 9), "the last success is recent enough");
+        assert!(!blocks(-1, 1), "it has failed only once");
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Whether a mirror that forwards writes would lose acknowledged records with its source. Only
-//! those of producers that bypass it are at risk.
+//! Decides whether a mirror that forwards writes would lose acknowledged records if its source
+//! were destroyed. Only the records of *direct writers* are at risk: those are producers that
+//! bypass this cluster and write to the source.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,24 +11,24 @@ use serde::{Deserialize, Serialize};
 /// How long a producer counts as a direct writer after its last write.
 const RECENT_MS: i64 = 600_000;
 
-/// Direct writes show only in the copy, so one that is this far behind may hide them.
+/// A direct write is noticed only when it is copied, so a copy this far behind may hide some.
 const BEHIND_MAX_MS: i64 = 5_000;
 
-/// Direct writers that are named; the rest are only counted.
+/// How many direct writers are listed. The rest are only counted.
 const WRITERS_MAX: usize = 20;
 
 /// What the leaders of a mirror that forwards writes have seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Forwarding {
-    /// Whether the mirror is protected and current, and `observed_ms` showed no direct writer.
+    /// Whether the mirror is protected and current, and no recent direct writer is known.
     pub zero_recovery_point: bool,
     /// How far back all leaders would have noticed a direct writer.
     pub observed_ms: i64,
-    /// The most recent of `direct_writer_count`.
+    /// The most recent direct writers. `direct_writer_count` also counts the others.
     pub direct_writers: Vec<DirectWriter>,
     pub direct_writer_count: usize,
-    /// The records of all of them.
+    /// The number of records from all direct writers.
     pub direct_records: i64,
 }
 
@@ -49,19 +50,21 @@ impl Forwarding {
         self.observed_ms < RECENT_MS
     }
 
-    /// Adds up the partitions that are not stopped.
+    /// Combines the observations of the partitions in `rows`, none of which may be stopped.
     #[must_use]
     pub fn of(rows: &[&DescribedMirrorPartition], is_protected: bool) -> Forwarding {
         let mut writers = BTreeMap::new();
-        for seen in rows.iter().flat_map(|row| &row.forwarding.direct_producers) {
-            let (producer_id, age_ms) = (seen.producer_id, seen.age_ms);
+        for producer in rows.iter().flat_map(|row| &row.forwarding.direct_producers) {
+            let producer_id = producer.producer_id;
+            let age_ms = producer.age_ms;
             let new = DirectWriter { producer_id, records: 0, age_ms };
             let writer = writers.entry(producer_id).or_insert(new);
-            writer.records = writer.records.saturating_add(seen.records);
+            writer.records = writer.records.saturating_add(producer.records);
             writer.age_ms = writer.age_ms.min(age_ms);
         }
-        let mut writers = Vec::from_iter(writers.into_values().filter(|it| it.age_ms < RECENT_MS));
-        writers.sort_by_key(|it| it.age_ms / 1_000);
+        let mut writers: Vec<_> =
+            writers.into_values().filter(|writer| writer.age_ms < RECENT_MS).collect();
+        writers.sort_by_key(|writer| writer.age_ms / 1_000);
         let is_current =
             rows.iter().all(|row| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
         let observed_ms = rows.iter().map(|row| row.forwarding.observed_ms).min();
@@ -69,7 +72,10 @@ impl Forwarding {
             zero_recovery_point: is_protected && is_current && writers.is_empty(),
             observed_ms: observed_ms.unwrap_or(0).min(RECENT_MS),
             direct_writer_count: writers.len(),
-            direct_records: writers.iter().map(|it| it.records).fold(0, i64::saturating_add),
+            direct_records: writers
+                .iter()
+                .map(|writer| writer.records)
+                .fold(0, i64::saturating_add),
             direct_writers: writers.into_iter().take(WRITERS_MAX).collect(),
         }
     }

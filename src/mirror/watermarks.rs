@@ -9,7 +9,7 @@ use std::fmt;
 
 use protocol::ids::{Offset, PartitionIndex, TopicName};
 
-/// Begins the remark of a sync whose offsets are waiting.
+/// The prefix of a sync's remark that says that offsets are waiting for records.
 pub const OFFSETS_WAIT: &str = "newer offsets of groups wait for";
 
 /// A partition by name, because it may not exist here yet.
@@ -20,10 +20,10 @@ pub type PartitionName = (TopicName, PartitionIndex);
 pub enum Watermark {
     /// Its high watermark.
     At(Offset),
-    /// It has the partition, but its end is not known yet. Any later end will do.
+    /// The source has the partition, but has not reported its end. A later end is just as safe.
     Unknown,
-    /// It does not list a topic that is mirrored here. The topic may be deleted, or hidden from
-    /// the mirror's user, or unknown to a broker that has just started.
+    /// The source does not list a topic that is mirrored here. The topic may be deleted, hidden
+    /// from the mirror's user, or unknown to a broker that has just started.
     Unlisted,
 }
 
@@ -32,11 +32,12 @@ pub enum Watermark {
 pub enum CopyProgress {
     /// The mirror does not have the partition.
     Absent,
-    /// A topic with its name exists here outside the mirror, which never takes that over.
+    /// A local topic outside the mirror has the same name, and the mirror never takes it over.
     NameTaken,
     /// It has no leader, has not been compared with the source yet, or has failed for good.
     NoCopy,
-    /// It is a copy, but not MIRRORING. Its last stable offset may be the work of a stop.
+    /// The log is a copy, but is not MIRRORING. Its last stable offset proves nothing, because a
+    /// stop raises that by aborting open transactions.
     Halted,
     Mirroring {
         last_stable: Offset,
@@ -63,13 +64,13 @@ impl fmt::Display for Holdup {
 pub struct Watermarks(pub BTreeMap<PartitionName, Watermark>);
 
 impl Watermarks {
-    /// The first partition of these topics whose copy has not reached its watermark.
+    /// Finds the first partition of the selected topics that has not reached its watermark.
     pub fn holdup(
         &self,
-        has_topic: impl Fn(&TopicName) -> bool,
+        is_selected: impl Fn(&TopicName) -> bool,
         progress: impl Fn(&PartitionName) -> CopyProgress,
     ) -> Option<Holdup> {
-        self.0.iter().filter(|((topic, _), _)| has_topic(topic)).find_map(|(partition, mark)| {
+        self.0.iter().filter(|((topic, _), _)| is_selected(topic)).find_map(|(partition, mark)| {
             let reason = why_not_reached(*mark, progress(partition))?;
             Some(Holdup { partition: partition.clone(), reason })
         })
@@ -80,11 +81,11 @@ impl Watermarks {
     #[must_use]
     pub fn update(&mut self, later: &Watermarks) -> bool {
         self.0.iter_mut().all(|(partition, mark)| match (*mark, later.0.get(partition)) {
-            (Watermark::At(before), Some(Watermark::At(now))) => before <= *now,
+            (Watermark::At(before), Some(Watermark::At(latest))) => before <= *latest,
             (Watermark::At(_), Some(Watermark::Unknown))
             | (Watermark::Unlisted, Some(Watermark::Unlisted)) => true,
-            (Watermark::Unknown, Some(now @ (Watermark::At(_) | Watermark::Unknown))) => {
-                *mark = *now;
+            (Watermark::Unknown, Some(latest @ (Watermark::At(_) | Watermark::Unknown))) => {
+                *mark = *latest;
                 true
             }
             (Watermark::At(_) | Watermark::Unknown, Some(Watermark::Unlisted))
@@ -94,6 +95,7 @@ impl Watermarks {
     }
 }
 
+/// Completes the sentence of a [`Holdup`]. Returns `None` if the watermark has been reached.
 fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<&'static str> {
     match (mark, progress) {
         // The mirror has given up on a topic that was deleted at the source.
@@ -129,7 +131,8 @@ mod tests {
     }
 
     fn mirroring(last_stable: i64, high_watermark: i64) -> CopyProgress {
-        let (last_stable, high_watermark) = (Offset(last_stable), Offset(high_watermark));
+        let last_stable = Offset(last_stable);
+        let high_watermark = Offset(high_watermark);
         CopyProgress::Mirroring { last_stable, high_watermark }
     }
 
@@ -158,7 +161,8 @@ mod tests {
     #[test]
     fn later_query_fills_in_unknown_ends_and_raises_no_known_one() {
         let later = watermarks(Watermark::At(Offset(20)));
-        let (mut known, mut unknown) = (watermarks(AT_NINE), watermarks(Watermark::Unknown));
+        let mut known = watermarks(AT_NINE);
+        let mut unknown = watermarks(Watermark::Unknown);
         assert!(known.update(&later) && unknown.update(&later));
         assert!(known.update(&watermarks(Watermark::Unknown)));
         assert_eq!((known, unknown), (watermarks(AT_NINE), later));
@@ -166,7 +170,8 @@ mod tests {
 
     #[test]
     fn watermarks_are_void_once_a_partition_leaves_or_loses_records() {
-        let (shorter, unlisted) = (Watermark::At(Offset(8)), Watermark::Unlisted);
+        let shorter = Watermark::At(Offset(8));
+        let unlisted = Watermark::Unlisted;
         for later in [Watermarks::default(), watermarks(shorter), watermarks(unlisted)] {
             assert!(!watermarks(AT_NINE).update(&later), "{later:?}");
         }

@@ -6,21 +6,26 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// Items that wait to be sent. Each caller adds one, so their number bounds the queue.
+/// A queue of items of type `I`, each of which gets a result of type `O`. Every caller adds one
+/// item, so the number of callers bounds the queue.
 pub struct Batcher<I, O> {
     items_max: usize,
     waiting: Mutex<VecDeque<(I, oneshot::Sender<Option<O>>)>>,
+    /// Held by the caller that is sending a batch.
     sending: tokio::sync::Mutex<()>,
 }
 
 impl<I, O> Batcher<I, O> {
-    /// For requests of at most `items_max` items.
+    /// Creates a batcher that puts at most `items_max` items into a request.
     pub fn new(items_max: usize) -> Batcher<I, O> {
         Batcher { items_max, waiting: Mutex::default(), sending: tokio::sync::Mutex::new(()) }
     }
 
-    /// The result for `item`. `send` returns those of a batch, in its order. `None` if it has none
-    /// for this item, or if the caller that sent the item has failed or was cancelled.
+    /// Sends `item` in a batch, and returns its result. `send` must return the results of a batch
+    /// in the order of its items.
+    ///
+    /// Returns `None` if `send` had no result for the item, or if another caller sent the batch
+    /// and then failed or was cancelled.
     pub async fn call<E, F>(&self, item: I, send: impl Fn(Vec<I>) -> F) -> Result<Option<O>, E>
     where
         F: Future<Output = Result<Vec<Option<O>>, E>>,
@@ -58,10 +63,12 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_requests_and_a_failure_affects_only_its_batch() {
-        let (batcher, requests) = (Batcher::new(2), Mutex::new(Vec::new()));
+        let batcher = Batcher::new(2);
+        let requests = Mutex::new(Vec::new());
         let send = |items: Vec<i32>| {
             requests.lock().push(items.clone());
-            let outputs = items.iter().map(|it| if *it == 4 { Err(()) } else { Ok(Some(-it)) });
+            let outputs =
+                items.iter().map(|item| if *item == 4 { Err(()) } else { Ok(Some(-item)) });
             std::future::ready(outputs.collect::<Result<Vec<_>, ()>>())
         };
         let results = join_all((1..=5).map(|item| batcher.call(item, &send))).await;

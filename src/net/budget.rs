@@ -161,7 +161,10 @@ impl Account {
     pub fn is_contended(&self) -> bool {
         let ledger = self.budget.ledger.lock();
         let overdraws = self.budget.overdraft.is_exhausted_with(&self.owner);
-        ledger.queues.keys().any(|it| overdraws || ledger.held(it) <= ledger.held(&self.owner))
+        ledger
+            .queues
+            .keys()
+            .any(|other| overdraws || ledger.held(other) <= ledger.held(&self.owner))
     }
 
     fn enqueue(&self) -> Waiter<'_> {
@@ -320,13 +323,13 @@ mod tests {
         let mut grant = account(&budget, 1).take_some(1_000);
         assert_eq!(grant.amount(), 225);
         grant.set(5_000);
-        assert_eq!([1, 2].map(|it| account(&budget, it).room()), [0, 300]);
+        assert_eq!([1, 2].map(|id| account(&budget, id).room()), [0, 300]);
     }
 
     #[tokio::test]
     async fn waiters_delay_only_their_own_account() {
         let budget = Budget::new(900);
-        let [greedy, modest] = [1, 2].map(|it| account(&budget, it));
+        let [greedy, modest] = [1, 2].map(|id| account(&budget, id));
         let (first, second) = (take(&greedy, 800).await, take(&greedy, 800).await);
         assert!(second.overdraws() && !first.overdraws());
         let mut third = pin!(take(&greedy, 500));
@@ -352,7 +355,7 @@ mod tests {
     #[tokio::test]
     async fn two_accounts_can_each_overdraw_with_one_request() {
         let budget = Budget::new(100);
-        let grants = [1, 1, 2, 3].map(|it| take(&account(&budget, it), 200).now_or_never());
+        let grants = [1, 1, 2, 3].map(|id| take(&account(&budget, id), 200).now_or_never());
         assert_eq!(grants.each_ref().map(Option::is_some), [true, false, true, false]);
     }
 }

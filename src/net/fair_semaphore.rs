@@ -8,30 +8,40 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::Owner;
 
-/// Only the first waiter of each account queues for a permit.
+/// Each account has its own queue, and only the head of each queue competes for a permit.
 #[derive(Debug)]
 pub struct FairSemaphore {
     permits: Arc<Semaphore>,
     queues: Queues,
 }
 
-/// Only accounts with waiters: their number, and the permit of the first in line.
-type Queues = Arc<Mutex<BTreeMap<Owner, (usize, Arc<Semaphore>)>>>;
+/// The queues of the accounts that have waiters.
+type Queues = Arc<Mutex<BTreeMap<Owner, Queue>>>;
 
-/// Counts as waiting until it is dropped.
 #[derive(Debug)]
-struct Waiter(Queues, Owner);
+struct Queue {
+    waiters: usize,
+    /// Has a single permit, which the head of the queue holds.
+    head: Arc<Semaphore>,
+}
 
-/// A permit whose holder stays first in its account's line.
+/// A place in an account's queue. Dropping the last one removes the queue.
+#[derive(Debug)]
+struct Waiter {
+    queues: Queues,
+    owner: Owner,
+}
+
+/// A permit whose holder stays at the head of its queue, so that its account gets no other.
 #[derive(Debug)]
 pub struct OnlyPermit {
     permit: OwnedSemaphorePermit,
-    _first: OwnedSemaphorePermit,
+    _head: OwnedSemaphorePermit,
     _waiter: Waiter,
 }
 
 impl FairSemaphore {
-    /// An account that is alone can get all `permits`.
+    /// Creates the semaphore. Without competition, a single account can get all `permits`.
     pub fn new(permits: usize) -> FairSemaphore {
         FairSemaphore { permits: Arc::new(Semaphore::new(permits)), queues: Arc::default() }
     }
@@ -41,19 +51,23 @@ impl FairSemaphore {
         self.acquire_only(owner).await.permit
     }
 
-    /// The same, but the account gets no other permit while it has this one.
+    /// Waits for a permit, and keeps the account from getting another until it is dropped.
     pub async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
-        let queue = {
+        let head = {
             let mut queues = self.queues.lock();
-            let new = || (0, Arc::new(Semaphore::new(1)));
-            let (count, queue) = queues.entry(owner.clone()).or_insert_with(new);
-            *count += 1;
-            Arc::clone(queue)
+            let queue = queues
+                .entry(owner.clone())
+                .or_insert_with(|| Queue { waiters: 0, head: Arc::new(Semaphore::new(1)) });
+            queue.waiters += 1;
+            Arc::clone(&queue.head)
         };
-        let waiter = Waiter(Arc::clone(&self.queues), owner);
-        let first = queue.acquire_owned().await.expect("it is never closed");
-        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
-        OnlyPermit { permit, _first: first, _waiter: waiter }
+        let waiter = Waiter { queues: Arc::clone(&self.queues), owner };
+        let head = head.acquire_owned().await.expect("a queue is never closed");
+        let permit = Arc::clone(&self.permits)
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed");
+        OnlyPermit { permit, _head: head, _waiter: waiter }
     }
 
     /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or waits.
@@ -64,10 +78,11 @@ impl FairSemaphore {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut queues = self.0.lock();
-        match queues.get_mut(&self.1) {
-            Some((count, _)) if *count > 1 => *count -= 1,
-            _ => drop(queues.remove(&self.1)),
+        let mut queues = self.queues.lock();
+        let Some(queue) = queues.get_mut(&self.owner) else { return };
+        queue.waiters -= 1;
+        if queue.waiters == 0 {
+            queues.remove(&self.owner);
         }
     }
 }
@@ -80,7 +95,8 @@ mod tests {
 
     #[tokio::test]
     async fn waiter_overtakes_the_backlog_of_another_account() {
-        let (semaphore, order) = (&FairSemaphore::new(1), &Mutex::new(String::new()));
+        let semaphore = &FairSemaphore::new(1);
+        let order = &Mutex::new(String::new());
         join_all(["a", "a", "a", "a", "b"].map(|name| async move {
             let _permit = semaphore.acquire(Owner::Principal(name.into())).await;
             order.lock().push_str(name);

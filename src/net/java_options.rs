@@ -1,12 +1,13 @@
-//! The system properties that Kafka's scripts and Java itself take from the environment. Set-ups
-//! name their JAAS file and their default truststore that way.
+//! Reads Java system properties from the environment variables that Kafka's scripts and the JVM
+//! use. Existing deployments configure their JAAS file and their default truststore that way.
 
 use config::{Properties, Secret, Store};
 
 /// The system property that names the JAAS file.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// Names the default truststore, and begins the names of its password and type.
+/// The property with the default truststore's path. It is also the prefix of the properties for
+/// that store's password and type.
 const TRUSTSTORE: &str = "javax.net.ssl.trustStore";
 
 /// The variables with options for Java. Later ones take precedence.
@@ -22,7 +23,7 @@ pub const VARIABLES: [&str; 9] = [
     "_JAVA_OPTIONS",
 ];
 
-/// What the options `-Dname=value` in those variables define.
+/// The properties that `-Dname=value` options in [`VARIABLES`] define.
 pub fn system_properties() -> Properties {
     let options = VARIABLES.map(|name| std::env::var(name).unwrap_or_default()).join(" ");
     let defined = options.split_whitespace().filter_map(definition);
@@ -34,7 +35,7 @@ pub fn is_understood(option: &str) -> bool {
     definition(option).is_some_and(|(name, _)| name == JAAS_FILE || name.starts_with(TRUSTSTORE))
 }
 
-/// The store that replaces the system's certificates. Its content shows its type.
+/// The truststore that replaces the system's certificates. Its type is detected from its content.
 pub(crate) fn truststore() -> Option<Store> {
     let mut system = system_properties();
     // With NONE, Java uses a store of the operating system.
@@ -43,6 +44,7 @@ pub(crate) fn truststore() -> Option<Store> {
     Some(Store::File { path, format: None, password })
 }
 
+/// Splits `-Dname=value` into the name and the value.
 fn definition(option: &str) -> Option<(&str, &str)> {
     option.strip_prefix("-D")?.split_once('=')
 }

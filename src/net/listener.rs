@@ -58,15 +58,15 @@ impl AcceptLimits {
 
     /// Changes the limit. Connections above it stay open.
     pub fn set(&self, max: usize) {
-        self.connections.send_modify(|it| it.max = max);
+        self.connections.send_modify(|connections| connections.max = max);
     }
 
     /// Waits for a permit. `None` if there is room only for other addresses.
     async fn acquire(&self, make_room: impl Fn() -> Room) -> Option<ConnectionPermit> {
         let mut changes = self.connections.subscribe();
-        let take = |it: &mut Connections| {
-            let has_room = it.open < it.max;
-            it.open += usize::from(has_room);
+        let take = |connections: &mut Connections| {
+            let has_room = connections.open < connections.max;
+            connections.open += usize::from(has_room);
             has_room
         };
         while !self.connections.send_if_modified(take) {
@@ -136,7 +136,7 @@ pub struct ConnectionPermit(AcceptLimits);
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.0.connections.send_modify(|it| it.open -= 1);
+        self.0.connections.send_modify(|connections| connections.open -= 1);
     }
 }
 

@@ -8,22 +8,23 @@ use protocol::frame::read_response;
 use crate::budget::Account;
 use crate::framing::Frame;
 
-/// Lists and names up to this size are decoded at once, before any memory is granted.
+/// A response whose lists and strings fit into this size is decoded without waiting for memory.
 const PARTS_BYTES_UNGRANTED: usize = 256 * 1024;
 
-/// A client keeps state for each broker that a Metadata response lists.
+/// The most brokers that a Metadata response may list, since a client keeps state for each.
 const BROKERS_MAX: usize = 10_000;
 
-/// What the responses of a connection may take.
+/// The memory limits for the responses on one connection.
 #[derive(Debug, Clone)]
 pub struct ResponseLimits {
     /// Maximum size of a response in bytes.
     pub frame_bytes_max: usize,
     /// Maximum memory for the lists and names of one response. Records stay in their frame.
     pub parts_bytes_max: usize,
-    /// Pays for both until the response is decoded.
+    /// The account that is charged for the frame and its parts until the response is decoded.
     pub account: Account,
-    /// Calls a function that takes long, once. An async runtime can move its other tasks away.
+    /// Runs a slow function exactly once. An async runtime can use this hook to move its other
+    /// tasks off the thread first.
     pub run_slow: fn(&mut dyn FnMut()),
 }
 

@@ -1,6 +1,6 @@
 //! The port of `mirror.bootstrap.port`: one address for clients that follows a failover. It
 //! relays bytes to the mirror's source, serves them like the client listener, or refuses
-//! connections during a drain. Whenever that changes, it closes the connections that it had.
+//! connections during a drain. Whenever its target changes, it closes its open connections.
 
 mod relay;
 
@@ -29,10 +29,10 @@ use crate::supervision::worker::{Worker, WorkerActor};
 /// Pause before the next attempt to open a port that is in use.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// It gets no messages: it follows the image and the leases of drains.
+/// The actor receives no messages: it watches the metadata image and the leases of drains.
 pub type BootstrapPortMsg = Infallible;
 
-/// What it is started with, at every restart.
+/// The arguments of the actor's first start, and of every restart.
 #[derive(Debug, Clone)]
 pub struct BootstrapPortArgs {
     pub broker: Arc<Broker>,
@@ -69,7 +69,7 @@ impl Worker for BootstrapPortState {
     }
 }
 
-/// Its name in the supervision tree, and among the ports that the system has chosen.
+/// The port's name in the supervision tree, and in the registry of automatically chosen ports.
 pub(super) fn name(mirror: &str) -> String {
     format!("bootstrap-port/{mirror}")
 }
@@ -80,10 +80,15 @@ pub(super) fn forget(broker: &Broker, mirror: &MirrorName) {
     broker.host.peers.neighbours().ports.release(broker.host.node_id(), name(mirror));
 }
 
-/// What the port should be at some moment.
+/// Brokers on one host use consecutive ports, and this broker's would be too high.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} is above 65535")]
+struct PortOutOfRange(usize);
+
+/// The desired state of the port.
 #[derive(Clone, Copy, PartialEq)]
 struct PortSpec<'a> {
-    /// The port binds its host, and leads to it after a redirect.
+    /// The client listener whose host the port binds, and which serves clients after a redirect.
     listener: &'a ListenerConfig,
     /// Zero for any free port.
     number: usize,
@@ -105,14 +110,19 @@ impl BootstrapPortArgs {
         }
     }
 
-    /// `None` until the broker has caught up: an old image may have the wrong direction.
+    /// Computes the desired state. Returns `None` until the broker has caught up, because an
+    /// outdated image could send clients to the wrong cluster.
     fn spec(&self) -> Option<PortSpec<'_>> {
         let host = &self.broker.host;
         let image = host.has_been_unfenced().then(|| host.image())?;
         let source_protocol = config::source_protocol(image.configs.mirror(&self.mirror)?);
-        let listeners = host.config.listeners.iter().filter(|it| it.kind == ListenerKind::Broker);
-        let listener = listeners.min_by_key(|it| {
-            (kind_of(&host.config, it) != ListenerPurpose::Client, it.protocol != source_protocol)
+        let listeners =
+            host.config.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker);
+        // Prefer a listener that is only for clients, and then one with the source's protocol.
+        let listener = listeners.min_by_key(|listener| {
+            let serves_nodes = kind_of(&host.config, listener) != ListenerPurpose::Client;
+            let has_other_protocol = listener.protocol != source_protocol;
+            (serves_nodes, has_other_protocol)
         })?;
         let advertised = image.cluster.broker(host.node_id())?.listener(&listener.name)?;
         let number = match image.bootstrap_port(&self.mirror)? {
@@ -124,16 +134,18 @@ impl BootstrapPortArgs {
     }
 
     async fn until_changed(&self, spec: Option<PortSpec<'_>>) {
-        let (host, has_changed) = (&self.broker.host, || self.spec() != spec);
+        let host = &self.broker.host;
+        let has_changed = || self.spec() != spec;
         tokio::select! {
             _ = host.wait_for_image(Duration::MAX, |_| has_changed()) => {}
             () = host.drains.wait_for(&self.mirror, has_changed) => {}
         }
     }
 
-    /// Returns when the port has to be opened again.
+    /// Opens the port and serves it. Returns when a change requires opening the port again.
     async fn serve(&self, spec: PortSpec<'_>) -> ActorResult {
-        let (host, socket) = (&self.broker.host, self.bind(spec).await?);
+        let host = &self.broker.host;
+        let socket = self.bind(spec).await?;
         if spec.target == BootstrapTarget::Nowhere {
             self.report_open(spec, &socket);
             self.until_changed(Some(spec)).await;
@@ -145,11 +157,12 @@ impl BootstrapPortArgs {
         let relay = Arc::new(Relay::new(Arc::clone(&self.broker), self.mirror.clone(), &closed));
         let kind = kind_of(&host.config, spec.listener);
         let on_accept = |accepted| {
-            let (name, relay) = (Arc::from(&*spec.listener.name), Arc::clone(&relay));
+            let name = Arc::from(&*spec.listener.name);
+            let relay = Arc::clone(&relay);
             let serving = self.clone().serve_client(accepted, kind, name, relay, closed.clone());
             host.runtimes.data.spawn(serving);
         };
-        // A redirect keeps the socket, so that no client is refused and backs off.
+        // A redirect keeps the socket open, because a client that is refused would back off.
         let redirected = PortSpec { target: BootstrapTarget::Here, ..spec };
         let following = async {
             if spec != redirected {
@@ -172,16 +185,19 @@ impl BootstrapPortArgs {
     }
 
     async fn bind(&self, spec: PortSpec<'_>) -> ActorResult<BoundSocket> {
-        let (host, PortSpec { listener, number, .. }) = (&self.broker.host, spec);
-        let port = u16::try_from(number).map_err(|_| format!("{number} is above 65535"))?;
+        let host = &self.broker.host;
+        let PortSpec { listener, number, .. } = spec;
+        let port = u16::try_from(number).map_err(|_| PortOutOfRange(number))?;
         if port != 0 {
             return Ok(BoundSocket::bind(&listener.bind.host, port).await?);
         }
-        let (name, bind) = (name(&self.mirror), HostPort::new(&listener.bind.host, 0));
+        let name = name(&self.mirror);
+        let bind = HostPort::new(&listener.bind.host, 0);
         let free = ListenerConfig { name, bind, ..listener.clone() };
         Ok(host.peers.neighbours().ports.bind(host.node_id(), &free).await?)
     }
 
+    /// Relays a client to the source. If the port leads to this cluster, serves the client here.
     async fn serve_client(
         self,
         accepted: Accepted,
@@ -204,10 +220,14 @@ impl BootstrapPortArgs {
     }
 
     fn report_open(&self, spec: PortSpec<'_>, socket: &BoundSocket) {
-        let (at, leads_to) = (socket.local_addr(), spec.target.name());
-        tracing::info!(mirror = %self.mirror, %at, leads_to, "the bootstrap port is bound");
+        let address = socket.local_addr();
+        let leads_to = spec.target.name();
+        tracing::info!(
+            mirror = %self.mirror, at = %address, leads_to,
+            "the bootstrap port is bound"
+        );
         let advertised = self.broker.host.advertised();
-        let advertised = advertised.iter().find(|it| it.name == spec.listener.name);
+        let advertised = advertised.iter().find(|listener| listener.name == spec.listener.name);
         let problem = (spec.listener.protocol != spec.source_protocol).then(|| {
             format!(
                 "the source's clients use {}, but no client listener here does, so they cannot \
@@ -215,12 +235,15 @@ impl BootstrapPortArgs {
                 spec.source_protocol.name()
             )
         });
-        self.report(advertised.map(|it| HostPort::new(&it.host, at.port()).to_string()), problem);
+        let advertised =
+            advertised.map(|listener| HostPort::new(&listener.host, address.port()).to_string());
+        self.report(advertised, problem);
     }
 
     /// Publishes the port's state for DescribeMirrorDetails.
     fn report(&self, address: Option<String>, problem: Option<String>) {
-        let (broker_id, mirror) = (self.broker.host.node_id().0, &self.mirror);
+        let broker_id = self.broker.host.node_id().0;
+        let mirror = &self.mirror;
         let port = BrokerBootstrapPort { broker_id, address, problem: problem.clone() };
         let before = self.broker.bootstrap_ports.lock().insert(mirror.clone(), port);
         if problem.is_some() && problem != before.and_then(|before| before.problem) {

@@ -12,7 +12,7 @@ use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
-use crate::runtime::login_threads::{self, LoginThreads};
+use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// How long a client may take for the handshake.
@@ -35,7 +35,7 @@ pub(super) async fn serve(
             rest = threads.run(address, serving) => rest,
             () = broker.budgets.pending_logins.until_evicted(&name, address, &host.clock) => None,
         };
-        let Some((is_node, rest)) = authenticated else { return };
+        let Some(LoggedIn { is_node, rest }) = authenticated else { return };
         serving = Box::pin(rest);
         is_node
     } else {

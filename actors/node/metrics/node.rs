@@ -114,7 +114,8 @@ const TASKS: Definition = Definition {
 pub fn collect(broker: &Broker, families: &mut Families) {
     collect_partitions(broker, families);
     let host = &broker.host;
-    let leads_quorum = host.consensus().is_some_and(|it| it.leadership().borrow().am_leader);
+    let leads_quorum =
+        host.consensus().is_some_and(|member| member.leadership().borrow().am_leader);
     families.add(&ACTIVE_CONTROLLER, &[], f64::from(u8::from(leads_quorum)));
     if leads_quorum {
         let image = host.image();

@@ -1,4 +1,5 @@
-//! The one state of each mirror. Only one broker reports it, because it has to query the others.
+//! Metrics on whether each mirror is protected. Only one broker reports a mirror, because
+//! computing its state takes a request to every other broker.
 
 use std::sync::Arc;
 
@@ -50,13 +51,17 @@ const BLOCKERS: Definition = Definition {
     labels: &["mirror"],
 };
 
-/// The mirrors that this broker coordinates. The lowest live broker adds those that nobody does.
+/// Assesses the mirrors that this broker coordinates. The active broker with the lowest id also
+/// takes the mirrors that have no coordinator.
 pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
-    let (host, image) = (&broker.host, broker.host.image());
-    let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
-    let mut mirror_names = Vec::from_iter(image.mirror_names().map(|name| name.to_string()));
-    mirror_names
-        .retain(|name| mirror_coordinator(&image, name).or(lowest) == Some(host.node_id()));
+    let host = &broker.host;
+    let image = broker.host.image();
+    let fallback_broker =
+        image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
+    let mut mirror_names: Vec<_> = image.mirror_names().map(|name| name.to_string()).collect();
+    mirror_names.retain(|name| {
+        mirror_coordinator(&image, name).or(fallback_broker) == Some(host.node_id())
+    });
     if mirror_names.is_empty() || host.why_not_ready().is_some() {
         return Vec::new();
     }
@@ -66,26 +71,30 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
         ..DescribeMirrorDetailsRequest::default()
     };
     let mirrors = Box::pin(describe(broker, request)).await.mirrors;
-    mirrors.iter().map(|it| (it.mirror_name.clone(), readiness(host, it, None))).collect()
+    mirrors
+        .iter()
+        .map(|mirror| (mirror.mirror_name.clone(), readiness(host, mirror, None)))
+        .collect()
 }
 
 /// Adds the metrics of one mirror.
 pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     let Readiness { protection, findings, .. } = readiness;
     families.add(&STATE, &[mirror, protection.state.name()], 1.0);
-    for (definition, ms) in [(&SINCE, protection.since_ms), (&BEHIND, protection.behind_ms)] {
-        if let Some(ms) = ms {
-            families.add(definition, &[mirror], seconds(ms));
-        }
+    if let Some(since_ms) = protection.since_ms {
+        families.add(&SINCE, &[mirror], seconds(since_ms));
+    }
+    if let Some(behind_ms) = protection.behind_ms {
+        families.add(&BEHIND, &[mirror], seconds(behind_ms));
     }
     let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::PushedBack));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
-    if let Some(seen) = &protection.forwarding
+    if let Some(forwarding) = &protection.forwarding
         && protection.state != ProtectionState::FailedOver
     {
-        families.add(&ZERO_RECOVERY_POINT, &[mirror], f64::from(seen.zero_recovery_point));
+        families.add(&ZERO_RECOVERY_POINT, &[mirror], f64::from(forwarding.zero_recovery_point));
     }
-    let others = findings.iter().filter(|it| it.subject != Subject::Copy);
-    let blockers = others.filter(|it| it.severity == Severity::Blocker).count();
+    let others = findings.iter().filter(|finding| finding.subject != Subject::Copy);
+    let blockers = others.filter(|finding| finding.severity == Severity::Blocker).count();
     families.add(&BLOCKERS, &[mirror], blockers as f64);
 }

@@ -1,4 +1,4 @@
-//! The share sessions of this node, and what has become of the records that it delivered.
+//! Metrics on this node's share sessions, and on the outcomes of its deliveries.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use super::families::{Definition, Families};
 use super::groups::GROUP_ID_BYTES_MAX;
 use crate::request::broker::Broker;
 
+/// How long a scrape waits for the share partitions to report their totals.
 const DEADLINE: Duration = Duration::from_secs(1);
 
 const SESSIONS: Definition = Definition {
@@ -24,10 +25,10 @@ pub async fn collect(broker: &Broker, families: &mut Families) {
     families.add(&SESSIONS, &[], broker.share_sessions.count() as f64);
     let image = broker.host.image();
     for (key, totals) in broker.share_sessions.partitions.totals(DEADLINE).await {
-        let topic = image.topics.name_of(key.id().topic_id);
-        let Some(topic) = topic.filter(|_| key.group.len() <= GROUP_ID_BYTES_MAX) else {
+        let Some(topic) = image.topics.name_of(key.id().topic_id) else { continue };
+        if key.group.len() > GROUP_ID_BYTES_MAX {
             continue;
-        };
+        }
         for (outcome, count) in [
             ("accepted", totals.accepted),
             ("rejected", totals.rejected),

@@ -1,5 +1,6 @@
-//! The commands that steer a development cluster for a test, without breaking it. They use the
-//! controller's ordinary requests and the work of the ordinary timers, and wait for the outcome.
+//! The commands with which a test steers a development cluster without injecting faults. They
+//! send ordinary requests to the controller, or trigger periodic work early, and wait for the
+//! outcome.
 //!
 //! A server refuses them even if chaos is enabled: some delete data, and all expect every node to
 //! be in this process.
@@ -50,9 +51,13 @@ pub(super) struct Controls {
 impl Chaos {
     /// Enables the controls, for the cluster that `spec` describes.
     pub(crate) fn with_controls(self, spec: &DevSpec) -> Chaos {
-        let (cluster, spec) = (self.cluster.clone(), spec.clone());
-        let (initial_topics, http_ports, command_lock) = Default::default();
-        let controls = Controls { cluster, spec, initial_topics, http_ports, command_lock };
+        let controls = Controls {
+            cluster: self.cluster.clone(),
+            spec: spec.clone(),
+            initial_topics: Mutex::default(),
+            http_ports: Mutex::default(),
+            command_lock: tokio::sync::Mutex::default(),
+        };
         Chaos { controls: Some(Arc::new(controls)), ..self }
     }
 
@@ -70,6 +75,7 @@ impl Chaos {
 }
 
 impl Controls {
+    /// Closes the HTTP ports of added nodes.
     pub(super) fn close(&self) {
         self.http_ports.lock().clear();
     }
@@ -79,8 +85,10 @@ impl Controls {
     }
 
     fn partition(&self, id: TopicIdPartition) -> Result<PartitionImage, Error> {
-        let (image, why) = (self.image()?, "the topic was deleted meanwhile");
-        let found = image.topics.partition(id).ok_or_else(|| ErrorKind::Failed.because(why))?;
+        let image = self.image()?;
+        let Some(found) = image.topics.partition(id) else {
+            return Err(ErrorKind::Failed.because("the topic was deleted meanwhile"));
+        };
         Ok(PartitionImage::clone(found))
     }
 
@@ -95,7 +103,7 @@ impl Controls {
         found.ok_or_else(|| not_yet(format!("node {id} is not running")))
     }
 
-    /// Waits until the running nodes see a change, or briefly for one that is cut off.
+    /// Waits until all running nodes see a change. A node that is cut off causes a short wait.
     async fn await_images(&self, is_seen: impl Fn(&MetadataImage) -> bool) {
         join_all(self.running().iter().map(|node| wait_until_seen(&node.host, &is_seen))).await;
     }
@@ -131,23 +139,24 @@ async fn retry<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let (mut pauses, mut why) = (retry_pauses(), "a node does not respond".to_owned());
+    let mut pauses = retry_pauses();
+    let mut last_reason = "a node does not respond".to_owned();
     let attempts = Box::pin(async {
         loop {
             match attempt().await {
-                Err(Error { kind: ErrorKind::TimedOut, message }) => why = message,
+                Err(Error { kind: ErrorKind::TimedOut, message }) => last_reason = message,
                 outcome => return outcome,
             }
             tokio::time::sleep(pauses()).await;
         }
     });
     let outcome = tokio::time::timeout(DEADLINE, attempts).await;
-    outcome.map_err(|_| not_yet(format!("not done after {DEADLINE:?}: {why}")))?
+    outcome.map_err(|_| not_yet(format!("not done after {DEADLINE:?}: {last_reason}")))?
 }
 
 /// A temporary error, which [`retry`] retries.
-fn not_yet(why: impl std::fmt::Display) -> Error {
-    ErrorKind::TimedOut.because(why.to_string())
+fn not_yet(reason: impl std::fmt::Display) -> Error {
+    ErrorKind::TimedOut.because(reason.to_string())
 }
 
 fn no_node() -> Error {
@@ -156,6 +165,8 @@ fn no_node() -> Error {
 
 /// Turns the controller's refusal into an error.
 fn check_code(code: i16, message: Option<&str>) -> Result<(), Error> {
-    let why = || message.unwrap_or(ErrorCode::from_code(code).message());
-    if code == 0 { Ok(()) } else { Err(ErrorKind::Failed.because(why())) }
+    if code == ErrorCode::None.code() {
+        return Ok(());
+    }
+    Err(ErrorKind::Failed.because(message.unwrap_or(ErrorCode::from_code(code).message())))
 }

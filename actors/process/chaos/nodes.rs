@@ -109,9 +109,9 @@ impl Nodes {
                 id: id.0,
                 state: state_of(&node),
                 address: node.address.as_ref().map(ToString::to_string),
-                voter: node
-                    .broker()
-                    .map_or(node.config.roles.controller, |it| it.host.voters().contains(&id)),
+                voter: node.broker().map_or(node.config.roles.controller, |broker| {
+                    broker.host.voters().contains(&id)
+                }),
                 failure: self.cluster.why_ended(id).await,
             });
         }

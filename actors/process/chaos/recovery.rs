@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chaos::{Error, ErrorKind};
+use protocol::ids::{NodeId, TopicPartition};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,6 +20,27 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Deadline for checking a node's contact with the controller.
 const CONTACT_DEADLINE: Duration = Duration::from_secs(2);
+
+/// What is still wrong with a cluster.
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error("node {0} is down")]
+    NodeDown(NodeId),
+    #[error("node {node} is {state}")]
+    NotReady { node: NodeId, state: String },
+    #[error("node {0} has no contact with the controller")]
+    NoContact(NodeId),
+    #[error("no controller answers node {0}")]
+    NoHeartbeat(NodeId),
+    #[error("the metadata of node {0} is behind")]
+    MetadataBehind(NodeId),
+    #[error("{0} has no leader")]
+    NoLeader(TopicPartition),
+    #[error("{0} is not in sync on node {1}")]
+    OutOfSync(TopicPartition, NodeId),
+    #[error("{0} is offline on node {1}")]
+    Offline(TopicPartition, NodeId),
+}
 
 /// Waits for the recovery. The error names what is still wrong after `timeout`.
 pub async fn wait(cluster: &ClusterHandle, nodes: &Nodes, timeout: Duration) -> Result<(), Error> {
@@ -48,38 +70,37 @@ async fn settle_leaders(cluster: &ClusterHandle, deadline: Instant) {
     drop(tokio::time::timeout_at(deadline, AbortOnDropHandle::new(settling)).await);
 }
 
-async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), String> {
+async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), Problem> {
     for (id, member) in cluster.members() {
-        let node = member.broker().ok_or_else(|| format!("node {id} is down"))?;
+        let node = member.broker().ok_or(Problem::NodeDown(id))?;
         // On its own runtime, because the check may open links.
         let check = node.host.runtimes.spawn_data(check_contact(Arc::clone(&node), since));
         let checked = tokio::time::timeout(CONTACT_DEADLINE, AbortOnDropHandle::new(check)).await;
-        let silent = || format!("node {id} has no contact with the controller");
-        checked.ok().and_then(Result::ok).ok_or_else(silent)??;
+        checked.ok().and_then(Result::ok).ok_or(Problem::NoContact(id))??;
     }
     // The nodes publish metadata a moment after they have received it.
     sleep(POLL).await;
     cluster.brokers().values().try_for_each(|node| check_partitions(node))
 }
 
-async fn check_contact(node: Arc<Broker>, since: Instant) -> Result<(), String> {
+async fn check_contact(node: Arc<Broker>, since: Instant) -> Result<(), Problem> {
     let (host, id) = (&node.host, node.host.node_id());
-    if let Some(why) = host.why_not_ready() {
-        return Err(format!("node {id} is {why}"));
+    if let Some(state) = host.why_not_ready() {
+        return Err(Problem::NotReady { node: id, state });
     }
     // Without a new heartbeat, its session could be about to expire.
     let silence_ms = host.clock.now().0 - host.last_heartbeat_response.get().0;
     if host.config.roles.broker && silence_ms >= crate::runtime::clock::millis(since.elapsed()) {
-        return Err(format!("no controller answers node {id}"));
+        return Err(Problem::NoHeartbeat(id));
     }
     // The metadata of a node that was away looks healthy, because it is old.
     if describe_quorum::is_caught_up(host).await != Some(true) {
-        return Err(format!("the metadata of node {id} is behind"));
+        return Err(Problem::MetadataBehind(id));
     }
     Ok(())
 }
 
-fn check_partitions(node: &Broker) -> Result<(), String> {
+fn check_partitions(node: &Broker) -> Result<(), Problem> {
     let (image, own) = (node.host.image(), node.host.node_id());
     for (id, partition) in image.topics.partitions() {
         let serves = || {
@@ -87,14 +108,20 @@ fn check_partitions(node: &Broker) -> Result<(), String> {
             serving_replica(running, &image, id, epoch, AllowedReplicas::Any).is_ok()
         };
         let lagging = partition.replicas.iter().find(|replica| !partition.is_in_sync(**replica));
-        let problem = match lagging {
-            _ if partition.leader.is_none() => "has no leader".to_owned(),
-            Some(replica) => format!("is not in sync on node {replica}"),
-            None if partition.is_replica(own) && !serves() => format!("is offline on node {own}"),
-            None => continue,
+        let name = || {
+            let topic =
+                image.topics.name_of(id.topic_id).expect("the partition is from this image");
+            TopicPartition::new(topic.as_str(), id.partition.0)
         };
-        let topic = image.topics.name_of(id.topic_id).expect("the partition is from this image");
-        return Err(format!("{topic}-{} {problem}", id.partition));
+        if partition.leader.is_none() {
+            return Err(Problem::NoLeader(name()));
+        }
+        if let Some(replica) = lagging {
+            return Err(Problem::OutOfSync(name(), *replica));
+        }
+        if partition.is_replica(own) && !serves() {
+            return Err(Problem::Offline(name(), own));
+        }
     }
     Ok(())
 }

@@ -100,7 +100,8 @@ pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result
 pub(super) fn check_metrics(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
     let is_private = config.http_listener.as_ref().is_some_and(|at| is_loopback(&at.to_string()));
     let host = text(headers, header::HOST);
-    let is_internal = host.parse().is_ok_and(|it: Authority| it.host().ends_with(".internal"));
+    let is_internal =
+        host.parse().is_ok_and(|authority: Authority| authority.host().ends_with(".internal"));
     if is_private && !(host.is_empty() || is_internal || is_loopback(host)) {
         return forbidden("a port on loopback serves metrics only to localhost and 127.0.0.1");
     }

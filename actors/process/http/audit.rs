@@ -22,7 +22,7 @@ pub(super) struct HttpAudit {
 }
 
 impl HttpAudit {
-    /// Runs a request that has passed its access check.
+    /// Runs a request that has passed its access check, and logs it unless it only reads.
     pub async fn run(
         &self,
         config: &BrokerConfig,
@@ -33,15 +33,17 @@ impl HttpAudit {
         if request.method().is_safe() {
             return next.run(request).await;
         }
-        let mut line = begin(config, address, &request);
+        let mut line = start_line(config, address, &request);
         let (head, body) = request.into_parts();
-        let (body, command) = read(body).await;
+        let (body, command) = read_json(body).await;
         line.request = command.to_string();
         line.on_authorized();
-        let (head, body) = next.run(Request::from_parts(head, body.into())).await.into_parts();
-        let ((body, result), status) = (read(body).await, head.status);
+        let response = next.run(Request::from_parts(head, body.into())).await;
+        let (head, body) = response.into_parts();
+        let (body, result) = read_json(body).await;
+        let status = head.status;
         if status.is_client_error() && status != StatusCode::CONFLICT {
-            // No command has a field for a secret, but what is not a command may hold anything.
+            // Valid commands contain no secrets, but a malformed body might, so it is not logged.
             line.request.clear();
             line.write_failure(status.to_string(), &self.failures, Clock::System.now());
         } else if result["ok"] == false {
@@ -52,7 +54,8 @@ impl HttpAudit {
         Response::from_parts(head, body.into())
     }
 
-    /// Logs a refusal, except that of a read without a token: the console begins with one.
+    /// Logs a refused request. A read without a token is not logged, because the console sends
+    /// one whenever it is opened.
     pub fn refused(
         &self,
         config: &BrokerConfig,
@@ -61,19 +64,21 @@ impl HttpAudit {
         status: StatusCode,
     ) {
         if !request.method().is_safe() || request.headers().contains_key(header::AUTHORIZATION) {
-            let line = begin(config, address, request);
+            let line = start_line(config, address, request);
             line.write_failure(status.to_string(), &self.failures, Clock::System.now());
         }
     }
 }
 
-fn begin(config: &BrokerConfig, address: IpAddr, request: &Request) -> AuditLine {
+/// Starts the line for a request. The client chooses the method and the path, so both are
+/// truncated.
+fn start_line(config: &BrokerConfig, address: IpAddr, request: &Request) -> AuditLine {
     let action = format!("{:.10} /api{:.100}", request.method().as_str(), request.uri().path());
     AuditLine::new(access::principal(config, request.headers()), address, &action, String::new())
 }
 
-/// A body that is already in memory, and its JSON.
-async fn read(body: Body) -> (Bytes, Value) {
+/// Returns the bytes of a body that is already in memory, and their JSON value or else null.
+async fn read_json(body: Body) -> (Bytes, Value) {
     let bytes = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let json = serde_json::from_slice(&bytes).unwrap_or_default();
     (bytes, json)

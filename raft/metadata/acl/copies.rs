@@ -95,7 +95,7 @@ impl AclsImage {
         let local = self.iter().filter(|acl| self.copiers(acl).next().is_none());
         let copies = self.copies.iter();
         let copies =
-            copies.flat_map(|(mirror, acls)| acls.iter().map(move |it| claim(mirror, it, true)));
+            copies.flat_map(|(mirror, acls)| acls.iter().map(move |acl| claim(mirror, acl, true)));
         let awaiting = self.pending_topics.iter().map(|(topic, mirror)| {
             let (topic, mirror) = (topic.clone(), Some(mirror.clone()));
             MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls { topic, mirror })
@@ -123,7 +123,7 @@ impl MetadataImage {
     fn topics_by_stop<'a>(&'a self, mirror: &'a str) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
         let (mut stopped, mut mirrored) = (BTreeSet::new(), BTreeSet::new());
         for topic in self.mirror_topics(mirror) {
-            let desired = topic.mirror.as_ref().map(|it| it.desired);
+            let desired = topic.mirror.as_ref().map(|membership| membership.desired);
             match desired == Some(MirrorDesired::Stopped) && !self.acls.is_awaited_by(&topic.name)
             {
                 true => stopped.insert(topic.name.as_str()),
@@ -242,7 +242,9 @@ impl<'a> Grants<'a> {
         let denied = Operations::covered_by(acl.operation, acl.permission);
         acl.permission == Permission::Deny
             && [acl.principal.as_str(), EVERYONE].into_iter().any(|principal| {
-                self.0.get(&(acl.resource_type, principal)).is_some_and(|it| it.0 & denied.0 != 0)
+                self.0
+                    .get(&(acl.resource_type, principal))
+                    .is_some_and(|operations| operations.0 & denied.0 != 0)
             })
     }
 }

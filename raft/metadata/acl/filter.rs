@@ -48,12 +48,12 @@ impl AclsImage {
             known_or_any("permission type", filter.permission_type, Permission::from_code)?;
         let matches = |acl: &&Acl| {
             let is_kafkas = acl.resource_type != ResourceType::ClusterMirror;
-            resource_type.map_or(is_kafkas, |it| it == acl.resource_type)
-                && pattern_type.is_none_or(|it| it == acl.pattern_type)
-                && operation.is_none_or(|it| it == acl.operation)
-                && permission.is_none_or(|it| it == acl.permission)
-                && filter.principal_filter.as_ref().is_none_or(|it| *it == acl.principal)
-                && filter.host_filter.as_ref().is_none_or(|it| *it == acl.host)
+            resource_type.map_or(is_kafkas, |wanted| wanted == acl.resource_type)
+                && pattern_type.is_none_or(|wanted| wanted == acl.pattern_type)
+                && operation.is_none_or(|wanted| wanted == acl.operation)
+                && permission.is_none_or(|wanted| wanted == acl.permission)
+                && filter.principal_filter.as_ref().is_none_or(|wanted| *wanted == acl.principal)
+                && filter.host_filter.as_ref().is_none_or(|wanted| *wanted == acl.host)
         };
         let count = |_: &&Acl| *examined += 1;
         Ok(match &filter.resource_name_filter {

@@ -85,7 +85,9 @@ impl AclsImage {
         resource_type: ResourceType,
         operation: Operation,
     ) -> bool {
-        let has_it = |found: Option<Operations>| found.is_some_and(|it| it.contains(operation));
+        let has_it = |found: Option<Operations>| {
+            found.is_some_and(|operations| operations.contains(operation))
+        };
         let mut of_type = self.patterns.iter().filter(|(key, _)| key.0 == resource_type);
         of_type.any(|((_, pattern_type), names)| {
             names.iter().any(|(name, entries)| {
@@ -118,7 +120,7 @@ impl AclsImage {
     }
 
     pub(crate) fn insert(&mut self, acl: &Acl) {
-        let address = acl.host.parse().ok().map(|it: IpAddr| IpNet::from(it.to_canonical()));
+        let address = acl.host.parse().ok().map(|ip: IpAddr| IpNet::from(ip.to_canonical()));
         let network = address.or_else(|| acl.host.parse().ok());
         let names = self.patterns.entry((acl.resource_type, acl.pattern_type)).or_default();
         let entries = names.entry(Arc::from(acl.name.as_str())).or_default();
@@ -179,7 +181,9 @@ fn allowed<'a>(
         has_entries = true;
         let own = [caller.principal, EVERYONE].into_iter().filter_map(|name| entries.get(name));
         for (acl, network) in own.flatten() {
-            if network.map_or_else(|| acl.host == WILDCARD, |it| it.contains(&caller.address)) {
+            if network
+                .map_or_else(|| acl.host == WILDCARD, |network| network.contains(&caller.address))
+            {
                 let covered = Operations::covered_by(acl.operation, acl.permission).0;
                 match acl.permission {
                     Permission::Allow => allowed |= covered,

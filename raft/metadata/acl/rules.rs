@@ -46,11 +46,14 @@ impl AclRules {
     pub fn select(&self, acl: &Acl) -> bool {
         acl.resource_type != ResourceType::ClusterMirror
             && self.0.iter().any(|rule| {
-                rule.resource_type.is_none_or(|it| it == acl.resource_type)
-                    && rule.operation.is_none_or(|it| it == acl.operation)
-                    && rule.permission.is_none_or(|it| it == acl.permission)
-                    && rule.name.as_ref().is_none_or(|it| it.matches(&acl.name))
-                    && rule.principal.as_ref().is_none_or(|it| it.matches(&acl.principal))
+                rule.resource_type.is_none_or(|wanted| wanted == acl.resource_type)
+                    && rule.operation.is_none_or(|wanted| wanted == acl.operation)
+                    && rule.permission.is_none_or(|wanted| wanted == acl.permission)
+                    && rule.name.as_ref().is_none_or(|pattern| pattern.matches(&acl.name))
+                    && rule
+                        .principal
+                        .as_ref()
+                        .is_none_or(|pattern| pattern.matches(&acl.principal))
             })
     }
 }
@@ -63,14 +66,16 @@ impl Rule {
                 "'{text}' is not resourceType;resourceName;operation;permissionType;principal"
             ));
         }
-        let field = |at: usize| fields.get(at).copied().filter(|it| !["", WILDCARD].contains(it));
+        let field =
+            |at: usize| fields.get(at).copied().filter(|text| !["", WILDCARD].contains(text));
         let pattern = |at| {
             field(at)
-                .map(|it| PatternSet::new(&[it]).map_err(|error| error.to_string()))
+                .map(|pattern| PatternSet::new(&[pattern]).map_err(|error| error.to_string()))
                 .transpose()
         };
-        let copied =
-            |code| ResourceType::from_code(code).filter(|it| *it != ResourceType::ClusterMirror);
+        let copied = |code| {
+            ResourceType::from_code(code).filter(|kind| *kind != ResourceType::ClusterMirror)
+        };
         Ok(Rule {
             resource_type: by_name(field(0), copied)?,
             name: pattern(1)?,
@@ -89,8 +94,8 @@ fn by_name<T: Display>(
     let Some(name) = name else { return Ok(None) };
     let plain = |text: &str| text.replace('_', "").to_ascii_uppercase();
     let all = || (0..i8::MAX).filter_map(decode);
-    all().find(|it| plain(&it.to_string()) == plain(name)).map(Some).ok_or_else(|| {
-        let known = Vec::from_iter(all().map(|it| it.to_string())).join(", ");
+    all().find(|value| plain(&value.to_string()) == plain(name)).map(Some).ok_or_else(|| {
+        let known = Vec::from_iter(all().map(|value| value.to_string())).join(", ");
         format!("'{name}' is not one of *, {known}")
     })
 }

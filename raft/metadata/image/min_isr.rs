@@ -28,9 +28,11 @@ impl MetadataImage {
     /// Whether writes to a topic go to its mirror's source. That ends when a stop is requested.
     pub fn forwards_writes(&self, topic: TopicId) -> bool {
         let membership = self.topics.by_id(topic).and_then(|topic| topic.mirror.as_ref());
-        membership.is_some_and(|it| {
-            it.desired != MirrorDesired::Stopped
-                && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, &it.mirror))
+        membership.is_some_and(|member| {
+            member.desired != MirrorDesired::Stopped
+                && config::forwards_writes(
+                    self.configs.settings(ResourceKind::Mirror, &member.mirror),
+                )
         })
     }
 
@@ -92,10 +94,10 @@ impl MetadataImage {
                 && (config.resource != ResourceKind::Topic || exists())
         } else if let MetadataRecord::MirrorTopicState(state) = record {
             // From its start until it is stopped, a mirror partition commits with one replica.
-            let before = self.topics.by_id(state.topic_id).and_then(|it| it.mirror.as_ref());
+            let before = self.topics.by_id(state.topic_id).and_then(|topic| topic.mirror.as_ref());
             match state.desired {
                 MirrorDesired::Active => {
-                    before.is_none_or(|it| it.desired == MirrorDesired::Stopped)
+                    before.is_none_or(|member| member.desired == MirrorDesired::Stopped)
                 }
                 MirrorDesired::Paused => false,
                 MirrorDesired::Stopped => self.forwards_writes(state.topic_id),

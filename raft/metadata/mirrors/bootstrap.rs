@@ -32,7 +32,7 @@ impl MetadataImage {
         let is_new = |port: &u16| *port != 0 && self.bootstrap_port(mirror) != Some(*port);
         let Some(port) = config::bootstrap_port(settings).filter(is_new) else { return Ok(()) };
         let offsets = self.cluster.brokers.values().flat_map(|broker| {
-            broker.listeners.iter().map(|it| self.bootstrap_port_offset(broker.id, it))
+            broker.listeners.iter().map(|listener| self.bootstrap_port_offset(broker.id, listener))
         });
         let width = offsets.max().unwrap_or(0) + 1;
         for other in self.mirror_names().filter(|other| **other != *mirror) {

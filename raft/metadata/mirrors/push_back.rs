@@ -19,9 +19,10 @@ use crate::metadata::records::{
     MetadataRecord, MirrorPartitionStopped, MirrorStop, PushBack, ResourceKind,
 };
 
-/// Every node keeps the checkpoints in memory.
+/// Checkpoints must be small, because every node keeps them in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
-/// Bounds the size of a response, and of an entry in the metadata log.
+
+/// The most partitions in a request. It bounds the response, and the entry in the metadata log.
 const PARTITIONS_MAX: usize = 256;
 
 impl PushBack {
@@ -31,10 +32,12 @@ impl PushBack {
             let reason = "a push-back has an unknown phase, or too long a checkpoint".to_owned();
             return Err(Error::InvalidRequest { reason });
         };
-        let [start, end, source_end] =
-            [update.start_offset, update.end_offset, update.source_end_offset].map(Offset);
-        let pushed =
-            PushedRange { start, end, source_end, source_epoch: LeaderEpoch(update.source_epoch) };
+        let pushed = PushedRange {
+            start: Offset(update.start_offset),
+            end: Offset(update.end_offset),
+            source_end: Offset(update.source_end_offset),
+            source_epoch: LeaderEpoch(update.source_epoch),
+        };
         Ok(PushBack {
             version: update.version,
             phase,
@@ -52,7 +55,8 @@ impl PushBack {
         }
     }
 
-    /// After a stop: the partition takes writes again, and a run that is still alive is fenced.
+    /// The state after the operator has stopped the topic again. The partition accepts writes, and
+    /// the new version fences any run of the tool that is still alive.
     pub(super) fn reopened(&self) -> Box<PushBack> {
         let version = self.version.saturating_add(1);
         Box::new(PushBack { version, phase: PushPhase::Writable, ..self.clone() })
@@ -84,9 +88,11 @@ impl TopicImage {
 }
 
 impl MetadataImage {
-    /// The mirror that has yet to replace an offset of this origin with the one that a finished
-    /// push-back has committed at the source, if there is one. It must forward writes: only then
-    /// do consumers stay on this cluster.
+    /// Returns the mirror that still has to replace a group's offset, if there is one.
+    ///
+    /// A finished push-back has committed the group's position at the source, and the mirror
+    /// copies that back. This matters only if the mirror forwards writes, because only then do
+    /// consumers stay on this cluster.
     pub fn mirror_owing_offset(
         &self,
         id: TopicIdPartition,
@@ -143,11 +149,12 @@ impl MetadataImage {
         for update in &requested.partitions {
             let partition = PartitionIndex(update.partition_index);
             let StopState::Stopped(stop) = &topic.partition(partition)?.stop else {
-                let (topic, state) = (topic.name.clone(), member.state_name());
+                let topic = topic.name.clone();
+                let state = member.state_name();
                 let remedy = "only stopped topics can be pushed back";
                 return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
             };
-            let version = stop.push_back.as_ref().map_or(0, |it| it.version);
+            let version = stop.push_back.as_ref().map_or(0, |current| current.version);
             if version.checked_add(1) == Some(update.version) {
                 let updated = Box::new(PushBack::parse(update)?);
                 stored.push(updated.describe(partition));
@@ -157,7 +164,7 @@ impl MetadataImage {
                 let stop = MirrorStop { source_cluster_id, ..MirrorStop::clone(stop) };
                 records.push(record(topic.id, partition, &stop, updated));
             } else {
-                stored.extend(stop.push_back.as_ref().map(|it| it.describe(partition)));
+                stored.extend(stop.push_back.as_ref().map(|current| current.describe(partition)));
             }
         }
         Ok(stored)

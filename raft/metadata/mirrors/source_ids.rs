@@ -1,6 +1,6 @@
-//! Topics whose source had no id for them, as Kafka before 2.8. They get an id of their own here.
-//! After an upgrade the source reports an id too, and its first one is remembered: only a later
-//! change of that shows that the topic was deleted and created again.
+//! Handles mirror topics whose source has no topic ids, like Kafka before 2.8. Such a topic gets
+//! its own id on this cluster. After an upgrade the source reports an id too, and the first one is
+//! stored. Only a later change of that id shows that the topic was deleted and recreated.
 
 use protocol::ids::TopicId;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
@@ -9,10 +9,10 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{MetadataRecord, MirrorSourceTopicId};
 
 impl MetadataImage {
-    /// Whether a source's topic with the id `found` can be the topic that has `topic_id` here.
-    pub fn may_be_same_topic(&self, topic_id: TopicId, found: TopicId) -> bool {
+    /// Whether the source's topic with the id `reported` can be the local topic `topic_id`.
+    pub fn may_be_same_topic(&self, topic_id: TopicId, reported: TopicId) -> bool {
         let known = self.mirrors.source_topic_id(topic_id);
-        found.is_zero() || known.is_zero() || found == known || found == topic_id
+        reported.is_zero() || known.is_zero() || reported == known || reported == topic_id
     }
 
     /// Whether a mirror has to request topics by name, because its source may not know their ids.
@@ -23,7 +23,7 @@ impl MetadataImage {
         topics.any(|topic| topic.mirror.as_ref().is_none_or(|member| *member.mirror == *mirror))
     }
 
-    /// Stores the ids that a mirror's source reports for topics that had none there.
+    /// The records that store the reported ids, for topics that have no source id yet.
     pub(super) fn first_source_id_records(
         &self,
         mirror: &str,

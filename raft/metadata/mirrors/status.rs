@@ -1,5 +1,5 @@
-//! Remembers what brokers have seen of a mirror, for the time when its source is gone and they
-//! have restarted.
+//! Stores what brokers have observed of a mirror, so that it is still known when the source is
+//! gone and the brokers have restarted.
 
 use mirror::protection::Timeline;
 use protocol::messages::{RecordMirrorStatusRequest, RecordMirrorStatusResponse};
@@ -24,13 +24,17 @@ impl MetadataImage {
             return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
         }
         let known = |time_ms: i64| (time_ms >= 0).then_some(time_ms);
-        let timeline = request.comparison.is_empty().then(|| Timeline {
-            protected_ms: known(request.protected_ms),
-            lapsed_ms: known(request.lapsed_ms),
-            source_written_ms: known(request.source_written_ms),
-        });
-        let comparison = timeline.is_none().then(|| request.comparison.to_vec());
-        let record = MetadataRecord::MirrorStatus(MirrorStatus { mirror, timeline, comparison });
+        let status = if request.comparison.is_empty() {
+            let timeline = Timeline {
+                protected_ms: known(request.protected_ms),
+                lapsed_ms: known(request.lapsed_ms),
+                source_written_ms: known(request.source_written_ms),
+            };
+            MirrorStatus { mirror, timeline: Some(timeline), comparison: None }
+        } else {
+            MirrorStatus { mirror, timeline: None, comparison: Some(request.comparison.to_vec()) }
+        };
+        let record = MetadataRecord::MirrorStatus(status);
         Ok(Decision::new(vec![record], RecordMirrorStatusResponse::default()))
     }
 }

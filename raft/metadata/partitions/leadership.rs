@@ -290,7 +290,11 @@ impl<'a> Draft<'a> {
         use BrokerStatus::{Active, Emptied, Inactive, Restarted, Unclean};
         match self.status {
             Some(Active(broker)) if broker == id => true,
-            Some(Restarted(it) | Inactive(it) | Unclean(it) | Emptied(it)) if it == id => false,
+            Some(Restarted(node) | Inactive(node) | Unclean(node) | Emptied(node))
+                if node == id =>
+            {
+                false
+            }
             Some(_) | None => self.image.cluster.is_active(id),
         }
     }

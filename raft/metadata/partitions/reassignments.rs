@@ -37,7 +37,7 @@ const NAME_CHARS_MAX: usize = 249;
 impl PartitionImage {
     /// The replicas that the partition has once its reassignment, if any, is complete.
     pub fn target_replicas(&self) -> Vec<NodeId> {
-        without(&self.replicas, self.reassignment.as_ref().map_or(&[], |it| &it.removing))
+        without(&self.replicas, self.reassignment.as_ref().map_or(&[], |change| &change.removing))
     }
 
     /// The number of replicas, without those that a reassignment is still adding.
@@ -52,7 +52,7 @@ impl PartitionImage {
 
     /// The replicas that a reassignment is adding.
     pub(super) fn adding(&self) -> &[NodeId] {
-        self.reassignment.as_ref().map_or(&[], |it| &it.adding)
+        self.reassignment.as_ref().map_or(&[], |change| &change.adding)
     }
 
     /// Whether the reassignment can complete: every new replica is healthy and active, and there
@@ -115,7 +115,8 @@ impl MetadataImage {
         &self,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Result<Decision<AlterPartitionReassignmentsResponse>, Error> {
-        if request.topics.iter().map(|it| it.partitions.len()).sum::<usize>() > REQUESTED_MAX {
+        if request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > REQUESTED_MAX
+        {
             let reason = format!("One request may reassign {REQUESTED_MAX} partitions: split it.");
             return Err(Error::InvalidRequest { reason });
         }

@@ -1,8 +1,9 @@
 //! The quotas that mirrors copy from their sources.
 //!
-//! A mirror changes and removes only quotas that it copied. One that a client sets here, before
-//! or after a copy, belongs to this cluster. So do all once every topic is stopped, or the mirror
-//! no longer copies quotas. Of two mirrors, the first to copy a quota keeps it.
+//! A mirror changes and removes only the quotas that it has copied. A quota that a client sets on
+//! this cluster is local, even if it was a copy before. Copies also become local once all topics
+//! are stopped, or when the mirror no longer copies quotas. If two mirrors have the same quota,
+//! the first to copy it owns it.
 
 use std::collections::BTreeMap;
 
@@ -22,20 +23,23 @@ use crate::metadata::records::{MetadataRecord, ResourceKind};
 impl TryFrom<&SourceQuota> for ClientQuota {
     type Error = Error;
 
-    fn try_from(theirs: &SourceQuota) -> Result<ClientQuota, Error> {
-        let parts = theirs.entity.iter().cloned();
-        let parts = parts
-            .map(|it| EntityData { entity_type: it.entity_type, entity_name: it.entity_name });
+    fn try_from(at_source: &SourceQuota) -> Result<ClientQuota, Error> {
+        let parts = at_source.entity.iter().cloned();
+        let parts = parts.map(|part| EntityData {
+            entity_type: part.entity_type,
+            entity_name: part.entity_name,
+        });
         let entity = alter::entity(&Vec::from_iter(parts))?;
-        let key = alter::key(&entity, &theirs.key)?;
-        Ok(ClientQuota { entity, key, value: Some(alter::value(key, theirs.value)?) })
+        let key = alter::key(&entity, &at_source.key)?;
+        Ok(ClientQuota { entity, key, value: Some(alter::value(key, at_source.value)?) })
     }
 }
 
 impl QuotasImage {
     /// Whether a source's quota is set here, to the same value.
-    pub fn contains(&self, theirs: &SourceQuota) -> bool {
-        ClientQuota::try_from(theirs).is_ok_and(|it| self.get(&it.entity, it.key) == it.value)
+    pub fn contains(&self, at_source: &SourceQuota) -> bool {
+        ClientQuota::try_from(at_source)
+            .is_ok_and(|quota| self.get(&quota.entity, quota.key) == quota.value)
     }
 
     pub(crate) fn replay_copy(&mut self, MirrorQuota { mirror, quota }: &MirrorQuota) {
@@ -59,7 +63,8 @@ impl MetadataImage {
         &self,
         request: &RecordMirrorQuotasRequest,
     ) -> Result<Decision<RecordMirrorQuotasResponse>, Error> {
-        let (mirror, quotas) = (MirrorName::from(request.mirror.as_str()), &self.quotas);
+        let mirror = MirrorName::from(request.mirror.as_str());
+        let quotas = &self.quotas;
         if request.patterns.is_empty() || self.quota_patterns(&mirror) != request.patterns {
             let reason = format!("'{QUOTAS_INCLUDE}' has changed in the meantime.");
             return Err(Error::InvalidRequest { reason });
@@ -68,21 +73,25 @@ impl MetadataImage {
             return Ok(Decision::unchanged(RecordMirrorQuotasResponse::default()));
         }
         let copied = quotas.copiers.iter().filter(|(_, copier)| **copier == mirror);
-        let mut wanted = BTreeMap::from_iter(copied.map(|(id, _)| (id.clone(), None)));
-        for theirs in request.quotas.iter().filter_map(|it| ClientQuota::try_from(it).ok()) {
-            let id = (theirs.entity, theirs.key);
-            if wanted.contains_key(&id) || quotas.get(&id.0, id.1).is_none() {
-                wanted.insert(id, theirs.value);
+        // Each earlier copy is removed, unless the loop finds that the source still has it.
+        let mut wanted: BTreeMap<_, _> = copied.map(|(id, _)| (id.clone(), None)).collect();
+        for source_quota in &request.quotas {
+            let Ok(quota) = ClientQuota::try_from(source_quota) else { continue };
+            let is_unset = quotas.get(&quota.entity, quota.key).is_none();
+            let id = (quota.entity, quota.key);
+            if is_unset || wanted.contains_key(&id) {
+                wanted.insert(id, quota.value);
             }
         }
         wanted.retain(|(entity, key), value| quotas.get(entity, *key) != *value);
         let records = wanted.into_iter().map(|((entity, key), value)| {
-            ClientQuota { entity, key, value }.into_record(value.and(Some(&mirror)))
+            let copier = value.is_some().then_some(&mirror);
+            ClientQuota { entity, key, value }.into_record(copier)
         });
         Ok(Decision::new(records.collect(), RecordMirrorQuotasResponse::default()))
     }
 
-    /// After a change of `mirror.quotas.include`: without patterns, the copies belong here.
+    /// Makes a mirror's copies local if its `mirror.quotas.include` has become empty.
     pub(crate) fn on_quota_patterns_changed(&mut self, mirror: &str) {
         if self.quota_patterns(mirror).is_empty() {
             let copiers = std::mem::take(&mut self.quotas.copiers).into_iter();
@@ -114,12 +123,14 @@ mod tests {
     }
 
     fn include(value: Option<String>) -> MetadataRecord {
-        let (name, key) = ("m".into(), QUOTAS_INCLUDE.into());
+        let name = "m".into();
+        let key = QUOTAS_INCLUDE.into();
         MetadataRecord::Config(ConfigRecord { resource: ResourceKind::Mirror, name, key, value })
     }
 
     fn sync(image: &mut MetadataImage, quotas: &[SourceQuota]) -> usize {
-        let (mirror, patterns) = ("m".into(), vec![".*".into()]);
+        let mirror = "m".into();
+        let patterns = vec![".*".into()];
         let request = RecordMirrorQuotasRequest { mirror, patterns, quotas: quotas.to_vec() };
         let records = image.decide_record_mirror_quotas(&request).unwrap().records;
         image.replay_batch(&records).unwrap();
@@ -128,21 +139,24 @@ mod tests {
 
     #[test]
     fn mirror_changes_only_its_own_copies() {
-        let (mut image, all) = (MetadataImage::default(), include(Some(".*".into())));
+        let mut image = MetadataImage::default();
+        let all = include(Some(".*".into()));
         let local = ClientQuota::try_from(&quota("local", 1.0)).unwrap().into_record(None);
         image.replay_batch(&[all.clone(), local]).unwrap();
-        let theirs = [quota("local", 2.0), quota("a", 2.0), quota("b", 2.0), quota("bad", -1.0)];
-        assert_eq!([sync(&mut image, &theirs), sync(&mut image, &theirs)], [2, 0]);
+        let at_source =
+            [quota("local", 2.0), quota("a", 2.0), quota("b", 2.0), quota("bad", -1.0)];
+        assert_eq!([sync(&mut image, &at_source), sync(&mut image, &at_source)], [2, 0]);
         assert_eq!(sync(&mut image, &[quota("a", 3.0)]), 2);
         let probes = [quota("local", 1.0), quota("a", 3.0), quota("b", 2.0)];
-        assert_eq!(probes.map(|it| image.quotas.contains(&it)), [true, true, false]);
+        assert_eq!(probes.map(|probe| image.quotas.contains(&probe)), [true, true, false]);
         image.replay_batch(&[include(None), all]).unwrap();
         assert_eq!(sync(&mut image, &[]), 0, "the copy has become local");
     }
 
     #[test]
     fn snapshot_keeps_the_copies_and_the_status_of_a_mirror() {
-        let (mut image, mut restored) = (MetadataImage::default(), MetadataImage::default());
+        let mut image = MetadataImage::default();
+        let mut restored = MetadataImage::default();
         image.replay_batch(&[include(Some(".*".into()))]).unwrap();
         sync(&mut image, &[quota("a", 2.0)]);
         for comparison in ["{}".into(), "".into()] {

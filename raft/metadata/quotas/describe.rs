@@ -63,7 +63,8 @@ fn entity_data((entity_type, name): (&str, &EntityName)) -> Option<EntityData> {
 
 /// Whether a valid filter accepts this part of an entity.
 fn matches(request: &DescribeClientQuotasRequest, entity_type: &str, name: &EntityName) -> bool {
-    let Some(filter) = request.components.iter().find(|it| it.entity_type == entity_type) else {
+    let Some(filter) = request.components.iter().find(|filter| filter.entity_type == entity_type)
+    else {
         return !request.strict || *name == EntityName::Absent;
     };
     match (name, &filter.r#match) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 
-/// Replaces the parts of a mirror's status that it has.
+/// Updates a mirror's status. A field that is `None` leaves the stored value unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorStatus {
     pub mirror: MirrorName,
@@ -16,10 +16,10 @@ pub struct MirrorStatus {
     pub comparison: Option<Vec<u8>>,
 }
 
-/// The id that the source has for a mirror topic. Without this record, it is the topic's own.
+/// The source's id for a mirror topic. Without this record, both clusters use the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSourceTopicId {
-    /// The id here.
+    /// The topic's id on this cluster.
     pub topic_id: TopicId,
     /// Zero while the source has reported none.
     pub source_id: TopicId,

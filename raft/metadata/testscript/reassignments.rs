@@ -25,9 +25,9 @@ pub(super) fn alter(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     };
     let decision = script.image.decide_alter_reassignments(&request);
     finish(script, decision, |response| {
-        let results = response.responses[0].partitions.iter().map(|it| {
-            let name = format!("{name}-{}", it.partition_index);
-            outcome(&name, it.error_code, it.error_message.as_deref())
+        let results = response.responses[0].partitions.iter().map(|partition| {
+            let name = format!("{name}-{}", partition.partition_index);
+            outcome(&name, partition.error_code, partition.error_message.as_deref())
         });
         results.collect()
     })
@@ -42,10 +42,13 @@ pub(super) fn list(script: &Script, args: &Arguments<'_>) -> Vec<String> {
     let request = ListPartitionReassignmentsRequest { topics, ..Default::default() };
     let mut lines = Vec::new();
     for topic in script.image.list_reassignments(&request).topics {
-        lines.extend(topic.partitions.iter().map(|it| {
-            let (adding, removing) = (&it.adding_replicas, &it.removing_replicas);
-            let name = format!("{}-{}", topic.name, it.partition_index);
-            format!("{name} replicas={:?} adding={adding:?} removing={removing:?}", it.replicas)
+        lines.extend(topic.partitions.iter().map(|partition| {
+            let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
+            let name = format!("{}-{}", topic.name, partition.partition_index);
+            format!(
+                "{name} replicas={:?} adding={adding:?} removing={removing:?}",
+                partition.replicas
+            )
         }));
     }
     lines

@@ -116,8 +116,12 @@ fn change(r: &PartitionChange) -> String {
         text.push_str(&format!(" epoch>{min}"));
     }
     match &r.reassignment {
-        Some(Some(it)) => {
-            text.push_str(&format!(" adding={} removing={}", ids(&it.adding), ids(&it.removing)));
+        Some(Some(moving)) => {
+            text.push_str(&format!(
+                " adding={} removing={}",
+                ids(&moving.adding),
+                ids(&moving.removing)
+            ));
         }
         Some(None) => text.push_str(" reassignment=none"),
         None => {}

@@ -52,7 +52,7 @@ impl MetadataImage {
             };
             let outcome = outcome.and_then(|added| {
                 let partitions =
-                    added.iter().filter(|it| matches!(it, MetadataRecord::Partition(_)));
+                    added.iter().filter(|record| matches!(record, MetadataRecord::Partition(_)));
                 allowance.spend(partitions.count()).map(|()| added)
             });
             let (error_code, error_message) = match outcome {

@@ -1,4 +1,4 @@
-//! Keeps the most recently used patterns in compiled form. No result depends on what it holds.
+//! An LRU cache of compiled patterns. It only saves time: no result depends on its contents.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,13 +8,15 @@ use regex_automata::meta::Regex;
 const ENTRIES_MAX: usize = 512;
 const BYTES_MAX: usize = 16 << 20;
 
-/// The least recently used entry comes last.
 #[derive(Default)]
-pub(super) struct Cache(VecDeque<Entry>);
+pub(super) struct Cache {
+    /// The least recently used entry comes last.
+    entries: VecDeque<Entry>,
+}
 
 struct Entry {
     patterns: Vec<String>,
-    /// Never used for matching: each clone has its own scratch memory, which is freed with it.
+    /// Only clones are used for matching, so that their scratch memory is freed with them.
     regex: Regex,
     bytes: usize,
 }
@@ -22,28 +24,30 @@ struct Entry {
 impl Cache {
     /// The cache of this process.
     pub(super) fn lock() -> MutexGuard<'static, Cache> {
-        static CACHE: Mutex<Cache> = Mutex::new(Cache(VecDeque::new()));
+        static CACHE: Mutex<Cache> = Mutex::new(Cache { entries: VecDeque::new() });
         CACHE.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn get(&mut self, patterns: &[&str]) -> Option<Regex> {
-        let entry = self.0.remove(self.0.iter().position(|entry| entry.patterns == patterns)?)?;
+        let index = self.entries.iter().position(|entry| entry.patterns == patterns)?;
+        let entry = self.entries.remove(index)?;
         let regex = entry.regex.clone();
-        self.0.push_front(entry);
+        self.entries.push_front(entry);
         Some(regex)
     }
 
     pub(super) fn insert(&mut self, patterns: &[&str], regex: &Regex) {
-        let text: usize = patterns.iter().map(|it| it.len() + size_of::<String>()).sum();
-        let patterns = patterns.iter().map(|it| (*it).to_owned()).collect();
-        self.0.push_front(Entry {
+        let text_bytes: usize =
+            patterns.iter().map(|pattern| pattern.len() + size_of::<String>()).sum();
+        let patterns = patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
+        self.entries.push_front(Entry {
             patterns,
             regex: regex.clone(),
-            bytes: text + regex.memory_usage(),
+            bytes: text_bytes + regex.memory_usage(),
         });
-        self.0.truncate(ENTRIES_MAX);
-        while self.0.iter().map(|entry| entry.bytes).sum::<usize>() > BYTES_MAX {
-            self.0.pop_back();
+        self.entries.truncate(ENTRIES_MAX);
+        while self.entries.iter().map(|entry| entry.bytes).sum::<usize>() > BYTES_MAX {
+            self.entries.pop_back();
         }
     }
 }

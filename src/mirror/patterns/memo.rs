@@ -1,6 +1,9 @@
-//! Lets a pure function that uses patterns run where it must not take long. It runs with a limit
-//! on their work. If that is too low, it runs elsewhere until the memo has all the results, and
-//! then once more in its place.
+//! Memoizes the results of patterns, so that a pure function which uses them can run on a thread
+//! that must not be blocked.
+//!
+//! The function first runs with a limit on compiling and matching. If it exceeds the limit, the
+//! caller repeats it on another thread until the memo has all results. A last run on the original
+//! thread then only looks them up.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,14 +15,16 @@ use super::{Error, PatternSet};
 /// The results of earlier runs. It holds no compiled patterns, which may be large.
 #[derive(Debug, Default)]
 pub struct Memo {
-    /// A number for each valid set.
+    /// For each list of patterns, the number that identifies it, or why it is invalid.
     sets: BTreeMap<Vec<String>, Result<usize, Error>>,
+    /// Whether a set matches a name, by the set's number and that name.
     matches: BTreeMap<(usize, String), bool>,
 }
 
+/// The state of a call of [`Memo::run`].
 struct Run {
     memo: Memo,
-    /// `None` once it has refused something.
+    /// Decides whether a step may be computed. It becomes `None` when it refuses one.
     admit: Option<Box<dyn FnMut(usize) -> bool>>,
 }
 
@@ -31,9 +36,11 @@ thread_local! {
 struct RunGuard;
 
 impl Memo {
-    /// Runs `work`, which must not keep any [`PatternSet`]. `admit` gets the cost of each step
-    /// whose result is unknown: `usize::MAX` for a compilation, and for a match the compiled size
-    /// times the name's length. `None` if the result needs another run.
+    /// Runs `work`, which must not keep any [`PatternSet`]. Returns `None` if `admit` has refused
+    /// a step, so that another run is needed.
+    ///
+    /// `admit` is called with the cost of each step that is not in the memo. A compilation costs
+    /// `usize::MAX`, and a match costs the compiled size times the length of the name.
     pub fn run<T>(
         &mut self,
         admit: impl FnMut(usize) -> bool + 'static,
@@ -44,7 +51,7 @@ impl Memo {
         let result = work();
         let Run { memo, admit } = CURRENT.take()?;
         *self = memo;
-        admit.map(|_| result)
+        admit.is_some().then_some(result)
     }
 }
 
@@ -61,12 +68,14 @@ impl Run {
     }
 
     fn compile(&mut self, patterns: &[&str]) -> Option<Result<Regex, Error>> {
-        let cached = super::Cache::lock().get(patterns).map(Ok);
-        cached.or_else(|| self.admits(usize::MAX).then(|| super::compile_once(patterns)))
+        if let Some(regex) = super::Cache::lock().get(patterns) {
+            return Some(Ok(regex));
+        }
+        self.admits(usize::MAX).then(|| super::compile_once(patterns))
     }
 }
 
-/// A set within a run. It is compiled only if a result is missing.
+/// A set of patterns that was created during a run. It is compiled only if a result is missing.
 #[derive(Clone, Debug)]
 pub(super) struct MemoSet {
     number: usize,
@@ -74,14 +83,14 @@ pub(super) struct MemoSet {
     regex: std::sync::OnceLock<Regex>,
 }
 
-/// Checks patterns for the current run; `None` if there is none.
+/// Validates patterns through the memo. Returns `None` if no run is in progress on this thread.
 pub(super) fn check(patterns: &[&str]) -> Option<Result<PatternSet, Error>> {
     CURRENT.with_borrow_mut(|run| {
         let run = run.as_mut()?;
-        let owned = Vec::from_iter(patterns.iter().map(|it| (*it).to_owned()));
+        let owned: Vec<_> = patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
         if !run.memo.sets.contains_key(&owned) {
             let Some(compiled) = run.compile(patterns) else {
-                // Nobody sees this error, but it ends the work early.
+                // The run's result is discarded. This error only makes the work end early.
                 return Some(Err(Error::TooComplex { reason: String::new() }));
             };
             let number = run.memo.sets.len();
@@ -103,6 +112,7 @@ impl MemoSet {
         })
     }
 
+    /// Returns `None` once the run has exceeded its limit.
     fn try_match(&self, run: &mut Run, name: &str) -> Option<bool> {
         run.admit.as_ref()?;
         let key = (self.number, name.to_owned());
@@ -112,12 +122,14 @@ impl MemoSet {
         let regex = if let Some(regex) = self.regex.get() {
             regex
         } else {
-            let patterns = Vec::from_iter(self.patterns.iter().map(String::as_str));
+            let patterns: Vec<_> = self.patterns.iter().map(String::as_str).collect();
             let compiled = run.compile(&patterns)?.ok()?;
             self.regex.get_or_init(|| compiled)
         };
-        let is_admitted = run.admits(super::match_cost(regex, name));
-        let is_match = is_admitted.then(|| super::is_match(regex, name))?;
+        if !run.admits(super::match_cost(regex, name)) {
+            return None;
+        }
+        let is_match = super::is_match(regex, name);
         run.memo.matches.insert(key, is_match);
         Some(is_match)
     }
@@ -128,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limited_runs_add_up_until_one_needs_no_work() {
+    fn limited_runs_accumulate_results_until_the_memo_is_complete() {
         let work = || {
             let set = PatternSet::new(&["memo-.*"]).ok()?;
             Some((set.matches("memo-1"), set.matches("x"), PatternSet::new(&["memo["]).err()?))

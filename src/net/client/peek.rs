@@ -19,7 +19,7 @@ use crate::{Batcher, Error, IN_FLIGHT_MAX};
 /// The most that a peek returns: the default `batch.size` of Kafka's producer.
 pub const PEEK_BYTES: u16 = 16 * 1024;
 
-/// A response can have 16 MiB, and other requests must not wait behind that.
+/// Peeks have their own connection, so that other requests do not wait behind a 16 MiB response.
 const LANE: u16 = u16::MAX - 1;
 
 /// What each partition adds to the deadline: the time for [`PEEK_BYTES`] at 0.5 MB/s.
@@ -37,9 +37,11 @@ pub struct Position {
 pub(super) type Peeks = BTreeMap<(i32, i8), Arc<Batcher<Position, PartitionData>>>;
 
 impl Client {
-    /// What a Fetch of [`PEEK_BYTES`] returns for a partition; concurrent calls share a request.
-    /// `None` if the caller has to fetch by itself: the first batch is larger, or the request
-    /// failed. The deadline is extended for each partition in the request.
+    /// Fetches up to [`PEEK_BYTES`] from a partition. Concurrent calls share one request, whose
+    /// deadline is extended for each partition in it.
+    ///
+    /// Returns `None` if the first batch is larger than that, or if the request failed. The caller
+    /// then has to send its own fetch.
     pub async fn peek(
         &self,
         leader: i32,
@@ -47,8 +49,9 @@ impl Client {
         isolation_level: i8,
         deadline: Duration,
     ) -> Option<PartitionData> {
-        let (key, new) = ((leader, isolation_level), || Arc::new(Batcher::new(IN_FLIGHT_MAX)));
-        let batcher = Arc::clone(self.inner.peeks.lock().entry(key).or_insert_with(new));
+        let key = (leader, isolation_level);
+        let new_batcher = || Arc::new(Batcher::new(IN_FLIGHT_MAX));
+        let batcher = Arc::clone(self.inner.peeks.lock().entry(key).or_insert_with(new_batcher));
         let send = |positions: Vec<Position>| async move {
             let request = FetchRequest { isolation_level, ..request(&positions) };
             let count = u32::try_from(positions.len()).unwrap_or(u32::MAX);
@@ -61,7 +64,7 @@ impl Client {
     }
 }
 
-/// A request can name a partition only once, so only its first position is fetched.
+/// Builds the fetch. It can name a partition only once, so only the first position counts.
 fn request(positions: &[Position]) -> FetchRequest {
     let mut topics: BTreeMap<_, BTreeMap<i32, FetchPartition>> = BTreeMap::new();
     for Position { partition: id, topic_id, offset } in positions {
@@ -82,11 +85,18 @@ fn request(positions: &[Position]) -> FetchRequest {
     FetchRequest { max_bytes, topics: topics.collect(), ..FetchRequest::default() }
 }
 
+/// The result for each position, in the same order.
 fn results(positions: &[Position], response: &FetchResponse) -> Vec<Option<PartitionData>> {
+    if response.error_code != 0 {
+        return vec![None; positions.len()];
+    }
     let mut found = BTreeMap::new();
-    for topic in response.responses.iter().filter(|_| response.error_code == 0) {
-        for it in &topic.partitions {
-            found.insert((topic.topic.as_str(), TopicId(topic.topic_id), it.partition_index), it);
+    for topic in &response.responses {
+        for data in &topic.partitions {
+            found.insert(
+                (topic.topic.as_str(), TopicId(topic.topic_id), data.partition_index),
+                data,
+            );
         }
     }
     let results = positions.iter().map(|Position { partition: id, topic_id, offset }| {
@@ -127,7 +137,8 @@ mod tests {
             records: Some(records),
             ..PartitionData::default()
         });
-        let (topic, partitions) = ("t".to_owned(), partitions.collect());
+        let topic = "t".to_owned();
+        let partitions = partitions.collect();
         let responses = vec![FetchableTopicResponse { topic, partitions, ..Default::default() }];
         let positions =
             [(0, 0), (1, 0), (2, 0), (3, 9), (4, 0), (4, 5)].map(|(index, offset)| Position {
@@ -136,7 +147,13 @@ mod tests {
                 offset,
             });
         let request = request(&positions);
-        assert!(request.topics[0].partitions.iter().map(|it| it.fetch_offset).eq([0, 0, 0, 9, 0]));
+        assert!(
+            request.topics[0]
+                .partitions
+                .iter()
+                .map(|partition| partition.fetch_offset)
+                .eq([0, 0, 0, 9, 0])
+        );
         let found = results(&positions, &FetchResponse { responses, ..Default::default() });
         assert!(found.iter().map(Option::is_some).eq([false, false, false, true, true, false]));
     }

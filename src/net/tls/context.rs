@@ -124,10 +124,11 @@ impl TlsContext {
         let loaded = self.shared.load().map_err(io::Error::other)?;
         let server = loaded.server.clone().ok_or(io::ErrorKind::Unsupported)?;
         let handshake = tokio_rustls::TlsAcceptor::from(server).accept(buffered(socket));
-        let explain = |error: io::Error| match error.get_ref().and_then(|it| it.downcast_ref()) {
-            Some(cause) => io::Error::new(error.kind(), trust::reason(cause)),
-            None => error,
-        };
+        let explain =
+            |error: io::Error| match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+                Some(cause) => io::Error::new(error.kind(), trust::reason(cause)),
+                None => error,
+            };
         let stream = TlsStream(tokio::time::timeout(deadline, handshake).await?.map_err(explain)?);
         let certificate = stream.0.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let user = certificate.zip(loaded.config.principal_rules.as_ref()).map(|(own, rules)| {

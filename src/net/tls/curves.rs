@@ -20,28 +20,34 @@ use rustls::pki_types::{
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme};
 
-/// In TLS 1.2 a scheme names only the hash. In TLS 1.3 it means its first algorithm.
-static ADDED: [(SignatureScheme, Ecdsa); 5] = [
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Ecdsa(Curve::P521, &SHA512, ECDSA_SHA512)),
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Ecdsa(Curve::P384, &SHA512, ECDSA_SHA512)),
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Ecdsa(Curve::P256, &SHA512, ECDSA_SHA512)),
-    (SignatureScheme::ECDSA_NISTP384_SHA384, Ecdsa(Curve::P521, &SHA384, ECDSA_SHA384)),
-    (SignatureScheme::ECDSA_NISTP256_SHA256, Ecdsa(Curve::P521, &SHA256, ECDSA_SHA256)),
+/// The algorithms that ring lacks. The order matters: in TLS 1.3, only the first algorithm of a
+/// signature scheme is used. In TLS 1.2, a scheme names only the hash and allows any curve.
+static ADDED: [Ecdsa; 5] = [
+    Ecdsa { curve: Curve::P521, hash: Hash::Sha512 },
+    Ecdsa { curve: Curve::P384, hash: Hash::Sha512 },
+    Ecdsa { curve: Curve::P256, hash: Hash::Sha512 },
+    Ecdsa { curve: Curve::P521, hash: Hash::Sha384 },
+    Ecdsa { curve: Curve::P521, hash: Hash::Sha256 },
 ];
 
 /// Ring's signature algorithms, followed by those that are added here.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = ring_provider().signature_verification_algorithms;
-    let added = || ADDED.iter().map(|(of, it)| (*of, it as &dyn SignatureVerificationAlgorithm));
-    let new_scheme = (SignatureScheme::ECDSA_NISTP521_SHA512, &[][..]);
-    let mapping = ring.mapping.iter().copied().chain([new_scheme]).map(|(scheme, known)| {
-        let more = added().filter(|row| row.0 == scheme).map(|row| row.1);
-        (scheme, &*Vec::from_iter(known.iter().copied().chain(more)).leak())
-    });
-    WebPkiSupportedAlgorithms {
-        all: Vec::from_iter(ring.all.iter().copied().chain(added().map(|row| row.1))).leak(),
-        mapping: Vec::from_iter(mapping).leak(),
+    let mut all = ring.all.to_vec();
+    for algorithm in &ADDED {
+        all.push(algorithm);
     }
+    let mut mapping = ring.mapping.to_vec();
+    mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, &[]));
+    for (scheme, algorithms) in &mut mapping {
+        let mut extended = algorithms.to_vec();
+        for algorithm in ADDED.iter().filter(|algorithm| algorithm.scheme() == *scheme) {
+            extended.push(algorithm);
+        }
+        *algorithms = extended.leak();
+    }
+    // rustls requires static slices. They are leaked only once.
+    WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 });
 
 #[expect(deprecated, reason = "the provider with post-quantum algorithms is harder to build")]
@@ -56,13 +62,31 @@ enum Curve {
     P521,
 }
 
-/// A curve, a hash, and the identifier of signatures with that hash.
 #[derive(Debug)]
-struct Ecdsa(Curve, &'static digest::Algorithm, AlgorithmIdentifier);
+enum Hash {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+/// Verifies ECDSA signatures with one curve and one hash.
+#[derive(Debug)]
+struct Ecdsa {
+    curve: Curve,
+    hash: Hash,
+}
 
 impl Ecdsa {
+    fn scheme(&self) -> SignatureScheme {
+        match self.hash {
+            Hash::Sha256 => SignatureScheme::ECDSA_NISTP256_SHA256,
+            Hash::Sha384 => SignatureScheme::ECDSA_NISTP384_SHA384,
+            Hash::Sha512 => SignatureScheme::ECDSA_NISTP521_SHA512,
+        }
+    }
+
     fn verify(&self, key: &[u8], hash: &[u8], der: &[u8]) -> Result<(), p521::ecdsa::Error> {
-        match self.0 {
+        match self.curve {
             Curve::P256 => p256::ecdsa::VerifyingKey::from_sec1_bytes(key)?
                 .verify_prehash(hash, &p256::ecdsa::Signature::from_der(der)?),
             Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
@@ -80,12 +104,17 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let hash = digest::digest(self.1, message);
+        let algorithm = match self.hash {
+            Hash::Sha256 => &SHA256,
+            Hash::Sha384 => &SHA384,
+            Hash::Sha512 => &SHA512,
+        };
+        let hash = digest::digest(algorithm, message);
         self.verify(key, hash.as_ref(), signature).map_err(|_| InvalidSignature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        match self.0 {
+        match self.curve {
             Curve::P256 => ECDSA_P256,
             Curve::P384 => ECDSA_P384,
             Curve::P521 => ECDSA_P521,
@@ -93,13 +122,18 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.2
+        match self.hash {
+            Hash::Sha256 => ECDSA_SHA256,
+            Hash::Sha384 => ECDSA_SHA384,
+            Hash::Sha512 => ECDSA_SHA512,
+        }
     }
 }
 
 /// Loads a private key; `None` if its type or size is not supported.
 pub(super) fn signing_key(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
-    let (ring, der) = (ring_provider().key_provider, key.secret_der());
+    let ring = ring_provider().key_provider;
+    let der = key.secret_der();
     if let Ok(key) = ring.load_private_key(key.clone_key()) {
         return Some(key);
     }
@@ -151,7 +185,7 @@ impl SupportedKxGroup for P521Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         let mut bytes = [0; 66];
         SystemRandom::new().fill(&mut bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
-        // That leaves 521 bits, which are out of range with a probability of about 2^-262.
+        // Keep 521 of the 528 bits. They are out of range with a probability of about 2^-262.
         bytes[0] &= 1;
         let secret =
             p521::SecretKey::from_slice(&bytes).map_err(|_| Error::FailedToGetRandomBytes)?;

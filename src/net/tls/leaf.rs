@@ -1,5 +1,5 @@
-//! Lets webpki check two kinds of leaf certificates that Java accepts and the web does not: those
-//! of X.509 version 1, and those with CA:TRUE.
+//! Lets webpki check two kinds of leaf certificates that Java accepts but browsers do not: X.509
+//! version 1 certificates, and certificates with CA:TRUE.
 //!
 //! webpki gets a copy of version 3 without basic constraints, and checks its chain, dates, names
 //! and purposes as usual. The issuer's signature is verified over the original bytes, from which
@@ -12,8 +12,10 @@ use rustls::pki_types::{
 };
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-/// The version field, and the object identifier 2.5.29.19, in DER.
+/// The version field of an X.509 version 3 certificate, in DER.
 const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
+
+/// The object identifier of the basic constraints extension, 2.5.29.19, in DER.
 const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 85, 29, 19];
 
 /// A peer's own certificate.
@@ -21,17 +23,24 @@ const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 85, 29, 19];
 pub(super) struct Leaf<'a> {
     /// The certificate in a form that webpki accepts.
     pub(super) der: CertificateDer<'a>,
-    /// If that is a copy: its signed part, and the original's.
-    signed: Option<(Vec<u8>, Vec<u8>)>,
+    /// Present if `der` is a rewritten copy.
+    signed: Option<SignedParts>,
+}
+
+/// The part of a certificate that its issuer signs (`tbsCertificate`), in both forms.
+#[derive(Debug)]
+struct SignedParts {
+    copied: Vec<u8>,
+    original: Vec<u8>,
 }
 
 impl<'a> Leaf<'a> {
-    /// Other certificates stay as they are, and so do malformed ones.
+    /// Rewrites a certificate of either kind. Other and malformed certificates stay unchanged.
     pub(super) fn new(der: &'a [u8]) -> Leaf<'a> {
-        Leaf::copy(der).unwrap_or(Leaf { der: der.into(), signed: None })
+        Leaf::rewrite(der).unwrap_or(Leaf { der: der.into(), signed: None })
     }
 
-    fn copy(der: &[u8]) -> Option<Leaf<'a>> {
+    fn rewrite(der: &[u8]) -> Option<Leaf<'a>> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let original: &[u8] = parsed.tbs_certificate.as_ref();
         let extensions;
@@ -39,11 +48,11 @@ impl<'a> Leaf<'a> {
         if parsed.version() == X509Version::V1 && parsed.extensions().is_empty() {
             fields.insert(0, AnyRef::from_der(VERSION_3).ok()?);
         } else if parsed.is_ca() {
-            let last = fields.pop()?;
-            let mut kept = Vec::<AnyRef<'_>>::from_der(last.value()).ok()?;
+            let extensions_field = fields.pop()?;
+            let mut kept = Vec::<AnyRef<'_>>::from_der(extensions_field.value()).ok()?;
             kept.retain(|extension| !extension.value().starts_with(BASIC_CONSTRAINTS));
             extensions = kept.to_der().ok()?;
-            fields.push(AnyRef::new(last.tag(), &extensions).ok()?);
+            fields.push(AnyRef::new(extensions_field.tag(), &extensions).ok()?);
         } else {
             return None;
         }
@@ -51,11 +60,11 @@ impl<'a> Leaf<'a> {
         let mut parts = Vec::<AnyRef<'_>>::from_der(der).ok()?;
         *parts.first_mut()? = AnyRef::from_der(&copied).ok()?;
         let der = parts.to_der().ok()?.into();
-        Some(Leaf { der, signed: Some((copied, original.to_vec())) })
+        Some(Leaf { der, signed: Some(SignedParts { copied, original: original.to_vec() }) })
     }
 }
 
-/// An algorithm that verifies the original wherever it is given the leaf's copy.
+/// Wraps an algorithm, so that a signature on the leaf's copy is verified over the original.
 #[derive(Debug)]
 pub(super) struct OverOriginal<'a> {
     pub(super) leaf: &'a Leaf<'a>,
@@ -70,7 +79,7 @@ impl SignatureVerificationAlgorithm for OverOriginal<'_> {
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
         let message = match &self.leaf.signed {
-            Some((copied, original)) if copied == message => original,
+            Some(SignedParts { copied, original }) if copied == message => original,
             _ => message,
         };
         self.algorithm.verify_signature(key, message, signature)

@@ -17,26 +17,31 @@ const SCHEMES: [ObjectIdentifier; 2] = [
     ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.6"),
 ];
 
+/// Whether an `EncryptedPrivateKeyInfo` in DER uses one of [`SCHEMES`].
 pub(super) fn is_supported(key: &[u8]) -> bool {
     let fields = Vec::<AnyRef<'_>>::from_der(key).unwrap_or_default();
-    let scheme = fields.first().and_then(|it| it.decode_as::<AlgorithmIdentifierRef<'_>>().ok());
+    let scheme =
+        fields.first().and_then(|field| field.decode_as::<AlgorithmIdentifierRef<'_>>().ok());
     scheme.is_some_and(|scheme| SCHEMES.contains(&scheme.oid))
 }
 
-/// Returns the key in PKCS#8. The library limits the number of rounds.
+/// Decrypts the key to PKCS#8. The library limits the iterations of the key derivation.
 pub(super) fn decrypt(key: &[u8], password: &str) -> Result<Vec<u8>, Error> {
-    let content = list_of(&list_of(&labelled(ENCRYPTED_KEY, key)?)?)?;
-    let archive = element(Tag::Sequence, &[ARCHIVE_VERSION.to_der()?, content].concat())?;
+    let key_bag = typed_content(ENCRYPTED_KEY, key)?;
+    let safe_contents = content_info(&key_bag)?;
+    let auth_safe = content_info(&safe_contents)?;
+    let archive = element(Tag::Sequence, &[ARCHIVE_VERSION.to_der()?, auth_safe].concat())?;
     let opened = Pkcs12Archive::from_pkcs12(&archive, password)?.keys.pop();
     opened.map(|bag| bag.key.as_der().to_vec()).ok_or(Error::InvalidParameters)
 }
 
-/// An unencrypted `ContentInfo` whose list has this one entry.
-fn list_of(entry: &[u8]) -> der::Result<Vec<u8>> {
-    labelled(DATA, &element(Tag::OctetString, &element(Tag::Sequence, entry)?)?)
+/// Encodes an unencrypted `ContentInfo` that holds a sequence of one entry.
+fn content_info(entry: &[u8]) -> der::Result<Vec<u8>> {
+    typed_content(DATA, &element(Tag::OctetString, &element(Tag::Sequence, entry)?)?)
 }
 
-fn labelled(kind: ObjectIdentifier, content: &[u8]) -> der::Result<Vec<u8>> {
+/// Encodes `SEQUENCE { kind, [0] EXPLICIT content }`, as in a `SafeBag` or a `ContentInfo`.
+fn typed_content(kind: ObjectIdentifier, content: &[u8]) -> der::Result<Vec<u8>> {
     let explicit = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
     element(Tag::Sequence, &[kind.to_der()?, element(explicit, content)?].concat())
 }

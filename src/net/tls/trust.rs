@@ -1,5 +1,6 @@
 //! Decides whether a truststore vouches for a certificate, for servers and clients alike. As in
-//! Java, one that is itself in the truststore needs no issuer, and only authorities can sign.
+//! Java, a certificate that is itself in the truststore needs no issuer, and only certificate
+//! authorities can sign others.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use x509_parser::public_key::PublicKey;
 use super::curves::ALGORITHMS;
 use super::leaf::{Leaf, OverOriginal};
 
-/// Signature algorithms whose hash is broken.
+/// The object identifiers of signature algorithms whose hash is broken, with that hash's name.
 const WEAK_SIGNATURES: [(&str, &str); 3] = [
     ("1.2.840.113549.1.1.4", "MD5"),
     ("1.2.840.113549.1.1.5", "SHA-1"),
@@ -30,7 +31,7 @@ pub(super) struct Trust {
 impl Trust {
     pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Trust {
         let mut authorities = RootCertStore::empty();
-        let signers = trusted.iter().filter(|der| parse(der).is_some_and(|it| is_authority(&it)));
+        let signers = trusted.iter().filter(|der| parse(der).as_ref().is_some_and(is_authority));
         authorities.add_parsable_certificates(signers.cloned());
         Trust { trusted, authorities }
     }
@@ -38,41 +39,44 @@ impl Trust {
     /// Checks a peer's chain, but not its host name. Returns whether it has name constraints.
     pub(super) fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
         usage: KeyUsage,
     ) -> Result<bool, Error> {
-        if let Some(advice) = parse(own).as_ref().and_then(weak_key) {
+        if let Some(advice) = parse(end_entity).as_ref().and_then(weak_key) {
             return Err(refusal(advice).into());
         }
-        if self.trusted.contains(own) {
+        if self.trusted.contains(end_entity) {
             return Ok(false);
         }
-        let leaf = &Leaf::new(own);
-        let adapted = Vec::from_iter(
-            ALGORITHMS.all.iter().map(|&algorithm| OverOriginal { leaf, algorithm }),
-        );
-        let algorithms =
-            Vec::from_iter(adapted.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
+        let leaf = &Leaf::new(end_entity);
+        let adapted: Vec<_> =
+            ALGORITHMS.all.iter().map(|&algorithm| OverOriginal { leaf, algorithm }).collect();
+        let algorithms: Vec<_> = adapted
+            .iter()
+            .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
+            .collect();
         // webpki ignores the key usage of issuers.
-        let signers = issuers.iter().filter(|der| parse(der).is_some_and(|it| is_authority(&it)));
-        let signers = Vec::from_iter(signers.cloned());
+        let signers = issuers.iter().filter(|der| parse(der).as_ref().is_some_and(is_authority));
+        let signers: Vec<_> = signers.cloned().collect();
         let roots = &self.authorities.roots;
         let verified = EndEntityCert::try_from(&leaf.der).and_then(|leaf| {
             let path =
                 leaf.verify_for_usage(&algorithms, roots, &signers, now, usage, None, None)?;
-            let is_constrained = path.intermediate_certificates().any(|it| constrains(&it.der()));
+            let is_constrained =
+                path.intermediate_certificates().any(|issuer| has_name_constraints(&issuer.der()));
             Ok(is_constrained || path.anchor().name_constraints.is_some())
         });
-        verified.map_err(|error| self.explain(&error, own, issuers).into())
+        verified.map_err(|error| self.explain(&error, end_entity, issuers).into())
     }
 
+    /// Converts webpki's error, and replaces it with advice where there is any.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library's list of errors is open")]
     fn explain(
         &self,
         error: &webpki::Error,
-        own: &[u8],
+        end_entity: &[u8],
         issuers: &[CertificateDer<'_>],
     ) -> CertificateError {
         let general = match *error {
@@ -91,23 +95,35 @@ impl Trust {
             webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
             _ => refusal(format!("the certificate chain is not valid ({error})")),
         };
-        self.advice(own, issuers).map_or(general, refusal)
+        self.advice(end_entity, issuers).map_or(general, refusal)
     }
 
     /// What to change about a refused chain, where webpki's error would not say.
-    fn advice(&self, own: &[u8], issuers: &[CertificateDer<'_>]) -> Option<String> {
+    fn advice(&self, end_entity: &[u8], issuers: &[CertificateDer<'_>]) -> Option<String> {
         let sent = issuers.iter().filter_map(|der| parse(der));
         // Nothing depends on the signature of a root.
-        let chain = Vec::from_iter(parse(own).into_iter().chain(sent).filter(|it| !is_root(it)));
-        let mut signers = issuers.iter().chain(&self.trusted).filter_map(|der| parse(der));
-        chain.iter().find_map(weak_signature).or_else(|| {
-            signers.find_map(|signer| {
-                chain.iter().find(|it| it.issuer().as_raw() == signer.subject().as_raw())?;
+        let chain: Vec<_> = parse(end_entity)
+            .into_iter()
+            .chain(sent)
+            .filter(|certificate| !is_root(certificate))
+            .collect();
+        if let Some(advice) = chain.iter().find_map(weak_signature) {
+            return Some(advice);
+        }
+        for signer in issuers.iter().chain(&self.trusted).filter_map(|der| parse(der)) {
+            let subject = signer.subject().as_raw();
+            if !chain.iter().any(|certificate| certificate.issuer().as_raw() == subject) {
+                continue;
+            }
+            if let Some(advice) = weak_key(&signer) {
+                return Some(advice);
+            }
+            if !is_authority(&signer) {
                 let advice = "is not an authority: an issuer needs CA:TRUE and keyCertSign";
-                weak_key(&signer)
-                    .or_else(|| (!is_authority(&signer)).then(|| about(&signer, advice)))
-            })
-        })
+                return Some(about(&signer, advice));
+            }
+        }
+        None
     }
 }
 
@@ -115,18 +131,19 @@ pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// Whether the certificate may sign others. A trusted peer could otherwise take any name.
+/// Whether the certificate may sign others. Without this check, any trusted peer could issue
+/// itself a certificate for another name.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
-    // This version cannot say. Java lets all of them sign, and OpenSSL only roots.
+    // Version 1 has no CA flag. Java lets all such certificates sign; OpenSSL allows only roots.
     if certificate.version() == X509Version::V1 {
         return is_root(certificate);
     }
-    let usage = certificate.key_usage();
-    certificate.is_ca() && usage.is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()))
+    let Ok(usage) = certificate.key_usage() else { return false };
+    certificate.is_ca() && usage.is_none_or(|usage| usage.value.key_cert_sign())
 }
 
-fn constrains(issuer: &[u8]) -> bool {
-    parse(issuer).is_none_or(|it| !matches!(it.name_constraints(), Ok(None)))
+fn has_name_constraints(issuer: &[u8]) -> bool {
+    parse(issuer).is_none_or(|certificate| !matches!(certificate.name_constraints(), Ok(None)))
 }
 
 fn is_root(certificate: &X509Certificate<'_>) -> bool {
@@ -153,13 +170,15 @@ pub(super) fn flaw(der: &[u8]) -> Option<String> {
     let certificate = parse(der)?;
     let dates = certificate.validity();
     if !dates.is_valid() {
-        let (from, to) = (dates.not_before, dates.not_after);
+        let from = dates.not_before;
+        let to = dates.not_after;
         return Some(about(&certificate, &format!("is valid only from {from} to {to}: renew it")));
     }
     weak_key(&certificate).or(weak_signature(&certificate).filter(|_| !is_root(&certificate)))
 }
 
-/// A stranger chooses the subject, so it is shortened and escaped.
+/// Prefixes `text` with the certificate's subject. That is untrusted input, so it is truncated and
+/// escaped.
 fn about(certificate: &X509Certificate<'_>, text: &str) -> String {
     let subject: String = certificate.subject().to_string().chars().take(100).collect();
     format!("the certificate {subject:?} {text}")

@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 use crate::connection::traffic::{Counted, Traffic};
 use crate::request::broker::Broker;
 
-/// Clients leave their bootstrap connection open long after they need it.
+/// Idle connections are closed after this time, because clients leave their bootstrap connection
+/// open long after they need it.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Pause between attempts to reach a source that is down.
@@ -51,10 +52,11 @@ impl Relay {
         self.ended.cancel();
     }
 
-    /// Relays a connection to its end. While the source is down the client waits, and if the relay
-    /// ends before the source is reached, the connection is returned with no byte read.
+    /// Relays a connection until it closes. While the source is down, the client waits. If the
+    /// relay ends before the source is reached, the connection is returned unread.
     pub(super) async fn serve(&self, mut client: Accepted) -> Option<Accepted> {
-        let (host, port) = (&self.broker.host, Arc::from(super::name(&self.mirror)));
+        let host = &self.broker.host;
+        let port = Arc::from(super::name(&self.mirror));
         // Nobody here authenticates these connections, so they count as pending logins.
         let evicted =
             self.broker.budgets.pending_logins.until_evicted(&port, client.peer.ip(), &host.clock);
@@ -92,13 +94,20 @@ impl Relay {
         }
     }
 
+    /// Connects to one of the source's bootstrap servers, and retries until that succeeds.
     async fn dial(&self) -> BoxedStream {
-        let (host, mirror) = (&self.broker.host, &self.mirror);
+        let host = &self.broker.host;
+        let mirror = &self.mirror;
         let connector = host.peers.neighbours().source_connector();
         loop {
-            let servers = host.image().configs.mirror(mirror).map(|it| config::source_servers(it));
-            let mut servers = Vec::from_iter(servers.iter().flatten().map(ToString::to_string));
-            // A frozen broker still accepts connections, so a client's next try must go elsewhere.
+            let servers = host
+                .image()
+                .configs
+                .mirror(mirror)
+                .map(|settings| config::source_servers(settings));
+            let mut servers: Vec<_> = servers.iter().flatten().map(ToString::to_string).collect();
+            // Shuffle the servers. A frozen broker still accepts connections, so a client's retry
+            // must have a chance to reach another one.
             servers.sort_by_cached_key(|_| host.entropy.next_u64());
             match net::stream::connect_any(&*connector, servers).await {
                 Ok(stream) => return stream,

@@ -13,41 +13,51 @@ use super::{Controls, no_node, not_yet, retry};
 use crate::node::log_manager;
 use crate::process::internal_client::best_broker;
 
-/// Ages are whole milliseconds. After this pause, `retention.ms=1` covers every earlier record.
-const AGEING: Duration = Duration::from_millis(2);
+/// Records' ages are counted in whole milliseconds. After this pause, even `retention.ms=1`
+/// expires every record that was written before the command.
+const AGEING_PAUSE: Duration = Duration::from_millis(2);
 
 impl Controls {
-    /// Cleans one topic, or all but the internal ones, and returns their partitions.
+    /// Cleans the topic `only`, or else all topics but the internal ones. Returns the names of the
+    /// partitions that were cleaned.
     pub async fn clean(
         &self,
         kind: CleaningKind,
         only: Option<&str>,
     ) -> Result<Vec<String>, Error> {
-        tokio::time::sleep(AGEING).await;
+        tokio::time::sleep(AGEING_PAUSE).await;
         let node = best_broker(&self.cluster).ok_or_else(no_node)?;
-        let (image, settings) = (node.host.image(), node.host.settings());
+        let image = node.host.image();
+        let settings = node.host.settings();
         let topics: Vec<_> = image.topics.iter_by_name().collect();
-        let mut hit = Vec::new();
+        let mut cleaned = Vec::new();
         for topic in topics {
-            let (name, config) = (&*topic.name, settings.log_config(&topic.name));
+            let name = &*topic.name;
+            let config = settings.log_config(&topic.name);
             let applies = match kind {
                 CleaningKind::Retention => config.retention.is_some(),
                 CleaningKind::Compaction => config.compaction.is_some(),
             };
-            if !applies || only.map_or(raft::is_internal(name), |only| only != name) {
+            let is_selected = match only {
+                Some(only) => only == name,
+                None => !raft::is_internal(name),
+            };
+            if !applies || !is_selected {
                 continue;
             }
-            // The test may have changed them just now, through another node.
-            let own = image.configs.settings(ResourceKind::Topic, name);
-            self.await_images(|it| it.configs.settings(ResourceKind::Topic, name) == own).await;
+            // The test may have just changed the topic's settings through another node.
+            let explicit = image.configs.settings(ResourceKind::Topic, name);
+            self.await_images(|seen| seen.configs.settings(ResourceKind::Topic, name) == explicit)
+                .await;
             for partition in topic.partitions.keys().copied().collect::<Vec<_>>() {
                 let id = TopicIdPartition { topic_id: topic.id, partition };
-                let named = |it: Error| it.kind.because(format!("{name}-{partition}: {it}"));
-                self.clean_partition(kind, id).await.map_err(named)?;
-                hit.push(format!("{name}-{partition}"));
+                let with_partition =
+                    |error: Error| error.kind.because(format!("{name}-{partition}: {error}"));
+                self.clean_partition(kind, id).await.map_err(with_partition)?;
+                cleaned.push(format!("{name}-{partition}"));
             }
         }
-        let Some(name) = only.filter(|_| hit.is_empty()) else { return Ok(hit) };
+        let Some(name) = only.filter(|_| cleaned.is_empty()) else { return Ok(cleaned) };
         Err(ErrorKind::NoMatch.because(match (image.topics.by_name(name), kind) {
             (None, _) => format!("there is no topic '{name}'"),
             (_, CleaningKind::Retention) => format!("'{name}' needs cleanup.policy=delete"),
@@ -55,6 +65,7 @@ impl Controls {
         }))
     }
 
+    /// Cleans all in-sync replicas up to the leader's current log end.
     async fn clean_partition(
         &self,
         kind: CleaningKind,
@@ -64,8 +75,9 @@ impl Controls {
             let partition = self.partition(id)?;
             let leader =
                 self.node(partition.leader.ok_or_else(|| not_yet("it has no leader"))?)?;
-            let view = leader.partitions.get(&id).and_then(|it| it.shared().view());
-            Ok((view.ok_or_else(|| not_yet("it is offline"))?.log_end(), partition.isr.clone()))
+            let view = leader.partitions.get(&id).and_then(|replica| replica.shared().view());
+            let end = view.ok_or_else(|| not_yet("it is offline"))?.log_end();
+            Ok((end, partition.isr.clone()))
         })
         .await?;
         let clean = |node| retry(move || self.clean_replica(kind, id, node, end));
@@ -85,7 +97,8 @@ impl Controls {
         }
         let busy = || not_yet(format!("on node {node} it is offline, busy or not all committed"));
         let broker = self.node(node)?;
-        let (host, replica) = (&broker.host, broker.partitions.get(&id).ok_or_else(busy)?);
+        let host = &broker.host;
+        let replica = broker.partitions.get(&id).ok_or_else(busy)?;
         let cleaning = Cleaning {
             id: replica.shared().log_id(),
             kind,
@@ -95,11 +108,13 @@ impl Controls {
             cleanup: log_manager::cleanup(&host.config.cleaner),
         };
         let (reply, outcome) = oneshot::channel();
-        host.log_dir().map_err(not_yet)?.clean(cleaning, Box::new(|it| drop(reply.send(it))));
-        match outcome.await {
-            Ok(Ok(true)) => Ok(()),
-            Ok(Ok(false)) | Err(_) => Err(busy()),
-            Ok(Err(error)) => Err(ErrorKind::Failed.because(format!("node {node}: {error}"))),
-        }
+        host.log_dir()
+            .map_err(not_yet)?
+            .clean(cleaning, Box::new(|result| drop(reply.send(result))));
+        let is_cleaned = outcome
+            .await
+            .map_err(|_| busy())?
+            .map_err(|error| ErrorKind::Failed.because(format!("node {node}: {error}")))?;
+        if is_cleaned { Ok(()) } else { Err(busy()) }
     }
 }

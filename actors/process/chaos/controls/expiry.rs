@@ -1,4 +1,4 @@
-//! Has the coordinators expire offsets and transactions now.
+//! Expires committed offsets and open transactions now, without waiting for their timeouts.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ impl Controls {
     /// Expires the offsets of one group or of all, and returns the groups that are affected.
     pub async fn expire_offsets(&self, group: Option<String>) -> Result<Vec<String>, Error> {
         let command = GroupCommand::ExpireOffsets { group_id: group.clone() };
-        let hit = self.remove_from_groups(&command).await?;
-        let Some(group) = group.filter(|_| hit.is_empty()) else { return Ok(hit) };
+        let expired = self.remove_from_groups(&command).await?;
+        let Some(group) = group.filter(|_| expired.is_empty()) else { return Ok(expired) };
         let why = format!("group '{group}' has no offsets, or its consumers must be closed first");
         Err(ErrorKind::NoMatch.because(why))
     }
 
-    /// All groups, as entries of a report.
+    /// Lists all groups in the form `group/billing`.
     pub(super) async fn list_groups(&self) -> Result<Vec<String>, Error> {
         let list = |shard| {
             retry(move || async move {
@@ -65,12 +65,13 @@ impl Controls {
     pub async fn expire_transactions(&self, only: Option<&str>) -> Result<Vec<String>, Error> {
         let shards = self.shards(ShardKind::Transaction)?.into_iter();
         let aborted = try_join_all(shards.map(|shard| self.abort_in_shard(shard, only))).await?;
-        let hit = paths("transaction", aborted.into_iter().flatten());
-        let Some(id) = only.filter(|_| hit.is_empty()) else { return Ok(hit) };
+        let aborted = paths("transaction", aborted.into_iter().flatten());
+        let Some(id) = only.filter(|_| aborted.is_empty()) else { return Ok(aborted) };
         let why = format!("'{id}' has no open transaction; one opens when a record is sent");
         Err(ErrorKind::NoMatch.because(why))
     }
 
+    /// Ends a shard's unfinished transactions, and returns the ids of those that it aborted.
     async fn abort_in_shard(
         &self,
         shard: PartitionIndex,
@@ -81,22 +82,23 @@ impl Controls {
         let list = TransactionCommand::List(TransactionFilter::of(&request));
         let response = retry(|| self.call::<TransactionMachine>(shard, list.clone())).await?;
         let TransactionResponse::Listed(mut listed) = response else { return Err(unexpected()) };
-        listed.retain(|it| only.is_none_or(|only| only == it.transactional_id));
+        listed.retain(|transaction| only.is_none_or(|only| only == transaction.transactional_id));
         for transaction in &listed {
             self.finish_transaction(shard, &transaction.transactional_id).await?;
         }
-        listed.retain(|it| it.transaction_state == ONGOING);
-        Ok(listed.into_iter().map(|it| it.transactional_id).collect())
+        listed.retain(|transaction| transaction.transaction_state == ONGOING);
+        Ok(listed.into_iter().map(|transaction| transaction.transactional_id).collect())
     }
 
-    /// Ends the id's current transaction, but not the next one of a busy producer.
+    /// Ends the current transaction of `id`. It is recognized by its start time, so that a busy
+    /// producer's next transaction is not aborted too.
     async fn finish_transaction(&self, shard: PartitionIndex, id: &str) -> Result<(), Error> {
         let start_time = move || async move {
             let command = TransactionCommand::Describe { transactional_id: id.to_owned() };
             let response = self.call::<TransactionMachine>(shard, command).await?;
-            let TransactionResponse::Described(it) = response else { return Ok(None) };
-            let is_unfinished = UNFINISHED.contains(&it.transaction_state.as_str());
-            Ok::<_, Error>(is_unfinished.then_some(it.transaction_start_time_ms))
+            let TransactionResponse::Described(state) = response else { return Ok(None) };
+            let is_unfinished = UNFINISHED.contains(&state.transaction_state.as_str());
+            Ok::<_, Error>(is_unfinished.then_some(state.transaction_start_time_ms))
         };
         let Some(started) = retry(start_time).await? else { return Ok(()) };
         retry(|| async move {

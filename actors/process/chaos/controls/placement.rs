@@ -21,16 +21,17 @@ use crate::process::dev::{self, DevSpec, NODES_MAX, VOTERS_MAX, World};
 use crate::process::{cluster, http};
 
 impl Controls {
-    /// Starts a broker with the next id, and returns its path once the others know it.
+    /// Starts a broker with the next id. Returns its path, like `node/4`, once all nodes see it.
     pub async fn add_node(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
         let _lock = self.command_lock.lock().await;
         let id = self.next_id()?;
         let mut started = self.start_node(chaos, &self.spec, id).await;
         if started.is_err() && self.spec.port != 0 {
-            // Nothing has reserved the next port, and clients learn any from the metadata.
+            // The next port may be in use. Any free one will do: clients find it in the metadata.
             started = self.start_node(chaos, &DevSpec { port: 0, ..self.spec.clone() }, id).await;
         }
-        let (hit, node) = (started?, self.node(id)?);
+        let paths = started?;
+        let node = self.node(id)?;
         let config = &node.host.config;
         if let Some(address) = &config.http_listener {
             match http::open_port(chaos.clone(), None, config, address).await {
@@ -42,7 +43,7 @@ impl Controls {
             return Err(not_yet(format!("node {id} runs, but no controller has registered it")));
         }
         self.await_images(|image| image.cluster.is_active(id)).await;
-        Ok(hit)
+        Ok(paths)
     }
 
     fn next_id(&self) -> Result<NodeId, Error> {
@@ -51,8 +52,8 @@ impl Controls {
             return Err(ErrorKind::Failed.because(format!("the limit is {NODES_MAX} nodes")));
         }
         // A restart would treat the third node as a voter, but it joined as a broker.
-        let is_kept = matches!(self.spec.world, World::Machine { temporary: false, .. });
-        if is_kept && ids.len() + 1 == VOTERS_MAX {
+        let is_persistent = matches!(self.spec.world, World::Machine { temporary: false, .. });
+        if is_persistent && ids.len() + 1 == VOTERS_MAX {
             let why = "with --dir, a cluster cannot grow from two nodes to three: create it with \
                        three nodes, or without --dir";
             return Err(ErrorKind::Failed.because(why));
@@ -84,11 +85,11 @@ impl Controls {
         .await?;
         self.await_images(|image| image.topics.by_name(kind.topic()).is_some()).await;
         let partition = locate::group_partition(&*self.image()?, group);
-        self.move_leader(kind.topic(), partition.map_or(0, |it| it.0), node).await
+        self.move_leader(kind.topic(), partition.map_or(0, |index| index.0), node).await
     }
 
-    /// Returns the node's path once it serves as the leader. It also becomes the preferred leader,
-    /// or the controller would soon move the leadership back.
+    /// Makes a node the leader of a partition, and returns its path once it serves requests. It
+    /// also becomes the preferred leader, or the controller would soon move the leadership back.
     pub async fn move_leader(
         &self,
         topic: &str,
@@ -101,16 +102,19 @@ impl Controls {
         };
         let down = |why| ErrorKind::Failed.because(format!("{why}: start or thaw it first"));
         self.node(node).map_err(down)?;
-        let (image, partition) = (self.image()?, PartitionIndex(index));
+        let image = self.image()?;
+        let partition = PartitionIndex(index);
         let found =
-            image.topics.by_name(topic).filter(|it| it.partitions.contains_key(&partition));
+            image.topics.by_name(topic).filter(|topic| topic.partitions.contains_key(&partition));
         let unknown =
             || ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"));
         let id = TopicIdPartition { topic_id: found.ok_or_else(unknown)?.id, partition };
         retry(|| self.prefer(topic, id, node)).await?;
         let is_moved = |image: &MetadataImage| {
-            image.topics.partition(id).is_some_and(|it| {
-                it.leader == Some(node) && it.replicas[0] == node && it.reassignment.is_none()
+            image.topics.partition(id).is_some_and(|state| {
+                state.leader == Some(node)
+                    && state.replicas[0] == node
+                    && state.reassignment.is_none()
             })
         };
         retry(|| async move {
@@ -122,7 +126,7 @@ impl Controls {
                 let named = TopicPartitions { topic: topic.to_owned(), partitions: vec![index] };
                 let topic_partitions = Some(vec![named]);
                 let request = ElectLeadersRequest { topic_partitions, ..Default::default() };
-                // It is refused until the node is in sync.
+                // The election is refused until the node is in sync, so its result is ignored.
                 self.submit::<ElectLeadersResponse>(request).await?;
             }
             Err(not_yet(format!("node {node} has not caught up with {topic}-{index}")))
@@ -135,18 +139,22 @@ impl Controls {
     /// Makes the node the first replica. If it has no replica yet, it replaces the leader's.
     async fn prefer(&self, topic: &str, id: TopicIdPartition, node: NodeId) -> Result<(), Error> {
         let partition = self.partition(id)?;
-        let mut replicas: Vec<i32> = partition.target_replicas().iter().map(|it| it.0).collect();
-        let place = |of: NodeId| replicas.iter().position(|it| *it == of.0);
-        let replaced = place(node).or(partition.leader.and_then(place)).unwrap_or(0);
+        let mut replicas: Vec<i32> =
+            partition.target_replicas().iter().map(|replica| replica.0).collect();
+        let position_of = |node: NodeId| replicas.iter().position(|replica| *replica == node.0);
+        let replaced = position_of(node).or(partition.leader.and_then(position_of)).unwrap_or(0);
         replicas.remove(replaced);
         replicas.insert(0, node.0);
-        let (partition_index, replicas) = (id.partition.0, Some(replicas));
-        let partitions = vec![ReassignablePartition { partition_index, replicas }];
+        let partitions = vec![ReassignablePartition {
+            partition_index: id.partition.0,
+            replicas: Some(replicas),
+        }];
         let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         let response: AlterPartitionReassignmentsResponse = self.submit(request).await?;
         check_code(response.error_code, response.error_message.as_deref())?;
-        let mut results = response.responses.iter().flat_map(|it| &it.partitions);
-        results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))
+        let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+        results
+            .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))
     }
 }

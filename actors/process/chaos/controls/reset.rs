@@ -28,7 +28,7 @@ use crate::process::chaos::Chaos;
 const DELETE_SETTING: i8 = 1;
 
 impl Controls {
-    /// Returns what it has deleted or aborted.
+    /// Resets the cluster. Returns the topics, groups, transactions and mirrors that it removed.
     pub async fn reset(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
         let _lock = self.command_lock.lock().await;
         // Skip the wait for recovery if nothing was broken: it takes a heartbeat of each node.
@@ -40,13 +40,15 @@ impl Controls {
             tokio::try_join!(self.expire_transactions(None), self.list_groups())?;
         let image = self.image()?;
         let topics = user_topics(&image).into_iter().filter_map(|id| image.topics.name_of(id));
-        let (topics, mirrors) = (paths("topic", topics), paths("mirror", image.mirror_names()));
+        let topics = paths("topic", topics);
+        let mirrors = paths("mirror", image.mirror_names());
         retry(|| self.replace_topics()).await?;
         self.remove_from_groups(&GroupCommand::DeleteAll).await?;
         Ok([topics, groups, transactions, mirrors].concat())
     }
 
-    /// Must be repeated if a mirror or a client creates a topic that gets in the way.
+    /// Deletes all topics and mirrors, and recreates the initial topics. Fails with a temporary
+    /// error if a mirror or a client creates a conflicting topic in between.
     async fn replace_topics(&self) -> Result<(), Error> {
         let image = self.image()?;
         self.delete_topics(&user_topics(&image)).await?;
@@ -99,8 +101,10 @@ impl Controls {
             let is_taken = topic.error_code == ErrorCode::TopicAlreadyExists.code();
             created.map_err(|error| if is_taken { not_yet(error) } else { error })?;
         }
-        self.await_images(|it| topics.iter().all(|new| it.topics.by_name(&new.name).is_some()))
-            .await;
+        let has_all_topics = |image: &MetadataImage| {
+            topics.iter().all(|topic| image.topics.by_name(&topic.name).is_some())
+        };
+        self.await_images(has_all_topics).await;
         self.on_any_node(|node| async move {
             let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
             wait_until_served(&node.host, &names, DEADLINE).await;
@@ -111,5 +115,10 @@ impl Controls {
 }
 
 fn user_topics(image: &MetadataImage) -> Vec<TopicId> {
-    image.topics.iter().filter(|it| !raft::is_internal(&it.name)).map(|it| it.id).collect()
+    image
+        .topics
+        .iter()
+        .filter(|topic| !raft::is_internal(&topic.name))
+        .map(|topic| topic.id)
+        .collect()
 }

@@ -31,7 +31,7 @@ impl TokenValidator {
             return Err(invalid("it is not a JWT"));
         };
         let signed = &token[..header.len() + 1 + claims.len()];
-        let header = Some(header).filter(|it| it.len() <= HEADER_BYTES_MAX).and_then(json);
+        let header = Some(header).filter(|text| text.len() <= HEADER_BYTES_MAX).and_then(json);
         let header = header.ok_or_else(|| invalid("it is not a JWT"))?;
         self.check_signature(&header, signed, signature).await?;
         let claims = json(claims).ok_or_else(|| invalid("it is malformed"))?;
@@ -73,7 +73,9 @@ impl TokenValidator {
     /// The time until the token expires or, after that, what is left of the allowed clock skew.
     fn lifetime(&self, claims: &Value) -> Result<Duration, LoginError> {
         let time = |name: &str| {
-            let time = claims[name].as_f64().and_then(|it| Duration::try_from_secs_f64(it).ok());
+            let time = claims[name]
+                .as_f64()
+                .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
             time.ok_or_else(|| malformed(name))
         };
         let now = UNIX_EPOCH.elapsed().map_err(|_| invalid("this node's clock is wrong"))?;
@@ -95,7 +97,9 @@ fn check_claim(
 ) -> Result<(), LoginError> {
     let claim = &claims[name];
     let given = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
-    if expected.is_empty() || given.iter().any(|value| expected.iter().any(|it| value == it)) {
+    if expected.is_empty()
+        || given.iter().any(|value| expected.iter().any(|wanted| value == wanted))
+    {
         return Ok(());
     }
     Err(if claim.is_null() { malformed(name) } else { invalid(otherwise) })
