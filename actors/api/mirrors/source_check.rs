@@ -48,7 +48,7 @@ enum Error {
     #[error("not all offsets of groups were copied: the mirror has no coordinator")]
     NoCoordinator,
     #[error("not all offsets of groups were copied: {0}")]
-    CopyFailed(String),
+    CopyFailed(crate::mirrors::error::Error),
 }
 
 impl Error {

@@ -23,7 +23,7 @@ pub(super) struct DirectWrites {
     end: Offset,
     /// How many forwarded records without a producer id have not been copied yet. Such records
     /// cannot be recognised, only counted.
-    awaited_records: i64,
+    expected_records: i64,
     /// The highest offset that the source has returned for a record without a producer id.
     last_awaited: Offset,
     forwarded_records: i64,
@@ -51,7 +51,7 @@ impl DirectWrites {
         DirectWrites {
             since: now,
             end: Offset::ZERO,
-            awaited_records: 0,
+            expected_records: 0,
             last_awaited: Offset::NONE,
             forwarded_records: 0,
             direct_records: 0,
@@ -65,7 +65,7 @@ impl DirectWrites {
             // The producer has moved to this cluster, or an earlier leader forwarded for it.
             self.producers.remove(&batch.producer_id);
         } else {
-            self.awaited_records += i64::from(batch.record_count);
+            self.expected_records += i64::from(batch.record_count);
         }
     }
 
@@ -84,8 +84,8 @@ impl DirectWrites {
     /// Once the copy is complete, only the records of `pending` writes can still arrive. If lost
     /// writes were still awaited, as many direct records would be counted as forwarded.
     pub(super) fn on_source_end(&mut self, source_end: Offset, pending: impl FnOnce() -> i64) {
-        if self.awaited_records > 0 && self.end >= source_end && self.end > self.last_awaited {
-            self.awaited_records = self.awaited_records.min(pending());
+        if self.expected_records > 0 && self.end >= source_end && self.end > self.last_awaited {
+            self.expected_records = self.expected_records.min(pending());
         }
     }
 
@@ -143,8 +143,8 @@ impl DirectWrites {
     }
 
     fn take_awaited(&mut self, records: i64) -> i64 {
-        let taken = records.min(self.awaited_records);
-        self.awaited_records -= taken;
+        let taken = records.min(self.expected_records);
+        self.expected_records -= taken;
         taken
     }
 

@@ -5,6 +5,7 @@ use actors::host::peers::LinkMode;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode::{self, *};
 use protocol::ids::NodeId;
+use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -107,7 +108,7 @@ async fn versions_and_refusals_are_those_of_kafka(links: LinkMode) {
     let settings = [("transaction.state.log.num.partitions", "2")];
     let mut fixture = Fixture::start("transactions", 3, links, &settings).await;
     fixture.create("t", 3, 3).await;
-    let find = FindCoordinatorRequest::for_transaction(ID);
+    let find = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, ID);
     let mut node = -1;
     eventually("the id has a coordinator", async || {
         let found: FindCoordinatorResponse = fixture.call(1, find.clone()).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::metadata_request::MetadataRequestTopic;
 use protocol::messages::{
     EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -164,7 +165,7 @@ fn clients_of_a_topic_that_becomes_a_mirror_topic_retry_and_are_sent_back() {
 }
 
 async fn coordinator(site: &Site) -> Result<NodeId, String> {
-    let request = FindCoordinatorRequest::for_transaction(JOB);
+    let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, JOB);
     let found = site.call_any::<FindCoordinatorResponse>(request).await?.coordinators.remove(0);
     accepted(found.error_code).map(|()| NodeId(found.node_id))
 }

@@ -8,6 +8,7 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{
     NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicIdPartition,
 };
+use protocol::items::TRANSACTION_KEY_TYPE;
 use protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -121,7 +122,7 @@ async fn end_transaction(site: &Site, (producer_id, producer_epoch): (i64, i16))
 }
 
 async fn transaction_coordinator(site: &Site) -> Result<NodeId, String> {
-    let request = FindCoordinatorRequest::for_transaction(TRANSACTIONAL_ID);
+    let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID);
     let response: FindCoordinatorResponse = site.call_any(request).await?;
     let found = &response.coordinators[0];
     accepted(found.error_code).map(|()| NodeId(found.node_id))
