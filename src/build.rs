@@ -1,19 +1,21 @@
-//! Has the linker fold identical functions in a release binary, if it can: LLD can, GNU ld cannot.
+//! Shrinks release binaries by having the linker fold identical functions. LLD supports that and
+//! GNU ld does not, so the linker is probed first.
 
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-const FOLD: &str = "-Wl,--icf=all";
+const FOLD_FLAG: &str = "-Wl,--icf=all";
 
 fn main() {
     println!("cargo::rerun-if-changed=src/build.rs");
-    if env::var("PROFILE").is_ok_and(|it| it == "release") && linker_folds() == Some(true) {
-        println!("cargo::rustc-link-arg-bins={FOLD}");
+    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    if is_release && linker_supports_folding() == Some(true) {
+        println!("cargo::rustc-link-arg-bins={FOLD_FLAG}");
     }
 }
 
-/// Links an empty program the way Cargo will link ours.
-fn linker_folds() -> Option<bool> {
+/// Tries the flag on an empty program, with Cargo's linker settings. `None` if that cannot be run.
+fn linker_supports_folding() -> Option<bool> {
     let directory = env::var("OUT_DIR").ok()?;
     let probe = format!("{directory}/probe.rs");
     fs::write(&probe, "fn main() {}").ok()?;
@@ -21,7 +23,7 @@ fn linker_folds() -> Option<bool> {
         .args([&probe, "--out-dir", &directory, "--target", &env::var("TARGET").ok()?])
         .args(env::var("CARGO_ENCODED_RUSTFLAGS").ok()?.split_terminator('\x1f'))
         .args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
-        .arg(format!("-Clink-arg={FOLD}"))
+        .arg(format!("-Clink-arg={FOLD_FLAG}"))
         .stderr(Stdio::null())
         .status();
     Some(status.ok()?.success())

@@ -20,7 +20,7 @@ use crate::mirrors::source_check::OFFSETS_TOPIC;
 
 /// What a start does to existing topics.
 #[derive(Default)]
-pub(crate) struct Start {
+pub(crate) struct PlannedStart {
     pub(crate) topics: BTreeSet<TopicId>,
     /// The offset at which each partition would be truncated.
     pub(crate) truncations: BTreeMap<TopicIdPartition, i64>,
@@ -30,7 +30,10 @@ pub(crate) struct Start {
 pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, i64>>;
 
 /// Compares the offsets here with the source's. Changes nothing.
-pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewinds, Error> {
+pub(crate) async fn predict(
+    context: &SyncContext,
+    start: &PlannedStart,
+) -> Result<Rewinds, Error> {
     let image = context.host.image();
     let StoredOffsets { mut offsets, origins } = local_offsets(context, &image).await?;
     for (group, offsets) in &mut offsets {
@@ -58,15 +61,18 @@ pub(crate) async fn predict(context: &SyncContext, start: &Start) -> Result<Rewi
                 Some(at_source) if pushed_from.is_some_and(|first| at_source.offset >= first) => {
                     current
                 }
+                // Below the pushed records, offsets mean the same on both clusters.
                 Some(at_source) if pushed_from.is_some() => at_source.offset,
+                // The copy keeps progress that the group has made here during mirroring.
                 Some(at_source) if is_active || (forwards && origins.has_moved(group, id)) => {
                     truncated.max(at_source.offset)
                 }
+                // Otherwise the first copy overwrites the local offset.
                 Some(at_source) => at_source.offset,
             };
             if predicted < current {
-                let distance = rewinds.entry(id.topic_id).or_default().entry(group.clone());
-                let distance = distance.or_default();
+                let by_group = rewinds.entry(id.topic_id).or_default();
+                let distance = by_group.entry(group.clone()).or_default();
                 *distance = distance.saturating_add(current.saturating_sub(predicted));
             }
         }
@@ -96,7 +102,7 @@ async fn local_offsets(
     for node in coordinators.ok_or(Error::LocalCoordinatorsOffline)? {
         listed.extend(list_groups(context, node).await?);
     }
-    let names: Vec<_> = listed
+    let queries: Vec<_> = listed
         .iter()
         .map(|group| GroupQuery {
             name: &group.group_id,
@@ -104,7 +110,7 @@ async fn local_offsets(
         })
         .collect();
     let mut errors = Vec::new();
-    let stored = offsets::load_stored(context, &names, &mut errors).await;
+    let stored = offsets::load_stored(context, &queries, &mut errors).await;
     // The errors may name groups, which not every caller may see.
     if !errors.is_empty() {
         return Err(Error::LocalOffsetsIncomplete);
@@ -113,12 +119,13 @@ async fn local_offsets(
 }
 
 async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
-    let coordinates = |image: &MetadataImage| {
+    let is_coordinator = |image: &MetadataImage| {
         let topic = image.topics.by_name(OFFSETS_TOPIC);
         topic.is_some_and(|topic| topic.led_by(node).next().is_some())
     };
     let request = ListGroupsRequest::default().into();
-    let response = leader_client::call(&context.host, node, request, CALL_DEADLINE, coordinates);
+    let response =
+        leader_client::call(&context.host, node, request, CALL_DEADLINE, is_coordinator);
     let response: ListGroupsResponse = expect(response.await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response.groups),
@@ -129,7 +136,7 @@ async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGr
 async fn source_offsets(
     context: &SyncContext,
     image: &MetadataImage,
-    start: &Start,
+    start: &PlannedStart,
 ) -> Result<GroupOffsets, Error> {
     let config = image.mirror_config(context.mirror())?;
     context.client.refresh(SOURCE_DEADLINE).await.map_err(CallError::from)?;

@@ -1,6 +1,6 @@
 //! Stores how far stopped partitions have been pushed back to their source, so that the tool can
-//! continue from any machine. Each update must follow the stored version: that fences a run once
-//! another has taken over.
+//! continue from any machine. Each update must carry the stored version plus one, which fences a
+//! run once another has taken over.
 
 use std::collections::BTreeSet;
 
@@ -82,7 +82,7 @@ impl TopicImage {
         self.partitions.iter().filter_map(|(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
             let push_back = stop.push_back.as_ref()?;
-            Some(record(self.id, *partition, stop, push_back.reopened()))
+            Some(push_back_record(self.id, *partition, stop, push_back.reopened()))
         })
     }
 }
@@ -108,7 +108,8 @@ impl MetadataImage {
         is_owed.then_some(mirror)
     }
 
-    /// Stores each update whose version follows the stored one, and returns what is stored then.
+    /// Stores each update that carries the next version, and ignores the others. The response has
+    /// the resulting state, from which a run can see whether it was fenced.
     ///
     /// # Errors
     /// No such mirror (137); a partition that is not stopped (145); an invalid update (42).
@@ -158,11 +159,11 @@ impl MetadataImage {
             if version.checked_add(1) == Some(update.version) {
                 let updated = Box::new(PushBack::parse(update)?);
                 stored.push(updated.describe(partition));
-                // A partition that was added after the stop has had no source so far.
+                // A partition that was added after the stop has no source cluster id yet.
                 let source = self.mirrors.source_cluster_id(mirror).map(str::to_owned);
                 let source_cluster_id = stop.source_cluster_id.clone().or(source);
                 let stop = MirrorStop { source_cluster_id, ..MirrorStop::clone(stop) };
-                records.push(record(topic.id, partition, &stop, updated));
+                records.push(push_back_record(topic.id, partition, &stop, updated));
             } else {
                 stored.extend(stop.push_back.as_ref().map(|current| current.describe(partition)));
             }
@@ -171,7 +172,7 @@ impl MetadataImage {
     }
 }
 
-fn record(
+fn push_back_record(
     topic_id: TopicId,
     partition: PartitionIndex,
     stop: &MirrorStop,

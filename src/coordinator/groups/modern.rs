@@ -28,7 +28,7 @@ use super::{Context, GroupTiming, Groups};
 use crate::machine::UnreadableRecord;
 pub use kinds::GroupKind;
 use member::{Member, Progress};
-use records::{Key, Stored};
+use records::{EncodedValue, Key};
 
 /// What differs between the kinds of group. A value holds the state that only its kind has.
 pub(super) trait Protocol: Debug + Default {
@@ -74,7 +74,7 @@ pub(super) trait Protocol: Debug + Default {
     fn replay(
         group: &mut ModernGroup<Self>,
         key: Key,
-        value: Stored<'_>,
+        value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord>;
 
     /// Only needed for a record that is deleted while its member or group stays.

@@ -20,7 +20,7 @@ use protocol::messages::{
 use uuid::Uuid;
 
 use super::modern::member::{JOIN_EPOCH, Partition, Partitions, by_topic, sorted};
-use super::modern::records::{Key, Stored, check_size};
+use super::modern::records::{EncodedValue, Key, check_size};
 use super::modern::sessions::{Sender, invalid_if};
 use super::modern::topics::{Topics, existing, follows_a_mirror, hash};
 use super::modern::{GroupKind, MemberOf, ModernGroup, Protocol, Refusal};
@@ -65,7 +65,7 @@ impl Protocol for Share {
     fn replay(
         group: &mut ShareGroup,
         key: Key,
-        value: Stored<'_>,
+        value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
     }
@@ -149,7 +149,7 @@ impl Groups {
         let Some(group) = self.share.get_mut(group_id) else {
             let has_moved =
                 follows_a_mirror(cx, group_id, names.unwrap_or_default(), Partitions::new());
-            return Err(self.refuse_stranger(cx, GroupKind::Share, sender, has_moved));
+            return Err(self.refuse_unknown_group(cx, GroupKind::Share, sender, has_moved));
         };
         let mut response = ShareGroupHeartbeatResponse {
             member_id: Some(id.clone()),

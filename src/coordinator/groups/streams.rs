@@ -20,7 +20,7 @@ use protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions,
 use protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 
 use super::modern::member::Partition;
-use super::modern::records::{Key, Stored};
+use super::modern::records::{EncodedValue, Key};
 use super::modern::topics::{existing, hash};
 use super::modern::{GroupKind, ModernGroup, Protocol};
 use super::{Context, Groups, StreamsSettings};
@@ -175,7 +175,7 @@ impl Protocol for Streams {
     fn replay(
         group: &mut StreamsGroup,
         key: Key,
-        value: Stored<'_>,
+        value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
     }

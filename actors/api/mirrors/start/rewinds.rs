@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::StartError;
 use crate::mirrors::sync::SyncContext;
-use crate::mirrors::sync::rewinds::{self, Rewinds, Start};
+use crate::mirrors::sync::rewinds::{self, PlannedStart, Rewinds};
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.
@@ -33,7 +33,7 @@ enum PredictionError {
 /// be read, the results say so, but do not fail.
 pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
     let image = context.broker.host.image();
-    let mut start = Start::default();
+    let mut start = PlannedStart::default();
     let mut affected = Vec::new();
     for result in results.iter_mut().filter(|result| result.error_code == 0) {
         let Some(topic) = image.topics.by_name(&result.name) else { continue };
@@ -72,7 +72,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
 async fn predict(
     context: &RequestContext,
     mirror: &str,
-    start: &Start,
+    start: &PlannedStart,
 ) -> Result<Rewinds, PredictionError> {
     let handle = super::handle(context, mirror).await.map_err(PredictionError::NotRunning)?;
     let client = handle.source_client(DEADLINE).await.ok_or(PredictionError::Restarting)?;

@@ -9,10 +9,10 @@ use super::partition::Partition;
 use super::records::{self, Chunks, LocalRecord};
 use crate::topic::ReadSlot;
 
-/// Fillers in one request.
+/// The maximum number of fillers in one request.
 const FILLERS_MAX: i64 = 1_000;
 /// With more offsets than this, a partition will probably need a read slot.
-const FEW_OFFSETS: i64 = 2_000;
+const READ_SLOT_THRESHOLD: i64 = 2_000;
 
 /// The next thing to do in a partition.
 pub enum Step<'a> {
@@ -28,8 +28,11 @@ pub enum Step<'a> {
 
 #[derive(Clone, Copy)]
 enum State {
+    /// Committed records may be left to push.
     Records,
+    /// All records are pushed, but the source's log may still be shorter than the local one.
     AfterRecords,
+    /// Fillers are appended until the source's log ends at `target`.
     FillingEnd { target: i64 },
 }
 
@@ -38,14 +41,14 @@ pub struct Steps {
     state: State,
     end: i64,
     chunks: Chunks,
-    /// The records that the checkpoint has announced last.
+    /// The chunk being pushed, whose offsets the checkpoint has announced.
     chunk: Vec<LocalRecord>,
 }
 
 impl Steps {
     /// Begins at the partition's checkpoint, or at the start of its log if that is later.
     pub async fn open(partition: &mut Partition, end: i64, slot: &ReadSlot) -> Result<Steps> {
-        if partition.backlog(end) > FEW_OFFSETS {
+        if partition.backlog(end) > READ_SLOT_THRESHOLD {
             // Wait for the slot first, because the log's start may move during this wait.
             slot.acquire().await;
         }
@@ -99,9 +102,9 @@ impl Steps {
         Ok(Step::SaveCheckpoint)
     }
 
-    /// The source gets the same end as this log, so that an application that has stored this end
-    /// as its position reads the source's next record. A partition that only the stop has written
-    /// to stays as it was at the source.
+    /// Starts to pad the source's log up to the local end offset, so that an application that has
+    /// stored that offset reads the source's next record. If nothing was written after the
+    /// failover, the failover's own control records get no fillers.
     fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<Step<'static>> {
         let next = partition.checkpoint.next;
         let was_written = next > partition.failover.log_end_offset;
@@ -114,7 +117,7 @@ impl Steps {
     }
 }
 
-/// The next of the fillers that are due below `offset`, if any are.
+/// The next batch of fillers, or `None` if the source needs no more below `offset`.
 fn fill_towards(partition: &mut Partition, offset: i64) -> Option<Step<'static>> {
     let count = partition.fillers_before(offset).min(FILLERS_MAX);
     (count > 0).then_some(Step::Fill(count))

@@ -1,6 +1,8 @@
-//! Translates a committed offset where offsets have shifted. The pushed records are numbered by
-//! their sequences, so the number of records that a group has yet to read here says which of them
-//! is its next one at the source.
+//! Translates groups' committed offsets when pushed records have other offsets at the source.
+//!
+//! A pushed record's *number* is the count of records pushed before it. At the source, it follows
+//! from the producer sequence. On this cluster, it follows from counting the records that a group
+//! has yet to read. The translated offset is that of the source's record with the same number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -45,7 +47,7 @@ struct LocalScan {
 }
 
 /// A pushed record at the source.
-struct Found {
+struct PushedRecord {
     /// How many records were pushed before it.
     number: i64,
     translation: Translation,
@@ -54,10 +56,10 @@ struct Found {
 /// The result of searching the source's log for a record.
 #[derive(Default)]
 struct Candidates {
-    /// The first record whose number is high enough.
-    first: Option<Found>,
+    /// The first record at or after the lowest possible number.
+    first: Option<PushedRecord>,
     /// The first record that has one of the possible numbers, and the wanted content.
-    equal: Option<Found>,
+    equal: Option<PushedRecord>,
 }
 
 /// Translates committed offsets of one partition.
@@ -84,8 +86,8 @@ pub async fn translate(
     Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
 }
 
-/// The lowest of the offsets from which a group has nothing to read before the logs diverge. Such
-/// a group counts as having reached that point, so it skips the source's own records too.
+/// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
+/// A group at such an offset has caught up, so it also skips the records that only the source has.
 async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Result<i64> {
     let here = &partition.topic.here;
     let index = partition.index();
@@ -193,14 +195,15 @@ struct SourceLog<'a> {
 }
 
 impl SourceLog<'_> {
-    /// Finds the next record of a position, which is one of `records_read` that were read here.
-    async fn find_next(&self, position: &Position, records_read: i64) -> Result<Found> {
+    /// Finds the source's copy of the record that a group at `position` reads next.
+    /// `records_read` is the total number of records in the local scan.
+    async fn find_next(&self, position: &Position, records_read: i64) -> Result<PushedRecord> {
         let checkpoint = &self.partition.checkpoint;
         let unread = records_read - position.records_before;
         let highest = checkpoint.records - unread;
         let Some(record) = position.next_record.as_deref() else {
             let translation = Translation::exact(checkpoint.tail());
-            return Ok(Found { number: highest, translation });
+            return Ok(PushedRecord { number: highest, translation });
         };
         let lowest = if self.partition.topic.is_compacted {
             // Compaction may have removed later records, but at most one for each offset.
@@ -216,7 +219,7 @@ impl SourceLog<'_> {
     /// Between a position and its next record, this cluster may have removed records that it had
     /// pushed, and that the source still holds. The group has not read them, so it goes back by
     /// one record for each offset that is empty here.
-    async fn step_back(&self, position: &Position, next: Found) -> Result<Translation> {
+    async fn step_back(&self, position: &Position, next: PushedRecord) -> Result<Translation> {
         let checkpoint = &self.partition.checkpoint;
         let lowest = checkpoint.equal_records + position.records_before;
         if next.number <= lowest {
@@ -233,9 +236,13 @@ impl SourceLog<'_> {
         Ok(Translation { is_exact: false, ..found.translation })
     }
 
-    /// Finds the `wanted` record among the pushed ones with these numbers. If none is wanted, or
-    /// if it is gone, finds the first record that the source has from these numbers on.
-    async fn find(&self, numbers: RangeInclusive<i64>, wanted: Option<&Record>) -> Result<Found> {
+    /// Finds the copy of `wanted` among the pushed records with these numbers. If `wanted` is
+    /// `None` or its copy was deleted, returns the first record at or after the lowest number.
+    async fn find(
+        &self,
+        numbers: RangeInclusive<i64>,
+        wanted: Option<&Record>,
+    ) -> Result<PushedRecord> {
         let checkpoint = &self.partition.checkpoint;
         let lowest = *numbers.start();
         let is_number_known = lowest == *numbers.end();
@@ -245,7 +252,7 @@ impl SourceLog<'_> {
         // If the source has nothing else among the pushed records, there is no need to search.
         let is_dense = checkpoint.after_last - from == checkpoint.records - lowest;
         if is_dense && is_number_known && from >= self.log_start {
-            return Ok(Found { number: lowest, translation: Translation::exact(from) });
+            return Ok(PushedRecord { number: lowest, translation: Translation::exact(from) });
         }
 
         let offsets = from.max(self.log_start)..checkpoint.after_last;
@@ -256,7 +263,7 @@ impl SourceLog<'_> {
         }
         let first = match candidates.first {
             Some(first) => first,
-            None if may_be_gone => Found {
+            None if may_be_gone => PushedRecord {
                 number: checkpoint.records,
                 translation: Translation::exact(checkpoint.after_last),
             },
@@ -267,7 +274,7 @@ impl SourceLog<'_> {
             is_exact: is_number_known,
             deleted: if from < self.log_start { first.number - lowest } else { 0 },
         };
-        Ok(Found { number: lowest, translation })
+        Ok(PushedRecord { number: lowest, translation })
     }
 
     /// Reads the pushed records at `offsets`, up to the last of `numbers`.
@@ -295,13 +302,13 @@ impl SourceLog<'_> {
                 let number = base_number + (record.offset.0 - header.base_offset.0);
                 let translation = Translation::exact(record.offset.0);
                 if number >= *numbers.start() {
-                    candidates.first.get_or_insert(Found { number, translation });
+                    candidates.first.get_or_insert(PushedRecord { number, translation });
                 }
                 let is_equal = wanted.is_some_and(|wanted| self.is_copy_of(&record, wanted));
                 if numbers.contains(&number) && is_equal {
                     match &mut candidates.equal {
-                        None => candidates.equal = Some(Found { number, translation }),
-                        // Of identical records the first is safe: the group then skips nothing.
+                        None => candidates.equal = Some(PushedRecord { number, translation }),
+                        // Keep the first of identical records, so that the group skips nothing.
                         Some(earlier) => earlier.translation.is_exact = false,
                     }
                 }

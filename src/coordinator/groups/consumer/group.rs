@@ -8,7 +8,7 @@ use protocol::ids::TimestampMs;
 use super::member::{Member, Profile, regex_of};
 use super::records;
 use crate::groups::modern::member::{Partition, Partitions, by_topic, of_topic};
-use crate::groups::modern::records::{Key, Stored};
+use crate::groups::modern::records::{EncodedValue, Key};
 use crate::groups::modern::{GroupKind, ModernGroup, Protocol};
 use crate::groups::{Context, Groups};
 use crate::machine::UnreadableRecord;
@@ -65,7 +65,7 @@ impl Protocol for Consumer {
     fn replay(
         group: &mut ConsumerGroup,
         key: Key,
-        value: Stored<'_>,
+        value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
     }

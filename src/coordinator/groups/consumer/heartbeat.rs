@@ -177,7 +177,7 @@ impl Groups {
             let names = request.subscribed_topic_names.as_deref().unwrap_or_default();
             let owned = heartbeat.owned().unwrap_or_default();
             let has_moved = follows_a_mirror(cx, &request.group_id, names, owned);
-            return Err(self.refuse_stranger(
+            return Err(self.refuse_unknown_group(
                 cx,
                 GroupKind::Consumer,
                 heartbeat.sender(),

@@ -13,7 +13,7 @@ use super::group::{ConsumerGroup, Resolution};
 use crate::groups::RegexMatches;
 use crate::groups::modern::Refusal;
 use crate::groups::modern::member::{Held, MemberState, Progress, by_topic, of_topic};
-use crate::groups::modern::records::{Key, Stored, VALUE_BYTES_MAX, target_value, value};
+use crate::groups::modern::records::{EncodedValue, Key, VALUE_BYTES_MAX, target_value, value};
 use crate::machine::UnreadableRecord;
 
 /// The topics of a regular expression have the same limit as those of a subscription by name.
@@ -58,7 +58,7 @@ pub(super) fn encode(group: &ConsumerGroup, key: &Key) -> Option<Bytes> {
 pub(super) fn replay(
     group: &mut ConsumerGroup,
     key: Key,
-    value: Stored<'_>,
+    value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
         Key::Epoch => {

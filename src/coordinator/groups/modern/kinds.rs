@@ -1,4 +1,4 @@
-//! The kinds of modern group, and what the coordinator does with a group of any of them.
+//! The kinds of modern group, and the operations that are common to all of them.
 
 use std::collections::BTreeSet;
 
@@ -40,9 +40,9 @@ pub(in crate::groups) trait AnyGroup {
     fn state(&self) -> &'static str;
     fn has_members(&self) -> bool;
     /// Whether a member's rebalance timeout is running.
-    fn has_duty(&self, id: &str) -> bool;
+    fn has_rebalance_timer(&self, member_id: &str) -> bool;
     /// Removes a member. Returns whether the group had that member.
-    fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool;
+    fn expel(&mut self, cx: &mut Context<'_>, member_id: &str) -> bool;
     /// Removes all members. Returns whether the group had any.
     fn expel_all(&mut self, cx: &mut Context<'_>) -> bool;
     fn on_loaded(&mut self, cx: &mut Context<'_>);
@@ -67,14 +67,14 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
         !self.is_empty()
     }
 
-    fn has_duty(&self, id: &str) -> bool {
-        self.duties.contains_key(id)
+    fn has_rebalance_timer(&self, member_id: &str) -> bool {
+        self.duties.contains_key(member_id)
     }
 
-    fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool {
-        let is_member = self.members.contains_key(id);
+    fn expel(&mut self, cx: &mut Context<'_>, member_id: &str) -> bool {
+        let is_member = self.members.contains_key(member_id);
         if is_member {
-            self.remove_member(cx, id);
+            self.remove_member(cx, member_id);
         }
         is_member
     }
@@ -141,7 +141,7 @@ impl Groups {
     /// Refuses a heartbeat for a group that does not exist. Clients give up after
     /// [`Groups::not_found`], so a member is told to rejoin instead if it `has_moved` here from a
     /// mirror's source, or if it may have been evicted.
-    pub(in crate::groups) fn refuse_stranger(
+    pub(in crate::groups) fn refuse_unknown_group(
         &self,
         cx: &Context<'_>,
         kind: GroupKind,
@@ -156,8 +156,13 @@ impl Groups {
     }
 
     /// Removes a member whose session has ended.
-    pub(in crate::groups) fn expel(&mut self, cx: &mut Context<'_>, group_id: &str, id: &str) {
-        if self.modern_mut(group_id).is_some_and(|group| group.expel(cx, id)) {
+    pub(in crate::groups) fn expel(
+        &mut self,
+        cx: &mut Context<'_>,
+        group_id: &str,
+        member_id: &str,
+    ) {
+        if self.modern_mut(group_id).is_some_and(|group| group.expel(cx, member_id)) {
             self.downgrade_if_all_classic(cx, group_id);
             self.store(cx, group_id, None);
         }
@@ -167,10 +172,10 @@ impl Groups {
         &mut self,
         cx: &mut Context<'_>,
         group_id: &str,
-        id: &str,
+        member_id: &str,
     ) {
-        if self.modern(group_id).is_some_and(|group| group.has_duty(id)) {
-            self.expel(cx, group_id, id);
+        if self.modern(group_id).is_some_and(|group| group.has_rebalance_timer(member_id)) {
+            self.expel(cx, group_id, member_id);
         }
     }
 }

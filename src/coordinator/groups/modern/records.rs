@@ -25,28 +25,31 @@ use crate::record_form;
 /// The only version of all keys and values.
 const VERSION: i16 = 0;
 
-/// A record that the log refuses would hold up its whole group, so what a member sends stays well
-/// below the default size of a batch.
+/// The size limit for a member's metadata. It is well below the default batch size limit, because
+/// a record that the log rejects would block the whole group.
 pub(in crate::groups) const VALUE_BYTES_MAX: usize = 900 * 1024;
 
-/// Identifies a record within its group. An append has the tombstones first, in the reverse order
-/// of these variants, and then the values in this order, but with `AssignmentEpoch` last.
+/// Identifies a record within its group. The order of the variants matters: values are written in
+/// this order, except that `AssignmentEpoch` comes last. Tombstones precede them, in reverse.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::groups) enum Key {
     Epoch,
     /// The topology of a streams group, or the topics in which a share group has state.
     Topics,
+    /// A member's metadata, by member id.
     Profile(String),
     Regex(String),
     AssignmentEpoch,
+    /// A member's target assignment.
     Target(String),
+    /// A member's current assignment.
     Progress(String),
     /// The record of the classic group with the same id.
     Classic,
 }
 
 /// Kafka's record types, each with its kind of group and its key. The names in the keys are empty.
-static TYPES: [(i16, GroupKind, Key); 18] = [
+static RECORD_TYPES: [(i16, GroupKind, Key); 18] = [
     (3, GroupKind::Consumer, Key::Epoch),
     (5, GroupKind::Consumer, Key::Profile(String::new())),
     (6, GroupKind::Consumer, Key::AssignmentEpoch),
@@ -89,7 +92,7 @@ impl Key {
         let group_id = id.to_owned();
         // Without its name, the key equals its entry in the table.
         let name = self.name_mut().map(std::mem::take);
-        let row = TYPES.iter().find(|(_, row_kind, key)| *row_kind == kind && *key == self);
+        let row = RECORD_TYPES.iter().find(|(_, row_kind, key)| *row_kind == kind && *key == self);
         let &(record_type, ..) = row.expect("a group has only the records of its kind");
         match name {
             Some(member_id) => {
@@ -102,12 +105,12 @@ impl Key {
 
 /// The value of a record that has not been decoded yet.
 #[derive(Clone, Copy)]
-pub(in crate::groups) struct Stored<'a> {
+pub(in crate::groups) struct EncodedValue<'a> {
     record_type: i16,
     bytes: &'a Bytes,
 }
 
-impl Stored<'_> {
+impl EncodedValue<'_> {
     pub(in crate::groups) fn read<M: Message>(self) -> Result<M, UnreadableRecord> {
         record_form::read_value(self.record_type, self.bytes)
     }
@@ -159,8 +162,8 @@ pub(super) fn encode(
     tombstones.into_iter().rev().chain(values).collect()
 }
 
-/// A classic group is loaded as stable. One that must rebalance is stored with a generation that
-/// no member has, so that they rejoin at a new coordinator too.
+/// Encodes a classic group. A new coordinator loads it as stable, so a rebalancing group is stored
+/// with the next generation. No member has that generation yet, which forces them all to rejoin.
 fn classic_value(group: &Group) -> Option<Bytes> {
     let is_settled = matches!(group.state, GroupState::Stable { .. } | GroupState::Empty);
     let generation =
@@ -187,7 +190,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    fn replay(&mut self, key: Key, value: Stored<'_>) -> Result<(), UnreadableRecord> {
+    fn replay(&mut self, key: Key, value: EncodedValue<'_>) -> Result<(), UnreadableRecord> {
         if let Key::Profile(id) = key {
             self.set_profile(&id, value.read()?);
         } else if key == Key::AssignmentEpoch {
@@ -209,8 +212,9 @@ impl Groups {
         value: Option<&Bytes>,
     ) -> Result<bool, UnreadableRecord> {
         let (record_type, fields) = record_form::split(key);
-        let row =
-            TYPES.iter().find(|(number, kind, _)| *number == record_type && *kind == P::KIND);
+        let row = RECORD_TYPES
+            .iter()
+            .find(|(number, kind, _)| *number == record_type && *kind == P::KIND);
         let Some((.., mut key)) = row.cloned() else { return Ok(false) };
         let group_id = if let Some(name) = key.name_mut() {
             let decoded: MemberKey = record_form::read(record_type, VERSION, fields)?;
@@ -220,7 +224,7 @@ impl Groups {
             let decoded: GroupKey = record_form::read(record_type, VERSION, fields)?;
             decoded.group_id
         };
-        let value = value.map(|bytes| Stored { record_type, bytes });
+        let value = value.map(|bytes| EncodedValue { record_type, bytes });
         match (P::groups(self).get_mut(&group_id), value) {
             (Some(group), Some(value)) => group.replay(key, value)?,
             (None, Some(value)) => {

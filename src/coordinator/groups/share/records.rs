@@ -14,7 +14,7 @@ use protocol::messages::{
 
 use super::{Share, ShareGroup};
 use crate::groups::modern::member::{Progress, by_topic, of_topic};
-use crate::groups::modern::records::{Key, Stored, target_value, value};
+use crate::groups::modern::records::{EncodedValue, Key, target_value, value};
 use crate::machine::UnreadableRecord;
 
 pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
@@ -43,7 +43,7 @@ pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
 pub(super) fn replay(
     group: &mut ShareGroup,
     key: Key,
-    value: Stored<'_>,
+    value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
         Key::Epoch => {

@@ -155,7 +155,7 @@ impl Groups {
         }
         let Some(group) = self.streams.get_mut(group_id) else {
             let has_moved = follows_a_mirror(cx, group_id, &[], Partitions::new());
-            return Err(self.refuse_stranger(cx, GroupKind::Streams, sender, has_moved));
+            return Err(self.refuse_unknown_group(cx, GroupKind::Streams, sender, has_moved));
         };
         if epoch < JOIN_EPOCH {
             group.leave(cx, sender)?;

@@ -11,7 +11,7 @@ use protocol::messages::{
 
 use super::{Role, StreamsGroup, Task, Tasks};
 use crate::groups::modern::member::{Held, MemberState, Progress};
-use crate::groups::modern::records::{Key, Stored, value};
+use crate::groups::modern::records::{EncodedValue, Key, value};
 use crate::machine::UnreadableRecord;
 
 /// The validated topology epoch of a group whose topics do not match its topology.
@@ -65,7 +65,7 @@ pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
 pub(super) fn replay(
     group: &mut StreamsGroup,
     key: Key,
-    value: Stored<'_>,
+    value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
         Key::Epoch => {

@@ -12,11 +12,11 @@ pub const QUIET_PERIOD: Duration = Duration::from_secs(5);
 #[derive(Debug, PartialEq)]
 pub struct Command {
     pub options: Options,
-    /// The properties of the connection to the source.
+    /// The properties file for connecting to the source.
     pub config: PathBuf,
     pub export: Option<PathBuf>,
     pub is_dry_run: bool,
-    /// The arguments that lead to this cluster, for the commands that the report suggests.
+    /// This cluster's connection arguments, repeated in the commands that the report suggests.
     pub connection: String,
 }
 
