@@ -5,6 +5,7 @@ pub mod client;
 pub mod mover;
 pub mod nemesis;
 pub mod network;
+pub mod proxy;
 pub mod reader;
 pub mod simulation;
 pub mod trace;

@@ -4,8 +4,10 @@
 //! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
 //! thousands of seeds, build with `--release`.
 
+mod any_topic;
 mod clients;
 mod delayed_deletion;
+mod drain;
 mod forwarding;
 mod gaps;
 mod group_offsets;
@@ -17,16 +19,18 @@ mod moving_clients;
 mod operator;
 mod pair;
 mod processing;
+mod push_back;
 mod site;
 mod story;
+mod tool;
+mod transactional_producer;
 mod transactions;
-
-use std::panic::catch_unwind;
+mod workload;
 
 use tracing::Level;
 
 use crate::harness::check;
-use crate::harness::simulation::{self, seeds};
+use crate::harness::simulation::{self, check_seeds, seeds};
 use crate::harness::trace::Trace;
 pub use site::TOPIC;
 use story::{REASSIGNING_SEEDS, Story};
@@ -45,9 +49,7 @@ fn run(seed: u64, level: Level) -> Trace {
 fn run_all(seeds: impl IntoIterator<Item = u64>) {
     let is_traced = std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some();
     let level = if is_traced { Level::DEBUG } else { Level::WARN };
-    let fails = |seed: &u64| catch_unwind(|| run(*seed, level)).is_err();
-    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    check_seeds(seeds, |seed| drop(run(seed, level)));
 }
 
 #[test]

@@ -114,6 +114,7 @@ pub(super) async fn follow(
         }
     };
     tokio::select! {
+        biased;
         description = Box::pin(poll) => description.map_err(WaitError::Refused),
         () = cancelled => Err(WaitError::Cancelled),
         () = tokio::time::sleep(timeout) => Err(WaitError::TimedOut(pending)),

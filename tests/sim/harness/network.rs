@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::client::is_open;
+use crate::harness::proxy::Proxy;
 use crate::harness::simulation::Running;
 
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -20,6 +21,7 @@ const BUFFER_BYTES: usize = 16 * 1024;
 #[derive(Default)]
 pub struct Route {
     target: OnceLock<(Running, Duration)>,
+    proxy: OnceLock<Proxy>,
     /// Cancelled while the route is cut.
     closed: Mutex<CancellationToken>,
     /// The same for each address: children of `closed`.
@@ -30,6 +32,11 @@ impl Route {
     /// Makes the route lead to a cluster, with each response delayed by `latency`.
     pub fn lead_to(&self, nodes: &Running, latency: Duration) {
         self.target.get_or_init(|| (Arc::clone(nodes), latency));
+    }
+
+    /// Sends the requests of all later connections through a proxy.
+    pub fn pass_through(&self, proxy: Proxy) {
+        self.proxy.get_or_init(|| proxy);
     }
 
     /// Closes all connections and refuses new ones.
@@ -75,6 +82,11 @@ impl Route {
             closed,
         };
         tokio::spawn(Box::pin(connection.run()));
+        if let Some(proxy) = self.proxy.get() {
+            let (proxied, relay) = duplex(BUFFER_BYTES);
+            tokio::spawn(proxy.clone().relay(relay, client, *latency));
+            return Some(Box::new(proxied));
+        }
         Some(Box::new(if latency.is_zero() { client } else { delayed(client, *latency) }))
     }
 }

@@ -2,6 +2,7 @@
 //! and reads no records.
 
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -114,6 +115,13 @@ pub fn seeds(few: u64) -> std::ops::Range<u64> {
         Some((from, to)) => number(from)..number(to),
         None => 1..number(&setting) + 1,
     }
+}
+
+/// Runs all seeds, and then fails with the list of those that have panicked.
+pub fn check_seeds(seeds: impl IntoIterator<Item = u64>, run: impl Fn(u64) + RefUnwindSafe) {
+    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
+    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
 /// Where a node keeps its logs.

@@ -201,7 +201,8 @@ impl Site {
         self.coordinator_of(GROUP).await
     }
 
-    async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
+    /// The coordinator of any group.
+    pub async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
         let request = FindCoordinatorRequest::for_group(group);
         let response: FindCoordinatorResponse = self.call_any(request).await?;
         let found = &response.coordinators[0];

@@ -16,10 +16,10 @@ use tokio::time::sleep;
 use tracing::Level;
 
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use super::pair::start_site;
 use super::site::{Site, TOPIC, batches, retry};
-use super::story::SETTINGS;
 use crate::harness::client::Client;
-use crate::harness::simulation::{Crash, Simulation, in_virtual_time, seeds};
+use crate::harness::simulation::{Crash, in_virtual_time, seeds};
 use crate::harness::trace::Trace;
 use crate::transactions::PARTITIONS;
 use crate::transactions::application::{Application, Outcome};
@@ -36,12 +36,8 @@ struct Story {
 impl Story {
     /// The standby has three nodes, and so has the source in half of the seeds.
     async fn begin(seed: u64, trace: &Trace) -> Story {
-        let site = async |index: u64, is_large: bool| {
-            let nodes = if is_large { 3 } else { 1 };
-            Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &SETTINGS, trace)).await)
-        };
-        let source = site(0, seed.is_multiple_of(2)).await;
-        let standby = site(1, true).await;
+        let source = start_site(2 * seed, seed.is_multiple_of(2), trace).await;
+        let standby = start_site(2 * seed + 1, true, trace).await;
         let admin = Client::new("admin", &source.cluster.running, Entropy::seeded(seed), trace);
         let segment_ms = if seed.is_multiple_of(3) { "200" } else { "600000" };
         admin.create(TOPIC, PARTITIONS, -1, &[("segment.ms", segment_ms)]).await;
@@ -54,9 +50,10 @@ impl Story {
     async fn run(&mut self, trace: &Trace) {
         let stops = Arc::new(AtomicBool::new(false));
         let applications = Vec::from_iter((0..3).map(|number| {
-            let (name, random) = (format!("application-{number}"), self.random.next_u64());
+            let name = format!("application-{number}");
+            let random = Entropy::seeded(self.random.next_u64());
             let running = &self.source.cluster.running;
-            let client = Client::new(&name, running, Entropy::seeded(random), trace);
+            let client = Client::new(&name, running, random, trace);
             let application = Application::new(client, name, number > 0, 60);
             tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
         }));
@@ -85,8 +82,8 @@ impl Story {
         }
     }
 
-    /// A crash at the beginning leaves replicas with different ends, and one at the end may find
-    /// the gap on some of them.
+    /// Deletes the source's records while the link is cut. The first crash leaves the standby's
+    /// replicas with different ends. At the last crash, only some of them may have the gap.
     async fn purge_during_a_break(&mut self) {
         self.sleep_up_to(400).await;
         self.standby.cluster.to_source.cut();
@@ -148,10 +145,12 @@ fn values(batch: &RecordBatch) -> Vec<String> {
 /// Checks that only gaps lack offsets, and that consumers get exactly the records whose COMMIT
 /// follows before the next gap.
 fn check(log: &ReadView, committed: &BTreeSet<String>) {
-    let (mut open, mut expected) = (Vec::<RecordBatch>::new(), BTreeSet::new());
+    let mut open = Vec::<RecordBatch>::new();
+    let mut expected = BTreeSet::new();
     let mut next = log.log_start();
     for batch in batches(log) {
-        let (header, record) = (batch.header, control_record(&batch));
+        let header = batch.header;
+        let record = control_record(&batch);
         if let Some(ControlRecord::MirrorGap { from }) = record {
             assert!(from <= next, "the gap at {} does not begin at {next}", header.base_offset);
             open.clear();
@@ -174,13 +173,16 @@ fn check(log: &ReadView, committed: &BTreeSet<String>) {
 /// Reads a log as Kafka's consumer does: within a response, it skips an aborted producer's batches
 /// until its ABORT marker.
 fn read_committed(log: &ReadView) -> BTreeSet<String> {
-    let (mut seen, mut next) = (BTreeSet::new(), log.log_start());
+    let mut seen = BTreeSet::new();
+    let mut next = log.log_start();
     while next < log.last_stable_offset() {
         let read = log.read(next, 1 << 20, ReadUpTo::LastStable, true, ReadMode::MayBlock);
-        let (mut read, mut aborting) = (read.unwrap(), BTreeSet::new());
+        let mut read = read.unwrap();
+        let mut aborting = BTreeSet::new();
         assert!(read.next_offset > next, "a consumer is stuck at {next} of {log:?}");
         for batch in batch::split(read.bytes.clone()).map(Result::unwrap) {
-            let (last, producer) = (batch.header.last_offset(), batch.header.producer_id);
+            let last = batch.header.last_offset();
+            let producer = batch.header.producer_id;
             let begun = read.aborted.extract_if(.., |aborted| aborted.first_offset <= last);
             aborting.extend(begun.map(|aborted| aborted.producer_id));
             let record = control_record(&batch);

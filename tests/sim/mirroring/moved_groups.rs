@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use actors::runtime::entropy::Entropy;
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -20,7 +19,6 @@ use super::clients::{GROUP, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, accepted, retry};
-use crate::harness::client::Client;
 use crate::harness::simulation::{Crash, seeds};
 
 /// Long enough for several copies of the offsets.
@@ -140,10 +138,14 @@ async fn finish_push_back(site: &Site) {
 
 /// The offset that a starting consumer gets.
 async fn position(site: &Site) -> Result<i64, String> {
-    let (topic_id, partition_indexes) = (site.topic_id()?.0, vec![0]);
-    let topic = OffsetFetchRequestTopics { topic_id, partition_indexes, ..Default::default() };
-    let (group_id, topics) = (GROUP.to_owned(), Some(vec![topic]));
-    let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
+    let topic_id = site.topic_id()?.0;
+    let topic =
+        OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() };
+    let groups = vec![OffsetFetchRequestGroup {
+        group_id: GROUP.to_owned(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    }];
     let request = OffsetFetchRequest { groups, ..Default::default() };
     let response: OffsetFetchResponse = site.call(site.coordinator().await?, request).await?;
     accepted(response.groups[0].error_code)?;
@@ -172,7 +174,7 @@ fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
         run(seed, async |pair| {
             pair.standby.commit(0, 20).await;
             fail_over(pair).await;
-            // To the standby, the last five pushed records have yet to be copied.
+            // The group is at 30, but the copy can only reach 25 until five more are written.
             pair.write(5).await;
             pair.source.commit(0, 30).await;
             finish_push_back(&pair.standby).await;
@@ -199,9 +201,8 @@ fn offset_that_consumers_await_after_a_push_back_also_waits_for_the_output() {
         pair.source.commit(0, 30).await;
         finish_push_back(&pair.standby).await;
         // The mirror never takes over a topic that exists here, so this one holds offsets back.
-        for cluster in [&pair.source.cluster, &pair.standby.cluster] {
-            let admin = Client::new("admin", &cluster.running, Entropy::seeded(0), &cluster.trace);
-            admin.create("output", 1, -1, &[]).await;
+        for site in [&pair.source, &pair.standby] {
+            site.create_topic("output", 1).await;
         }
         let set = async |key, value| pair.standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
         set("mirror.groups.sync.after.records", "true").await;

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, accepted, batches, retry};
+use super::tool::Tool;
 use crate::harness::simulation::{Crash, seeds};
 
 /// The transactional id.
@@ -51,8 +52,8 @@ async fn deliver(site: &Site, batch: BatchBuilder) -> i64 {
     .await
 }
 
-async fn stop(site: &Site, is_drained: bool) {
-    site.stop_as(is_drained).await;
+async fn stop(site: &Site) {
+    site.stop().await;
     site.wait_for("STOPPED", |row| row.state == "STOPPED").await;
 }
 
@@ -73,7 +74,7 @@ fn early_writes_are_retriable_while_the_source_is_down_and_keep_their_order() {
             assert_eq!(send(standby, 1).await, ErrorCode::PolicyViolation);
             standby.cluster.to_source.cut();
             assert_eq!(send(standby, 5).await, ErrorCode::NotEnoughReplicas);
-            stop(standby, false).await;
+            stop(standby).await;
             assert_eq!(send(standby, 6).await, ErrorCode::NotEnoughReplicas, "it overtakes");
             assert_eq!([send(standby, 5).await, send(standby, 6).await], [ErrorCode::None; 2]);
         });
@@ -84,7 +85,7 @@ fn early_writes_are_retriable_while_the_source_is_down_and_keep_their_order() {
 fn stop_raises_the_leader_epoch_far_above_that_of_the_source() {
     run(async |pair| {
         pair.converge().await;
-        stop(&pair.standby, false).await;
+        stop(&pair.standby).await;
         let epoch = async |site: &Site| site.leader(0).await.1.serving().leader_epoch.0;
         assert!(epoch(&pair.standby).await >= epoch(&pair.source).await + 1_000);
     });
@@ -99,7 +100,7 @@ fn retry_of_a_copied_batch_is_a_duplicate_but_other_records_are_appended() {
                 deliver(&pair.source, batch((id, 0), sequence, 1)).await;
             }
             pair.converge().await;
-            stop(&pair.standby, false).await;
+            stop(&pair.standby).await;
             assert_eq!(deliver(&pair.standby, batch((7, 0), 0, 1)).await, 0);
             assert_eq!(deliver(&pair.standby, batch((7, 0), 2, 1)).await, 4);
             restart(&mut pair.standby, Crash::Kill).await;
@@ -115,7 +116,7 @@ fn deferred_reset_comes_with_the_first_accepted_write_after_a_restart() {
         pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
         deliver(&pair.source, batch((7, 3), 0, 1)).await;
         pair.converge().await;
-        stop(&pair.standby, false).await;
+        stop(&pair.standby).await;
         restart(&mut pair.standby, Crash::Kill).await;
         let standby = &pair.standby;
         assert_eq!(deliver(standby, batch((7, 3), 0, 1)).await, 0);
@@ -132,7 +133,7 @@ fn deferred_reset_is_left_out_without_producers() {
         pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
         deliver(&pair.source, batch((-1, -1), -1, 1)).await;
         pair.converge().await;
-        stop(&pair.standby, false).await;
+        stop(&pair.standby).await;
         assert_eq!(deliver(&pair.standby, batch((7, 0), 0, 2)).await, 1);
         assert_eq!(deliver(&pair.standby, batch((7, 0), 1, 3)).await, 2);
     });
@@ -143,7 +144,7 @@ fn clients_of_a_topic_that_becomes_a_mirror_topic_retry_and_are_sent_back() {
     run(async |pair| {
         pair.write(1).await;
         pair.converge().await;
-        stop(&pair.standby, false).await;
+        stop(&pair.standby).await;
         let old = &pair.source;
         old.start(Start::Keep).await;
         old.wait_for("MIRRORING", |row| row.state == "MIRRORING").await;
@@ -177,8 +178,9 @@ async fn prepare(site: &Site) -> Identity {
             transaction_timeout_ms: 600_000,
             ..Default::default()
         };
-        let it: InitProducerIdResponse = site.call(coordinator(site).await?, request).await?;
-        accepted(it.error_code).map(|()| (it.producer_id, it.producer_epoch))
+        let response: InitProducerIdResponse =
+            site.call(coordinator(site).await?, request).await?;
+        accepted(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
     })
     .await;
     deliver(site, batch(identity, 0, 1).transactional()).await;
@@ -204,7 +206,14 @@ async fn fail_over(pair: &Pair, commits: Option<bool>, is_drained: bool) -> Iden
     }
     let log_end = 1 + i64::from(commits.is_some());
     pair.row("the copy", |row| row.destination_offset == log_end).await;
-    stop(&pair.standby, is_drained).await;
+    if is_drained && commits.is_some() {
+        let outcome = Tool::new(pair).drain().await.unwrap().outcome;
+        assert!(outcome.failures.is_empty(), "{outcome:?}");
+    } else {
+        // A drain would wait for the open transaction, unless that began after its last check.
+        pair.standby.stop_as(is_drained).await;
+        pair.row("STOPPED", |row| row.state == "STOPPED").await;
+    }
     identity
 }
 

@@ -1,25 +1,30 @@
-//! A source and a standby that mirrors one partition of it, for the stories in which something
-//! goes wrong at the source.
+//! A source and a standby that mirrors one topic of it.
+
+use std::ops::Range;
 
 use actors::runtime::entropy::Entropy;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use tracing::Level;
 
 use super::clients::Producer;
-use super::operator::Start;
+use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::site::{Records, Site, TOPIC, records, retry};
 use super::story::SETTINGS;
+use super::workload::GROUPS;
 use crate::harness::client::Client;
+use crate::harness::proxy::Proxy;
 use crate::harness::simulation::{self, Crash, Simulation};
 use crate::harness::trace::Trace;
 
-/// Both clusters, each with a mirror of the other.
+/// Both clusters. Each has a mirror of the other, unless the source poses as Apache Kafka.
 pub struct Pair {
     /// The cluster that clients write to.
     pub source: Site,
     /// The cluster that copies it.
     pub standby: Site,
-    random: Entropy,
+    /// The source of the story's choices.
+    pub random: Entropy,
+    partition_count: i32,
     next_value: u64,
 }
 
@@ -39,20 +44,34 @@ pub fn run_unstarted(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
     simulation::in_virtual_time(seed, Level::INFO, async |trace: &Trace| {
         let mut pair = Box::pin(Pair::start(seed, trace)).await;
         Box::pin(story(&mut pair)).await;
-        trace.end();
-        pair.source.cluster.end().await;
-        pair.standby.cluster.end().await;
+        pair.end(trace).await;
     });
+}
+
+/// Runs a story with a source that looks like Apache Kafka, and returns its trace. The topic has
+/// one or two partitions, and is not started yet. Few seeds have a cluster of three nodes, which
+/// costs several times as much.
+pub fn run_with_kafka(seed: u64, story: impl AsyncFnOnce(&mut Pair)) -> Trace {
+    let is_traced = std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some();
+    let level = if is_traced { Level::DEBUG } else { Level::WARN };
+    let (trace, ()) = simulation::in_virtual_time(seed, level, async |trace: &Trace| {
+        let mut pair = Box::pin(Pair::start_with_kafka(seed, trace)).await;
+        Box::pin(story(&mut pair)).await;
+        pair.end(trace).await;
+    });
+    trace
+}
+
+/// Starts a cluster of three nodes if it `is_large`, and otherwise of one.
+pub async fn start_site(seed: u64, is_large: bool, trace: &Trace) -> Site {
+    let nodes = if is_large { 3 } else { 1 };
+    Site::new(Box::pin(Simulation::start(seed, nodes, &SETTINGS, trace)).await)
 }
 
 impl Pair {
     async fn start(seed: u64, trace: &Trace) -> Pair {
-        let site = async |index: u64, is_large: bool| {
-            let nodes = if is_large { 3 } else { 1 };
-            Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &SETTINGS, trace)).await)
-        };
-        let source = site(0, seed.is_multiple_of(5)).await;
-        let standby = site(1, seed.is_multiple_of(3)).await;
+        let source = start_site(2 * seed, seed.is_multiple_of(5), trace).await;
+        let standby = start_site(2 * seed + 1, seed.is_multiple_of(3), trace).await;
         let admin = Client::new("admin", &source.cluster.running, Entropy::seeded(seed), trace);
         // A power cut takes the last few records, or else all of them.
         let flush = [("flush.messages", if seed.is_multiple_of(4) { "1000" } else { "5" })];
@@ -61,7 +80,42 @@ impl Pair {
         retry("the offsets topic", async || standby.coordinator().await).await;
         source.create_mirror(&standby).await;
         standby.create_mirror(&source).await;
-        Pair { source, standby, random: Entropy::seeded(seed), next_value: 0 }
+        Pair { source, standby, random: Entropy::seeded(seed), partition_count: 1, next_value: 0 }
+    }
+
+    async fn start_with_kafka(seed: u64, trace: &Trace) -> Pair {
+        let source = start_site(2 * seed, seed % 19 == 7, trace).await;
+        let standby = start_site(2 * seed + 1, seed % 17 == 8, trace).await;
+        let partition_count = if seed.is_multiple_of(3) { 2 } else { 1 };
+        source.create_topic(TOPIC, partition_count).await;
+        for partition in 0..partition_count {
+            for group in GROUPS {
+                source.commit_for(group, partition, 0).await;
+            }
+        }
+        retry("the offsets topic", async || standby.coordinator().await).await;
+        standby.cluster.to_source.pass_through(Proxy { poses_as_kafka: true, faults: None });
+        standby.create_mirror(&source).await;
+        let set = async |key, value: &str| standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
+        set("mirror.groups.include", &GROUPS.join(",")).await;
+        if seed.is_multiple_of(2) {
+            // These are the settings that the sample for a standby recommends.
+            set("mirror.pid.reset", "on-write").await;
+            set("mirror.groups.sync.after.records", "true").await;
+            set("mirror.deletion.delay.ms", "86400000").await;
+        }
+        Pair { source, standby, random: Entropy::seeded(seed), partition_count, next_value: 0 }
+    }
+
+    async fn end(&mut self, trace: &Trace) {
+        trace.end();
+        self.source.cluster.end().await;
+        self.standby.cluster.end().await;
+    }
+
+    /// The indexes of the topic's partitions.
+    pub fn partitions(&self) -> Range<i32> {
+        0..self.partition_count
     }
 
     /// A random number.
@@ -108,6 +162,14 @@ impl Pair {
     pub fn copied_setting(&self, key: &str) -> Option<String> {
         self.standby.brokers()[0].host.image().configs.topic_settings(TOPIC).get(key).cloned()
     }
+}
+
+/// Kills the leader of partition 0, and starts it again a moment later.
+pub async fn restart_leader(site: &mut Site) {
+    let (leader, _) = site.leader(0).await;
+    site.cluster.crash(&[leader], Crash::Kill).await;
+    site.sleep_up_to(300).await;
+    site.cluster.heal().await;
 }
 
 /// Ends all nodes of a site at once, and starts them again.

@@ -5,11 +5,10 @@ mod application;
 mod cases;
 
 use std::collections::BTreeSet;
-use std::panic::catch_unwind;
 use std::time::Duration;
 
-use actors::runtime::entropy::Entropy;
 use chaos::Command;
+use protocol::ids::TopicPartition;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, DescribeMirrorDetailsRequest,
@@ -17,12 +16,11 @@ use protocol::messages::{
 };
 use tokio::time::sleep;
 
-use self::application::{Application, Output, POSITIONS, visible_values};
+use self::application::{Application, POSITIONS, visible_values};
 use super::operator::{MIRROR, MIRROR_RESOURCE};
 use super::pair::{self, Pair};
 use super::site::{TOPIC, accepted, retry};
-use crate::harness::client::Client;
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::simulation::{Crash, check_seeds, seeds};
 
 const INVOICES: &str = "invoices";
 
@@ -40,7 +38,7 @@ enum Offsets {
 struct Processing<'a> {
     pair: &'a mut Pair,
     application: Application,
-    outputs: Vec<Output>,
+    outputs: Vec<TopicPartition>,
 }
 
 impl<'a> Processing<'a> {
@@ -51,35 +49,31 @@ impl<'a> Processing<'a> {
             true => Application::transactional(&pair.source).await,
             false => Application::default(),
         };
-        let outputs = vec![(INVOICES.to_owned(), 0), (INVOICES.to_owned(), 1)];
-        let this = Processing { pair, application, outputs };
-        this.create(INVOICES, 2).await;
-        this.create(POSITIONS, 1).await;
+        let outputs = vec![TopicPartition::new(INVOICES, 0), TopicPartition::new(INVOICES, 1)];
+        let processing = Processing { pair, application, outputs };
+        processing.pair.source.create_topic(INVOICES, 2).await;
+        processing.pair.source.create_topic(POSITIONS, 1).await;
         if offsets == Offsets::AfterRecords {
-            this.set("mirror.groups.sync.after.records", "true").await;
-            this.set("mirror.offset.topics", POSITIONS).await;
+            processing.set("mirror.groups.sync.after.records", "true").await;
+            processing.set("mirror.offset.topics", POSITIONS).await;
         }
-        this.set("mirror.replication.throttled.replicas", "1:1,1:2,1:3").await;
-        this.set("mirror.groups.sync.interval.ms", "200").await;
-        this.set("mirror.topics.include", &format!("{TOPIC},{POSITIONS},{INVOICES}.*")).await;
-        this.wait_for_state("MIRRORING").await;
-        this.wait_for_positions().await;
-        this
+        processing.set("mirror.replication.throttled.replicas", "1:1,1:2,1:3").await;
+        processing.set("mirror.groups.sync.interval.ms", "200").await;
+        processing
+            .set("mirror.topics.include", &format!("{TOPIC},{POSITIONS},{INVOICES}.*"))
+            .await;
+        processing.wait_for_state("MIRRORING").await;
+        processing.wait_for_positions().await;
+        processing
     }
 
     async fn set(&self, key: &str, value: &str) {
         self.pair.standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
     }
 
-    async fn create(&self, topic: &str, partitions: i32) {
-        let source = &self.pair.source.cluster;
-        let admin = Client::new("admin", &source.running, Entropy::seeded(0), &source.trace);
-        admin.create(topic, partitions, -1, &[]).await;
-    }
-
     /// Gives the application a partition that the standby does not have yet.
-    async fn add_partition(&mut self) -> Output {
-        let index = self.outputs.iter().filter(|(topic, _)| topic == INVOICES).count();
+    async fn add_partition(&mut self) -> TopicPartition {
+        let index = self.outputs.iter().filter(|output| output.topic.as_str() == INVOICES).count();
         let index = i32::try_from(index).unwrap();
         let name = INVOICES.to_owned();
         let request = CreatePartitionsRequest {
@@ -89,19 +83,20 @@ impl<'a> Processing<'a> {
         };
         let response: CreatePartitionsResponse = self.pair.source.call_any(request).await.unwrap();
         accepted(response.results[0].error_code).unwrap();
-        self.outputs.push((INVOICES.to_owned(), index));
-        (INVOICES.to_owned(), index)
+        self.outputs.push(TopicPartition::new(INVOICES, index));
+        TopicPartition::new(INVOICES, index)
     }
 
     /// Gives the application a topic that the standby has not discovered yet.
-    async fn add_topic(&mut self) -> Output {
-        let output = (format!("{INVOICES}-{}", self.outputs.len()), 0);
-        self.create(&output.0, 1).await;
+    async fn add_topic(&mut self) -> TopicPartition {
+        let topic = format!("{INVOICES}-{}", self.outputs.len());
+        self.pair.source.create_topic(&topic, 1).await;
+        let output = TopicPartition::new(topic.as_str(), 0);
         self.outputs.push(output.clone());
         output
     }
 
-    /// A fetcher that has just been restarted may not exist yet.
+    /// Sends a command to the fetcher of partition 1. Just after a restart it may not exist yet.
     async fn control_fetcher(&self, command: fn(String) -> Command) {
         let command = command(FETCHER_OF_PARTITION_1.to_owned());
         _ = self.pair.standby.cluster.chaos().execute(command).await;
@@ -115,7 +110,7 @@ impl<'a> Processing<'a> {
         self.control_fetcher(|actors| Command::Resume { actors }).await;
     }
 
-    async fn process(&mut self, output: &Output) {
+    async fn process(&mut self, output: &TopicPartition) {
         self.application.process(&self.pair.source, output).await;
     }
 
@@ -126,13 +121,13 @@ impl<'a> Processing<'a> {
     /// Commits an input whose output in partition 1 is not copied.
     async fn commit_with_delayed_output(&mut self) {
         self.delay_partition_1().await;
-        self.process(&(INVOICES.to_owned(), 1)).await;
+        self.process(&TopicPartition::new(INVOICES, 1)).await;
         self.commit().await;
     }
 
     /// Commits an input whose output in partition 1 is copied, but not its marker.
     async fn commit_with_delayed_marker(&mut self) {
-        let output = (INVOICES.to_owned(), 1);
+        let output = TopicPartition::new(INVOICES, 1);
         self.end_delay().await;
         self.process(&output).await;
         sleep(Duration::from_millis(200)).await;
@@ -157,7 +152,7 @@ impl<'a> Processing<'a> {
 
     /// The group's offset on the standby, and the last position in its topic of positions.
     async fn positions(&self) -> [Option<i64>; 2] {
-        let stored = visible_values(&self.pair.standby, &(POSITIONS.to_owned(), 0));
+        let stored = visible_values(&self.pair.standby, &TopicPartition::new(POSITIONS, 0));
         [self.pair.standby.committed(0).await, Some(stored.last().copied().unwrap_or(0))]
     }
 
@@ -221,9 +216,10 @@ impl<'a> Processing<'a> {
     }
 }
 
-async fn story(pair: &mut Pair, offsets: Offsets) {
+async fn story(pair: &mut Pair) {
     let is_transactional = pair.below(3) > 0;
-    let mut processing = Box::pin(Processing::begin(pair, offsets, is_transactional)).await;
+    let mut processing =
+        Box::pin(Processing::begin(pair, Offsets::AfterRecords, is_transactional)).await;
     for _ in 0..1 + processing.pair.below(8) {
         Box::pin(processing.step()).await;
         sleep(Duration::from_millis(processing.pair.below(700))).await;
@@ -236,18 +232,17 @@ async fn story(pair: &mut Pair, offsets: Offsets) {
     assert!(skipped.is_empty(), "the inputs {skipped:?} are skipped, and have no output");
 }
 
-fn failing_seeds(seeds: impl IntoIterator<Item = u64>, offsets: Offsets) -> Vec<u64> {
-    let run = |seed| pair::run_unstarted(seed, async |pair| Box::pin(story(pair, offsets)).await);
-    seeds.into_iter().filter(|seed| catch_unwind(|| run(*seed)).is_err()).collect()
+fn run(seed: u64) {
+    pair::run_unstarted(seed, story);
 }
 
 #[test]
 fn no_input_is_skipped_without_its_output_after_a_failover() {
-    assert_eq!(failing_seeds(seeds(6), Offsets::AfterRecords), [0; 0]);
+    check_seeds(seeds(6), run);
 }
 
 #[test]
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_skip_no_input_without_its_output() {
-    assert_eq!(failing_seeds(seeds(2_000), Offsets::AfterRecords), [0; 0]);
+    check_seeds(seeds(2_000), run);
 }

@@ -54,6 +54,11 @@ impl Site {
         self.cluster.running.lock().unwrap().values().cloned().collect()
     }
 
+    /// Sleeps for a random time.
+    pub async fn sleep_up_to(&self, limit_ms: u64) {
+        tokio::time::sleep(Duration::from_millis(self.cluster.random.next_u64() % limit_ms)).await;
+    }
+
     /// The topic's id, once a node knows it.
     pub fn topic_id(&self) -> Result<TopicId, String> {
         let found = self.brokers().iter().find_map(|node| node.host.image().topics.id_of(TOPIC));

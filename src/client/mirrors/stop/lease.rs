@@ -39,6 +39,7 @@ pub(super) async fn hold<T>(
         }
     };
     let result = tokio::select! {
+        biased;
         result = work => result,
         never = renewals => never,
     };

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
+use protocol::ids::TopicPartition;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::{
     CheckMirrorRequest, CheckMirrorResponse, CheckMirrorSourceRequest, CheckMirrorSourceResponse,
 };
 use tokio::time::sleep;
 
-use super::application::{POSITIONS, visible_values, write};
+use super::application::{POSITIONS, visible_values};
 use super::{INVOICES, Offsets, Processing};
 use crate::mirroring::operator::MIRROR;
 use crate::mirroring::pair;
@@ -35,7 +36,7 @@ impl Processing<'_> {
     }
 
     /// Requests the last copy of a drain of these topics, and returns what it still waits for.
-    async fn drain(&self, topics: &[&str]) -> String {
+    async fn copy_offsets_for_drain(&self, topics: &[&str]) -> String {
         let source_check = SourceCheck {
             timeout_ms: 10_000,
             topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),
@@ -95,12 +96,12 @@ fn describe_and_check_name_the_partition_that_holds_the_offsets_back() {
 fn reset_at_the_source_lowers_the_stored_offset_and_the_waiting_one() {
     run(Offsets::AfterRecords, async |processing| {
         for _ in 0..2 {
-            processing.process(&(INVOICES.to_owned(), 0)).await;
+            processing.process(&TopicPartition::new(INVOICES, 0)).await;
         }
         processing.commit().await;
         processing.wait_for_offset(2).await;
         processing.delay_partition_1().await;
-        processing.process(&(INVOICES.to_owned(), 1)).await;
+        processing.process(&TopicPartition::new(INVOICES, 1)).await;
         processing.commit().await;
         sleep(A_WHILE).await;
         processing.pair.source.commit(0, 1).await;
@@ -133,12 +134,12 @@ fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
 fn drain_waits_only_for_the_records_of_its_own_topics() {
     run(Offsets::AfterRecords, async |processing| {
         processing.commit_with_delayed_output().await;
-        let errors = processing.drain(&[TOPIC, POSITIONS, INVOICES]).await;
+        let errors = processing.copy_offsets_for_drain(&[TOPIC, POSITIONS, INVOICES]).await;
         assert!(errors.contains("wait for partition invoices-1"), "{errors}");
         assert_eq!(processing.positions().await, [Some(0); 2]);
-        assert_eq!(processing.drain(&[TOPIC]).await, "");
+        assert_eq!(processing.copy_offsets_for_drain(&[TOPIC]).await, "");
         assert_eq!(processing.positions().await, [Some(1), Some(0)]);
-        assert_eq!(processing.drain(&[POSITIONS]).await, "");
+        assert_eq!(processing.copy_offsets_for_drain(&[POSITIONS]).await, "");
         assert_eq!(processing.positions().await, [Some(1); 2]);
     });
 }
@@ -148,8 +149,9 @@ fn forwarded_write_to_an_offset_topic_is_acknowledged_while_offsets_wait() {
     run(Offsets::AfterRecords, async |processing| {
         processing.set("mirror.writes", "forward").await;
         processing.commit_with_delayed_output().await;
-        let (standby, positions) = (&processing.pair.standby, (POSITIONS.to_owned(), 0));
-        write(standby, &positions, BatchBuilder::new(), 77, false).await;
+        let standby = &processing.pair.standby;
+        let positions = TopicPartition::new(POSITIONS, 0);
+        standby.write(&positions, BatchBuilder::new(), &[77]).await.unwrap();
         assert!(visible_values(standby, &positions).contains(&77));
     });
 }
