@@ -5,7 +5,8 @@ mod request;
 mod source;
 mod vectors;
 
-// These are private to crates that would take many minutes to build with instrumentation.
+// These modules are included by path, because their crates would take many minutes to build with
+// instrumentation.
 #[path = "../../actors/mirrors/batches.rs"]
 mod batches;
 #[path = "../../src/net/sasl/scram.rs"]
@@ -13,6 +14,7 @@ mod scram;
 
 use bytes::Bytes;
 
+/// One entry point for the fuzzer.
 pub struct Target {
     pub name: &'static str,
     /// Returns `None` if the input was refused.

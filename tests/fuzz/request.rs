@@ -11,7 +11,7 @@ use protocol::items::Refusal;
 use protocol::messages::ProduceRequest;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
-use crate::vectors;
+use crate::vectors::{self, Message};
 
 pub fn run(frame: Bytes) -> Option<()> {
     FrameDecoder::new(1 << 20).decode(&mut BytesMut::from(&frame[..])).ok();
@@ -55,7 +55,7 @@ fn refuse(request: &Request, version: i16) {
         .expect("a refusal decodes");
 }
 
-/// The partition's index chooses the topic's settings.
+/// Validates a partition's batch. The low bits of its index choose the topic's settings.
 fn validate(partition: &PartitionProduceData, produce_version: i16) {
     let rules = ProduceRules {
         produce_version,
@@ -72,7 +72,8 @@ fn validate(partition: &PartitionProduceData, produce_version: i16) {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let messages = vectors::messages("request").into_iter().map(|(key, api_version, body)| {
+    let messages = vectors::messages("request").into_iter().map(|message| {
+        let Message { key, version: api_version, body } = message;
         let mut header = BytesMut::new();
         RequestHeader { api_key: key.as_i16(), api_version, correlation_id: 0, client_id: None }
             .encode(&mut header)

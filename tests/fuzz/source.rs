@@ -13,7 +13,7 @@ use protocol::frame::{PREFIX_BYTES, read_response, response_frame};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::scram::Scram;
-use crate::vectors;
+use crate::vectors::{self, Message};
 
 const DECODER: u8 = 0;
 const LOG: u8 = 1;
@@ -32,9 +32,10 @@ pub fn run(input: Bytes) -> Option<()> {
     }
 }
 
-/// Takes an API key, a version and a frame.
+/// Decodes a response. The input is an API key, a version and a frame.
 fn decode(mut input: Reader) -> Option<()> {
-    let (key, version) = (ApiKey::from_i16(input.i16().ok()?)?, input.i16().ok()?);
+    let key = ApiKey::from_i16(input.i16().ok()?)?;
+    let version = input.i16().ok()?;
     let canonical = |frame| {
         let (_, response) = read_response(frame, key, version, usize::MAX).ok()?;
         let frame = response_frame(&response, version, 0).expect("what we decode encodes");
@@ -45,13 +46,15 @@ fn decode(mut input: Reader) -> Option<()> {
     Some(())
 }
 
-/// Takes the server's two SCRAM messages, one on each line. A `$` stands for our nonce.
+/// Logs in with SCRAM. The input has the server's two messages, one on each line, and a `$` in it
+/// stands for our nonce.
 fn log_in(input: &[u8]) -> Option<()> {
     static RUNTIME: LazyLock<Runtime> =
         LazyLock::new(|| Builder::new_current_thread().build().expect("a runtime starts"));
     let mut lines = input.split(|byte| *byte == b'\n');
-    let (challenge, last) = (lines.next()?, lines.next()?);
-    // More iterations reach no other code, and are slow on purpose.
+    let challenge = lines.next()?;
+    let last = lines.next()?;
+    // A higher iteration count would reach no other code, and only slow the fuzzer down.
     if challenge.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > 4) {
         return None;
     }
@@ -67,7 +70,8 @@ fn log_in(input: &[u8]) -> Option<()> {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let responses = vectors::messages("response").into_iter().map(|(key, version, body)| {
+    let responses = vectors::messages("response").into_iter().map(|message| {
+        let Message { key, version, body } = message;
         let mut head =
             BytesMut::from([key.as_i16(), version].map(i16::to_be_bytes).as_flattened());
         ResponseHeader { correlation_id: 0 }.encode(key, version, &mut head);
@@ -80,7 +84,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Mostly small numbers and those at the ends of a range, where arithmetic goes wrong.
+/// Reads a number. Most are small, or near the limits of a type, where arithmetic goes wrong.
 fn number(input: &mut Reader) -> Option<i64> {
     Some(match i64::from(input.i8().ok()?) {
         small @ -2..96 => small,

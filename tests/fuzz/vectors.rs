@@ -9,27 +9,35 @@ use protocol::compression::Compression;
 
 const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/protocol");
 
-/// The bodies of every API's `request` or `response`, with their versions.
-pub fn messages(kind: &str) -> Vec<(ApiKey, i16, Vec<u8>)> {
+/// One encoded request or response, without its header.
+pub struct Message {
+    pub key: ApiKey,
+    pub version: i16,
+    pub body: Vec<u8>,
+}
+
+/// The vectors of every API. `kind` is `request` or `response`.
+pub fn messages(kind: &str) -> Vec<Message> {
     let mut messages = Vec::new();
     for key in ApiKey::ALL {
-        let separate = |c: char| c.is_uppercase().then_some('_').into_iter().chain([c]);
+        let separate =
+            |letter: char| letter.is_uppercase().then_some('_').into_iter().chain([letter]);
         let name = String::from_iter(key.name().chars().flat_map(separate)).to_lowercase();
         let path = format!("{PROTOCOL}/vectors/{}_{kind}.hex", &name[1..]);
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         for line in text.lines() {
-            let (version, body) = parse(line).expect("a vector reads `v3_001 00ff`");
-            messages.push((*key, version, body));
+            messages.push(parse(*key, line).expect("a vector reads `v3_001 00ff`"));
         }
     }
     messages
 }
 
-fn parse(line: &str) -> Option<(i16, Vec<u8>)> {
+fn parse(key: ApiKey, line: &str) -> Option<Message> {
     let version = line.strip_prefix('v')?.split_once('_')?.0.parse().ok()?;
     let hex = line.split(' ').nth(1).unwrap_or_default();
     let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    Some((version, (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?))
+    let body = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+    Some(Message { key, version, body })
 }
 
 /// Transactional batches of producer 9 in epoch 2 from Kafka's client, one for each compression.

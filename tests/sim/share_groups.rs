@@ -41,14 +41,16 @@ const SETTINGS: [(&str, &str); 6] = [
 /// What the members have seen, by the records' values.
 #[derive(Default)]
 struct Ledger {
-    /// When the last fetch that delivered it was sent.
+    /// For each record, when the last fetch that delivered it was sent.
     fetched: BTreeMap<String, Instant>,
-    /// An acceptance was sent, whatever became of it.
+    /// The records for which a member has sent an acceptance, whether or not that arrived.
     processed: BTreeSet<String>,
+    /// For each record, when the broker confirmed its acceptance.
     confirmed: BTreeMap<String, Instant>,
 }
 
-struct Held {
+/// A record that a member has acquired, and acknowledges with its next fetch.
+struct HeldRecord {
     offset: i64,
     value: String,
     verdict: i8,
@@ -66,16 +68,19 @@ impl Member {
         self.client.random.next_u64() % bound
     }
 
-    /// Runs one session after another. Each is with any node, so deposed leaders are called too.
+    /// Runs one session after another. Each uses a random node, which may be a deposed leader.
     async fn run(self) {
         loop {
-            let (node, id) = (self.client.any_node().await.host.node_id(), self.below(u64::MAX));
-            let (mut epoch, mut held) = (0, Vec::new());
-            // Now and then it crashes, or works for longer than its locks last.
+            let node = self.client.any_node().await.host.node_id();
+            let id = self.below(u64::MAX);
+            let mut epoch = 0;
+            let mut held = Vec::new();
+            // Now and then the member crashes, or works for longer than its locks last.
             while self.below(30) > 0
                 && let Some(next) = Box::pin(self.fetch(node, id, epoch, held)).await
             {
-                (epoch, held) = (epoch + 1, next);
+                epoch += 1;
+                held = next;
                 let work_ms = self.below(if self.below(15) == 0 { 2_500 } else { 150 });
                 sleep(Duration::from_millis(work_ms)).await;
             }
@@ -83,12 +88,18 @@ impl Member {
         }
     }
 
-    fn request(&self, id: u64, share_session_epoch: i32, held: &[Held]) -> ShareFetchRequest {
-        let acknowledgement_batches = Vec::from_iter(held.iter().map(|it| AcknowledgementBatch {
-            first_offset: it.offset,
-            last_offset: it.offset,
-            acknowledge_types: vec![it.verdict],
-        }));
+    fn request(
+        &self,
+        id: u64,
+        share_session_epoch: i32,
+        held: &[HeldRecord],
+    ) -> ShareFetchRequest {
+        let acknowledgement_batches =
+            Vec::from_iter(held.iter().map(|record| AcknowledgementBatch {
+                first_offset: record.offset,
+                last_offset: record.offset,
+                acknowledge_types: vec![record.verdict],
+            }));
         let partitions = vec![FetchPartition { acknowledgement_batches, ..Default::default() }];
         ShareFetchRequest {
             group_id: Some(self.key.group.to_string()),
@@ -107,38 +118,46 @@ impl Member {
         node: NodeId,
         id: u64,
         epoch: i32,
-        held: Vec<Held>,
-    ) -> Option<Vec<Held>> {
-        let accepted = || held.iter().filter(|it| it.verdict == ACCEPT).map(|it| it.value.clone());
-        let passed_on = {
+        held: Vec<HeldRecord>,
+    ) -> Option<Vec<HeldRecord>> {
+        let accepted = || {
+            held.iter()
+                .filter(|record| record.verdict == ACCEPT)
+                .map(|record| record.value.clone())
+        };
+        let redelivered = {
             let mut ledger = self.ledger.lock().unwrap();
             ledger.processed.extend(accepted());
-            held.iter().find(|it| ledger.fetched[&it.value] > it.since).map(|it| it.offset)
+            held.iter()
+                .find(|record| ledger.fetched[&record.value] > record.since)
+                .map(|record| record.offset)
         };
         let sent = Instant::now();
         let response = self.client.call(node, self.request(id, epoch, &held)).await?;
         let data =
             ShareFetchResponse::try_from(response).unwrap().responses.pop()?.partitions.pop()?;
-        let (codes, ranges) =
-            ((data.acknowledge_error_code, data.error_code), data.acquired_records);
+        let codes = (data.acknowledge_error_code, data.error_code);
+        let ranges = data.acquired_records;
         self.client.note(&format!("{node} says {codes:?} and delivers {ranges:?}"));
-        let (mut ledger, now) = (self.ledger.lock().unwrap(), Instant::now());
+        let mut ledger = self.ledger.lock().unwrap();
+        let now = Instant::now();
         if data.acknowledge_error_code == 0 {
-            assert_eq!(passed_on, None, "two members held this offset");
+            assert_eq!(redelivered, None, "two members held this offset");
             for value in accepted() {
                 assert!(ledger.confirmed.insert(value.clone(), now).is_none(), "{value}: twice");
             }
         }
         let next = records_of(data.records?).into_iter().filter_map(|(offset, value)| {
-            let range =
-                ranges.iter().find(|it| (it.first_offset..=it.last_offset).contains(&offset))?;
+            let range = ranges
+                .iter()
+                .find(|range| (range.first_offset..=range.last_offset).contains(&offset))?;
             let is_open = ledger.confirmed.get(&value).is_none_or(|at| *at >= sent);
             assert!(is_open, "offset {offset} is delivered after its acceptance was confirmed");
             let last = ledger.fetched.entry(value.clone()).or_insert(sent);
             *last = sent.max(*last);
             let verdict =
                 if range.delivery_count < 3 && self.below(8) == 0 { RELEASE } else { ACCEPT };
-            Some(Held { offset, value, verdict, since: now })
+            Some(HeldRecord { offset, value, verdict, since: now })
         });
         (data.error_code == 0).then(|| next.collect())
     }
@@ -173,7 +192,8 @@ impl Queue {
     fn start_members(&mut self, simulation: &Simulation) {
         for number in 0..4 {
             let client = client(simulation, &format!("member {number}"));
-            let (key, ledger) = (self.key.clone(), Arc::clone(&self.ledger));
+            let key = self.key.clone();
+            let ledger = Arc::clone(&self.ledger);
             self.members.spawn(Member { client, key, ledger }.run());
         }
     }
@@ -272,8 +292,7 @@ fn deposed_leader_neither_delivers_nor_confirms_for_a_share_group() {
         sleep(Duration::from_millis(500)).await;
         assert!(!queue.ledger.lock().unwrap().confirmed.is_empty(), "the leader is not in use");
         let leader = queue.admin.leader(TOPIC, 0).await.unwrap().node;
-        let links = simulation.pairs().into_iter().filter(|it| it.0 == leader || it.1 == leader);
-        links.for_each(|(from, to)| simulation.faults(from, to).cut());
+        simulation.isolate(leader);
         sleep(Duration::from_secs(10)).await;
         simulation.heal().await;
         queue.drain().await;
@@ -368,7 +387,7 @@ fn share_state_is_empty_before_its_topic_exists() {
         let key = ShareKey { group: "workers".into(), topic_id: Default::default(), partition: 0 };
         for operation in [Operation::Summarize, Operation::Delete] {
             let state = share_states::call(&node.shards, &key, operation).await;
-            assert_eq!(state.map(|it| it.start_offset), Ok(-1));
+            assert_eq!(state.map(|state| state.start_offset), Ok(-1));
         }
     });
 }

@@ -25,6 +25,7 @@ const OWN_EPOCH: LeaderEpoch = LeaderEpoch(100);
 const DAY_MS: i64 = 86_400_000;
 const STEPS_MAX: usize = 16;
 
+// The input is a sequence of steps, each of which begins with one of these codes.
 /// Adds a batch to the next response; its offset counts from the log's end.
 const BATCH: u8 = 0;
 const RESPOND: u8 = 1;
@@ -101,13 +102,18 @@ impl Log {
                 call(dir, |reply| dir.tick(self.now, cleanup, reply)).expect("upkeep succeeds");
                 self.now.0 += DAY_MS;
             }
-            how @ (KILL | STOP) => self.restart(how == STOP),
+            KILL => self.restart(LogDir::crash),
+            STOP => self.restart(|dir| {
+                call(dir, |reply| dir.close(true, reply)).expect("the directory closes");
+            }),
             TRUNCATE => {
                 let to = Offset(number(input)?);
                 call(dir, |reply| dir.truncate(lease, to, Follows::Source, reply)).ok();
             }
             MOVE_START => match Offset(number(input)?) {
-                to if to > end => drop(call(dir, |it| dir.reset(lease, to, Follows::Source, it))),
+                to if to > end => {
+                    drop(call(dir, |reply| dir.reset(lease, to, Follows::Source, reply)))
+                }
                 to => drop(call(dir, |reply| dir.set_log_start(lease, to, reply))),
             },
             _ => self.query(),
@@ -130,19 +136,17 @@ impl Log {
         call(&self.dir, |reply| self.dir.append(&self.lease, append, reply)).map(drop)
     }
 
-    fn restart(&mut self, clean: bool) {
+    fn restart(&mut self, shut_down: fn(&LogDir)) {
         let before = self.read_all();
-        match clean {
-            true => call(&self.dir, |reply| self.dir.close(true, reply)).expect("it closes"),
-            false => self.dir.crash(),
-        }
+        shut_down(&self.dir);
         *self = Log::open(self.disk.clone(), self.now);
         assert_eq!(self.read_all(), before, "a restart changed the log");
     }
 
     fn read_all(&self) -> Vec<RecordBatch> {
         let view = &self.lease.view;
-        let (mut offset, mut batches) = (view.log_start(), Vec::new());
+        let mut offset = view.log_start();
+        let mut batches = Vec::new();
         loop {
             let read = view.read(offset, 1 << 16, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
             let read = read.expect("the log can be read");
@@ -151,18 +155,22 @@ impl Log {
             }
             assert!(read.next_offset > offset, "a consumer is stuck");
             offset = read.next_offset;
-            batches.extend(batch::split(read.bytes).map(|it| it.expect("batches are whole")));
+            batches
+                .extend(batch::split(read.bytes).map(|batch| batch.expect("batches are whole")));
         }
     }
 
     /// Does what consumers, ListOffsets and a failback do.
     fn query(&self) {
-        let (view, up_to, mode) = (&self.lease.view, ReadUpTo::LastStable, ReadMode::MayBlock);
+        let view = &self.lease.view;
+        let up_to = ReadUpTo::LastStable;
+        let mode = ReadMode::MayBlock;
         let offsets = view.log_start()..view.log_end();
         view.read(offsets.start, 200, up_to, true, mode).expect("the log can be read");
         view.max_timestamp(up_to, mode).ok();
         view.last_records(&offsets, mode).ok();
-        let (batches, mut count) = (self.read_all(), RecordCount::default());
+        let batches = self.read_all();
+        let mut count = RecordCount::default();
         for batch in &batches {
             let header = &batch.header;
             view.offset_for_timestamp(header.max_timestamp, ReadUpTo::LogEnd, mode).ok();
@@ -250,7 +258,7 @@ mod tests {
     #[test]
     fn failover_aborts_a_transaction_with_a_negative_epoch_after_a_reset() {
         let batches = [open_transaction(-5).build(), mirror_pid_reset("a", TimestampMs(0))];
-        assert_eq!(run(Reader::new(batches.map(|it| fetch(&it)).concat())), Some(()));
+        assert_eq!(run(Reader::new(batches.map(|batch| fetch(&batch)).concat())), Some(()));
     }
 
     #[test]

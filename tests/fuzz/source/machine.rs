@@ -20,11 +20,16 @@ const OWN_EPOCH: LeaderEpoch = LeaderEpoch(12);
 const STEPS_MAX: i64 = 48;
 
 pub fn run(mut input: Reader) -> Option<()> {
-    let (start, end, newest_epoch) = (Offset(5), Offset(50), LeaderEpoch(7));
-    let mut log = LogFacts { start, end, newest_epoch, open_transactions: Vec::new() };
+    let mut log = LogFacts {
+        start: Offset(5),
+        end: Offset(50),
+        newest_epoch: LeaderEpoch(7),
+        open_transactions: Vec::new(),
+    };
     let mut machine = PartitionMirror::default();
     let mut events = VecDeque::from([lead(input.i8().ok()?)]);
-    let (mut lag, mut starts) = (LagTracker::default(), DelayedStarts::default());
+    let mut lag = LagTracker::default();
+    let mut starts = DelayedStarts::default();
     for step in 0..STEPS_MAX {
         let now = TimestampMs(step * 10_000);
         if events.is_empty() {
@@ -37,15 +42,16 @@ pub fn run(mut input: Reader) -> Option<()> {
         }
         if let Ok((next, effects)) = mirror::next(&machine, events.pop_front()?, now) {
             machine = next;
-            events.extend(effects.iter().filter_map(|it| result_of(it, &mut input, &mut log)));
+            events.extend(
+                effects.iter().filter_map(|effect| result_of(effect, &mut input, &mut log)),
+            );
         }
     }
     Some(())
 }
 
-/// The bits choose the partition's history.
+/// The event that makes this node the leader. The bits choose the partition's history.
 fn lead(bits: i8) -> MirrorEvent {
-    let (start, end, source_end) = (Offset(30), Offset(40), Offset(45));
     let record = ControllerRecord {
         mirrored_before: bits & 1 == 0,
         nothing_mirrored: false,
@@ -56,9 +62,9 @@ fn lead(bits: i8) -> MirrorEvent {
         stop_leader_epoch: LeaderEpoch(6),
         is_same_source: bits & 4 == 0,
         pushed: (bits & 8 != 0).then_some(PushedRange {
-            start,
-            end,
-            source_end,
+            start: Offset(30),
+            end: Offset(40),
+            source_end: Offset(45),
             source_epoch: OWN_EPOCH,
         }),
     };
@@ -71,6 +77,7 @@ fn lead(bits: i8) -> MirrorEvent {
     })
 }
 
+/// An event that is not the result of an effect.
 fn unrequested(input: &mut Reader, log: &LogFacts) -> Option<MirrorEvent> {
     Some(match input.i8().ok()? & 7 {
         0 => FetchEvent::EpochSeen { epoch: epoch(input)? }.into(),
@@ -96,8 +103,10 @@ fn result_of(
     Some(match effect {
         MirrorEffect::QuerySource => SourceEvent::Facts(facts(input)?).into(),
         MirrorEffect::CompareLogs { .. } => {
-            let (source_start, source_end) = (offset(input)?, offset(input)?);
-            let (end, is_proven) = (end_offset(input)?.min(log.end), input.bool().ok()?);
+            let source_start = offset(input)?;
+            let source_end = offset(input)?;
+            let end = end_offset(input)?.min(log.end);
+            let is_proven = input.bool().ok()?;
             SourceEvent::Compared(CommonPrefix { source_start, source_end, end, is_proven }).into()
         }
         MirrorEffect::ReadState => StoreEvent::Read(None).into(),
@@ -106,7 +115,8 @@ fn result_of(
         MirrorEffect::CountRemoval(_) => LogEvent::Removal(Box::default()).into(),
         MirrorEffect::Truncate { to } | MirrorEffect::Reset { start: to } => {
             assert!(*to >= Offset::ZERO, "{effect}");
-            (log.start, log.end) = (log.start.min(*to), *to);
+            log.start = log.start.min(*to);
+            log.end = *to;
             LogEvent::Truncated { log_end: *to, records_truncated: 1, starts_over: false }.into()
         }
         MirrorEffect::AwaitFollowers { .. } => LogEvent::FollowersAligned.into(),
@@ -134,7 +144,7 @@ fn offset(input: &mut Reader) -> Option<Offset> {
     number(input).map(Offset)
 }
 
-/// The actors never pass on a negative end of an epoch or of a copy.
+/// The end of an epoch or of a copy. The actors never pass a negative one to the machine.
 fn end_offset(input: &mut Reader) -> Option<Offset> {
     Some(offset(input)?.max(Offset::ZERO))
 }

@@ -208,6 +208,15 @@ impl Simulation {
         &self.stores[&node]
     }
 
+    /// Cuts all links to and from a node.
+    pub fn isolate(&self, node: NodeId) {
+        for (from, to) in self.pairs() {
+            if from == node || to == node {
+                self.faults(from, to).cut();
+            }
+        }
+    }
+
     /// The faults on the way from one node to another.
     pub fn faults(&self, from: NodeId, to: NodeId) -> Faults {
         self.cluster.handle().neighbours().faults(from, to)

@@ -4,19 +4,15 @@
 mod cases;
 mod producers;
 
-use std::panic::catch_unwind;
-use std::time::Duration;
-
 use chaos::Command;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{LeaseMirrorDrainRequest, LeaseMirrorDrainResponse};
-use tokio::time::sleep;
 
-use self::producers::{Producers, batch, check};
+use self::producers::{Producers, check, plain};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, retry};
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::simulation::{Crash, check_seeds, seeds};
 
 const FETCHERS: &str = "node/*/mirror-fetcher/*";
 
@@ -51,14 +47,10 @@ async fn hold(site: &Site, lease_ms: i32) {
         retry("a lease", async || site.call_any(request.clone()).await).await;
 }
 
-async fn pause(site: &Site, max_ms: u64) {
-    sleep(Duration::from_millis(site.cluster.random.next_u64() % max_ms)).await;
-}
-
 /// Returns at a moment when writes are under way.
 async fn amid_writes(pair: &Pair, producers: &Producers) {
     producers.wake.notify_waiters();
-    pause(&pair.standby, 70).await;
+    pair.standby.sleep_up_to(70).await;
 }
 
 /// Kills the partition's leader or some of its actors, shuts it down, or cuts it off for a while.
@@ -71,19 +63,16 @@ async fn break_leader(site: &mut Site) {
         3 => {
             let part =
                 if cluster.random.next_u64().is_multiple_of(2) { "replicas" } else { "mirrors" };
-            // It may be restarting already.
+            // The kill fails if these actors are already restarting.
             _ = cluster
                 .chaos()
                 .execute(Command::Kill { actors: format!("node/{leader}/{part}") })
                 .await;
             return;
         }
-        _ => {
-            let links = cluster.pairs().into_iter().filter(|it| it.0 == leader || it.1 == leader);
-            links.for_each(|(from, to)| cluster.faults(from, to).cut());
-        }
+        _ => cluster.isolate(leader),
     }
-    pause(site, if site.cluster.nodes().len() > 1 { 3_000 } else { 300 }).await;
+    site.sleep_up_to(if site.cluster.nodes().len() > 1 { 3_000 } else { 300 }).await;
     site.cluster.heal().await;
 }
 
@@ -103,11 +92,11 @@ async fn cause_fault(pair: &mut Pair, producers: &Producers) {
         }
         _ => {
             pair.standby.cluster.to_source.cut();
-            pause(&pair.standby, 1 + 500 * pair.below(2)).await;
+            pair.standby.sleep_up_to(1 + 500 * pair.below(2)).await;
             pair.standby.cluster.to_source.heal();
         }
     }
-    pause(&pair.standby, 500).await;
+    pair.standby.sleep_up_to(500).await;
 }
 
 /// The source acknowledges writes, loses them before they are copied, and reuses their offsets.
@@ -118,27 +107,45 @@ async fn lose_tail(pair: &mut Pair, producers: &Producers) {
     amid_writes(pair, producers).await;
     restart(&mut pair.source, Crash::PowerCut).await;
     for _ in 0..pair.below(12) {
-        _ = pair.source.produce(0, batch(-1, -1, -1, 0).build(), None).await;
+        _ = pair.source.produce(0, plain(0).build(), None).await;
     }
     _ = chaos.execute(Command::Resume { actors: FETCHERS.to_owned() }).await;
-    pause(&pair.standby, 1_500).await;
+    pair.standby.sleep_up_to(1_500).await;
+}
+
+/// What happens just before a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    SourceCrash,
+    CutLink,
+    LostTail,
+    HeldWrites,
+    Drill,
 }
 
 async fn fail_over(pair: &mut Pair, producers: &Producers) {
     amid_writes(pair, producers).await;
-    let cause = pair.below(5);
-    pair.standby.cluster.trace.note(&format!("failover {cause}"));
+    let cause = match pair.below(5) {
+        0 => Cause::SourceCrash,
+        1 => Cause::CutLink,
+        2 => Cause::LostTail,
+        3 => Cause::HeldWrites,
+        _ => Cause::Drill,
+    };
+    pair.standby.cluster.trace.note(&format!("failover {cause:?}"));
     match cause {
-        0 => pair.source.cluster.crash(&pair.source.cluster.nodes(), Crash::Kill).await,
-        1 => pair.standby.cluster.to_source.cut(),
-        2 => lose_tail(pair, producers).await,
-        3 => hold(&pair.standby, 1_000).await,
-        _ => {}
+        Cause::SourceCrash => {
+            pair.source.cluster.crash(&pair.source.cluster.nodes(), Crash::Kill).await
+        }
+        Cause::CutLink => pair.standby.cluster.to_source.cut(),
+        Cause::LostTail => lose_tail(pair, producers).await,
+        Cause::HeldWrites => hold(&pair.standby, 1_000).await,
+        Cause::Drill => {}
     }
     let before_stop = producers.acknowledged();
     amid_writes(pair, producers).await;
     pair.standby.stop().await;
-    pause(&pair.standby, 20).await;
+    pair.standby.sleep_up_to(20).await;
     match pair.below(3) {
         0 => break_leader(&mut pair.standby).await,
         1 => producers.disconnect(),
@@ -149,20 +156,21 @@ async fn fail_over(pair: &mut Pair, producers: &Producers) {
     check(&pair.standby.records(0).await, &producers.acknowledged());
     pair.standby.cluster.to_source.heal();
     pair.source.cluster.heal().await;
-    if cause != 2 {
+    if cause != Cause::LostTail {
         check(&pair.source.records(0).await, &before_stop);
     }
 }
 
 async fn story(seed: u64, pair: &mut Pair) {
     forward_writes(pair).await;
-    let options = [
-        (&pair.source, TOPIC_RESOURCE, TOPIC, "message.timestamp.type", "LogAppendTime"),
-        (&pair.source, TOPIC_RESOURCE, TOPIC, "compression.type", "snappy"),
-        (&pair.standby, MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write"),
-    ];
-    for (site, kind, name, key, value) in options.into_iter().filter(|_| pair.below(4) == 0) {
-        site.set(kind, name, key, value).await;
+    if pair.below(4) == 0 {
+        pair.source.set(TOPIC_RESOURCE, TOPIC, "message.timestamp.type", "LogAppendTime").await;
+    }
+    if pair.below(4) == 0 {
+        pair.source.set(TOPIC_RESOURCE, TOPIC, "compression.type", "snappy").await;
+    }
+    if pair.below(4) == 0 {
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
     }
     let producers = Producers::new(seed, &pair.standby);
     let operator = async {
@@ -187,20 +195,17 @@ async fn story(seed: u64, pair: &mut Pair) {
     }
 }
 
-fn run_all(seeds: impl IntoIterator<Item = u64>) {
-    let run = |seed| pair::run_unstarted(seed, async |pair| Box::pin(story(seed, pair)).await);
-    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
-    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+fn run(seed: u64) {
+    pair::run_unstarted(seed, async |pair| Box::pin(story(seed, pair)).await);
 }
 
 #[test]
 fn acknowledged_writes_survive_failovers_once_and_in_order() {
-    run_all(seeds(5));
+    check_seeds(seeds(5), run);
 }
 
 #[test]
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_forwarded_writes() {
-    run_all(seeds(2_000));
+    check_seeds(seeds(2_000), run);
 }

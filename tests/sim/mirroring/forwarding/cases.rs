@@ -9,7 +9,7 @@ use protocol::messages::ProduceResponse;
 use tokio::join;
 use tokio::time::{sleep, timeout};
 
-use super::producers::{batch, request};
+use super::producers::{batch, plain, request};
 use super::{FETCHERS, forward_writes, hold, start, stop};
 use crate::harness::simulation::Crash;
 use crate::mirroring::operator::TOPIC_RESOURCE;
@@ -34,13 +34,10 @@ fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
     });
 }
 
-fn plain(value: u64) -> BatchBuilder {
-    batch(-1, -1, -1, value)
-}
-
 async fn send_with(site: &Site, acks: i16, batch: BatchBuilder) -> Outcome {
-    // With a connection of its own, so that other requests do not wait behind it.
-    let (client, leader) = (site.client.with_own_connections(), site.leader(0).await.0);
+    // The write gets a connection of its own, so that other requests do not wait behind it.
+    let client = site.client.with_own_connections();
+    let leader = site.leader(0).await.0;
     let request = request(site.topic_id().unwrap(), acks, batch.build());
     let response = Box::pin(client.call(leader.0, request, Duration::from_secs(30))).await;
     let response = ProduceResponse::try_from(response.unwrap()).unwrap();
@@ -209,7 +206,10 @@ fn direct_writers_are_named_and_counted_without_the_history() {
         }
         let status = pair.row("the copy", |row| row.high_watermark == 9).await.forwarding;
         assert_eq!((status.forwarded_records, status.direct_records), (3, 3));
-        let named = status.direct_producers.iter().map(|it| (it.producer_id, it.records));
+        let named = status
+            .direct_producers
+            .iter()
+            .map(|producer| (producer.producer_id, producer.records));
         assert_eq!(Vec::from_iter(named), [(-1, 1), (8, 2)]);
     });
 }

@@ -22,7 +22,7 @@ use crate::harness::network::Route;
 use crate::harness::simulation::Running;
 use crate::mirroring::site::{Records, Site, TOPIC, retry};
 
-/// The first is not idempotent, and the last keeps beginning new epochs or taking new ids.
+/// The first producer is not idempotent, and the last keeps beginning new epochs or taking new ids.
 const PRODUCERS: u64 = 3;
 
 /// Each producer counts its values up from a multiple of this.
@@ -41,33 +41,50 @@ pub struct Producers {
     pub wake: Notify,
 }
 
-/// The cluster that they write to.
+/// The cluster that the producers write to.
 struct Target {
     nodes: Running,
     route: Arc<Route>,
     client: Client,
-    /// The newest when the producers came. They take no leader from before that.
+    /// The newest leader epoch when the producers arrived. They ignore leaders of older epochs.
     first_epoch: Option<LeaderEpoch>,
     /// How many writes of each producer it has acknowledged.
     progress: Mutex<BTreeMap<u64, u64>>,
 }
 
-/// A batch of one record.
-pub fn batch(producer: i64, epoch: i16, sequence: i32, value: u64) -> BatchBuilder {
-    batch_at(TimestampMs::NONE, (producer, epoch, sequence), value)
+/// The header fields by which a broker recognizes a producer's batch.
+#[derive(Clone, Copy)]
+struct Identity {
+    id: i64,
+    epoch: i16,
+    sequence: i32,
 }
 
-fn batch_at(
-    time: TimestampMs,
-    (producer, epoch, sequence): (i64, i16, i32),
+impl Identity {
+    const NOT_IDEMPOTENT: Identity = Identity { id: -1, epoch: -1, sequence: -1 };
+
+    fn batch(self, time: TimestampMs, value: u64) -> BatchBuilder {
+        BatchBuilder::new()
+            .producer(ProducerId(self.id), ProducerEpoch(self.epoch), Sequence(self.sequence))
+            .record(time, None, Some(&value.to_be_bytes()[..]))
+    }
+}
+
+/// A batch that has not been acknowledged yet.
+#[derive(Clone, PartialEq)]
+struct PendingBatch {
     value: u64,
-) -> BatchBuilder {
-    let batch = BatchBuilder::new().producer(
-        ProducerId(producer),
-        ProducerEpoch(epoch),
-        Sequence(sequence),
-    );
-    batch.record(time, None, Some(&value.to_be_bytes()[..]))
+    batch: Bytes,
+}
+
+/// An idempotent batch of one record.
+pub fn batch(id: i64, epoch: i16, sequence: i32, value: u64) -> BatchBuilder {
+    Identity { id, epoch, sequence }.batch(TimestampMs::NONE, value)
+}
+
+/// A batch of one record, without a producer id.
+pub fn plain(value: u64) -> BatchBuilder {
+    Identity::NOT_IDEMPOTENT.batch(TimestampMs::NONE, value)
 }
 
 /// A request for the topic's only partition.
@@ -77,7 +94,8 @@ pub fn request(topic: TopicId, acks: i16, batch: Bytes) -> ProduceRequest {
 
 impl Target {
     fn new(site: &Site) -> Arc<Target> {
-        let (nodes, route) = (Arc::clone(&site.cluster.running), Arc::<Route>::default());
+        let nodes = Arc::clone(&site.cluster.running);
+        let route = Arc::<Route>::default();
         route.lead_to(&nodes, Duration::from_millis(5));
         let client = Client::new(ClientOptions {
             connector: route.clone(),
@@ -115,12 +133,12 @@ impl Producers {
         }
     }
 
-    /// Never returns.
+    /// Runs all producers, and never returns.
     pub async fn run(&self) {
         join_all((0..PRODUCERS).map(|producer| self.produce(producer))).await;
     }
 
-    /// They keep their ids, and the batches that they still have to retry.
+    /// Points the producers at a site. They keep their ids, and their pending batches.
     pub fn move_to(&self, site: &Site) {
         *self.target.lock().unwrap() = Target::new(site);
     }
@@ -131,14 +149,15 @@ impl Producers {
         self.target().route.heal();
     }
 
-    /// Waits until each has got further than the batches that it has now.
+    /// Waits until each producer has had more batches acknowledged than it can have pending.
     pub async fn progress(&self) {
         let target = self.target();
         target.progress.lock().unwrap().clear();
         retry("the producers' progress", async || {
             self.wake.notify_waiters();
             let counts = target.progress.lock().unwrap();
-            let is_done = (0..PRODUCERS).all(|it| counts.get(&it) > Some(&(IN_FLIGHT_MAX as u64)));
+            let is_done = (0..PRODUCERS)
+                .all(|producer| counts.get(&producer) > Some(&(IN_FLIGHT_MAX as u64)));
             if is_done { Ok(()) } else { Err(format!("{counts:?}")) }
         })
         .await;
@@ -158,18 +177,22 @@ impl Producers {
     }
 
     async fn produce(&self, producer: u64) {
-        let (mut id, mut epoch, mut sequence) = (producer.cast_signed(), 0, 0);
-        let (mut window, mut value) = (VecDeque::new(), 1 + producer * VALUES);
+        let mut next = Identity { id: producer.cast_signed(), epoch: 0, sequence: 0 };
+        let mut window = VecDeque::new();
+        let mut value = 1 + producer * VALUES;
         loop {
             if producer == PRODUCERS - 1 && window.is_empty() {
-                (id, epoch, sequence) =
-                    if self.below(3) == 0 { (id, epoch + 1, 0) } else { (id + 1, 0, 0) };
+                next = match self.below(3) {
+                    0 => Identity { id: next.id, epoch: next.epoch + 1, sequence: 0 },
+                    _ => Identity { id: next.id + 1, epoch: 0, sequence: 0 },
+                };
             }
             for _ in (0..=self.below(6)).take(IN_FLIGHT_MAX - window.len()) {
-                let identity = if producer == 0 { (-1, -1, -1) } else { (id, epoch, sequence) };
-                let next = batch_at(self.time, identity, value);
-                window.push_back(Some((value, next.build())));
-                (sequence, value) = (sequence + 1, value + 1);
+                let identity = if producer == 0 { Identity::NOT_IDEMPOTENT } else { next };
+                let batch = identity.batch(self.time, value).build();
+                window.push_back(Some(PendingBatch { value, batch }));
+                next.sequence += 1;
+                value += 1;
             }
             self.send(producer, &mut window).await;
             while window.front() == Some(&None) {
@@ -180,14 +203,14 @@ impl Producers {
     }
 
     /// Sends the batches one after the other, and takes out those that are acknowledged.
-    async fn send(&self, producer: u64, window: &mut VecDeque<Option<(u64, Bytes)>>) {
+    async fn send(&self, producer: u64, window: &mut VecDeque<Option<PendingBatch>>) {
         let target = self.target();
         let Some((connection, topic)) = target.connect(producer, self.below(6)).await else {
             return;
         };
         let pace = 1 + self.below(15);
-        let send = async |at: u64, slot: &mut Option<(u64, Bytes)>| {
-            let (value, batch) = slot.clone()?;
+        let send = async |at: u64, slot: &mut Option<PendingBatch>| {
+            let PendingBatch { value, batch } = slot.clone()?;
             sleep(Duration::from_millis(at * pace)).await;
             let response =
                 connection.call(&request(topic, -1, batch).into(), Duration::from_secs(10)).await;
