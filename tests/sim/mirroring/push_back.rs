@@ -16,6 +16,7 @@ use config::StartPosition;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use tokio::join;
+use tokio::time::sleep;
 
 use self::command::Command;
 use super::operator::MIRROR;
@@ -223,7 +224,7 @@ impl Story<'_> {
         let pushing = self.command.repeat(self.pair.below(FAULTS_MAX));
         let stray_writer = async {
             if self.plan.has_stray_writer {
-                self.pair.source.sleep_up_to(500).await;
+                wait_for_stray_write(self.pair).await;
                 self.pair.source.cluster.trace.note("a stray producer writes to the source");
                 self.only_at_source.write_batch(&self.pair.source).await.unwrap();
             }
@@ -267,6 +268,18 @@ impl Story<'_> {
                 source_start.max(self.pair.standby.leader(partition).await.1.log_start().0);
             assert_eq!(copy.split_off(&start), original.split_off(&start), "the new copy");
         }
+    }
+}
+
+/// Returns at a random moment of a push-back, or when that is about to write its last offset. If
+/// that offset gets a filler, no later response shows that another writer has taken it.
+async fn wait_for_stray_write(pair: &Pair) {
+    let last_offset = pair.standby.leader(0).await.1.log_end().0 - 1;
+    for _ in 0..pair.below(400) {
+        if pair.source.leader(0).await.1.log_end().0 == last_offset {
+            return;
+        }
+        sleep(Duration::from_millis(2)).await;
     }
 }
 

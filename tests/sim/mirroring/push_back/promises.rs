@@ -50,9 +50,18 @@ impl Story<'_> {
     fn check_records(&self, logs: &Logs) {
         let mut received = self.deleted.get(&logs.partition).cloned().unwrap_or_default();
         received.extend(&logs.source);
-        for workload in self.workloads() {
-            workload.check(logs.partition, &received);
+        self.on_standby.check(logs.partition, &received);
+        self.only_at_source.check(logs.partition, &received);
+        let mirrored = received.values().copied().filter(|value| self.mirrored.owns(*value));
+        let mirrored = Vec::from_iter(mirrored);
+        let mut expected = self.mirrored.acknowledged(logs.partition);
+        if self.plan.failover == Failover::LostTail {
+            // Below the source's log start, a lost record cannot be told from a deleted one.
+            for (_, expired) in logs.standby.range(..logs.source_positions.start()) {
+                expected.retain(|value| value != expired || mirrored.contains(value));
+            }
         }
+        assert_eq!(mirrored, expected, "mirrored records are lost, doubled or reordered");
         let shared = received.values().filter(|value| !self.only_at_source.owns(**value));
         assert!(shared.is_sorted(), "a pushed record precedes a mirrored one");
         let exported = self.command.exported.borrow();
