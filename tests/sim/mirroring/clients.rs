@@ -26,6 +26,9 @@ use super::site::{Site, TOPIC, accepted, records_of, retry};
 /// The group whose offsets are mirrored.
 pub const GROUP: &str = "g";
 
+/// The groups that are mirrored from a source that poses as Apache Kafka.
+pub const GROUPS: [&str; 2] = [GROUP, "h"];
+
 /// An idempotent producer's state for one partition.
 #[derive(Default)]
 pub struct Producer {

@@ -6,11 +6,10 @@ use actors::runtime::entropy::Entropy;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use tracing::Level;
 
-use super::clients::Producer;
+use super::clients::{GROUPS, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::site::{Records, Site, TOPIC, records, retry};
 use super::story::SETTINGS;
-use super::workload::GROUPS;
 use crate::harness::client::Client;
 use crate::harness::proxy::Proxy;
 use crate::harness::simulation::{self, Crash, Simulation};

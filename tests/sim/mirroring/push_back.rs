@@ -19,11 +19,12 @@ use tokio::join;
 use tokio::time::sleep;
 
 use self::command::Command;
+use super::clients::GROUPS;
 use super::operator::MIRROR;
 use super::pair::{self, Pair, restart_leader};
 use super::site::{Records, TOPIC, retry};
 use super::tool::{FAULTS_MAX, QUIET_PERIOD};
-use super::workload::{GROUPS, Workload, group_offsets, settled_records};
+use super::workload::{Workload, group_offsets, settled_records};
 use crate::harness::simulation::{Crash, PATIENCE, Snapshot, check_seeds, seeds};
 
 /// A topic that an application writes on the standby, and that cannot be pushed back.

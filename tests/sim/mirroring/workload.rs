@@ -12,13 +12,10 @@ use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use tokio::time::sleep;
 
 use super::any_topic::ReadOnly;
-use super::clients::GROUP;
+use super::clients::GROUPS;
 use super::pair::Pair;
 use super::site::{Records, Site, TOPIC, retry};
 use super::transactional_producer::TransactionalProducer;
-
-/// The groups that read the mirrored topic.
-pub const GROUPS: [&str; 2] = [GROUP, "h"];
 
 /// Each workload counts its values up from a multiple of this.
 const VALUES: u64 = 1_000_000;
@@ -180,7 +177,7 @@ impl Workload {
     }
 }
 
-/// Waits until all transactions in a partition have their markers, and returns its visible records.
+/// Waits until each transaction in a partition has its marker, and returns its visible records.
 pub async fn settled_records(site: &Site, partition: i32) -> Records {
     retry("the last markers", async || {
         let (_, log) = site.leader(partition).await;

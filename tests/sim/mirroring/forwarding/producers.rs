@@ -22,7 +22,7 @@ use crate::harness::network::Route;
 use crate::harness::simulation::Running;
 use crate::mirroring::site::{Records, Site, TOPIC, retry};
 
-/// The first producer is not idempotent, and the last keeps beginning new epochs or taking new ids.
+/// The first producer is not idempotent. The last keeps beginning new epochs or taking new ids.
 const PRODUCERS: u64 = 3;
 
 /// Each producer counts its values up from a multiple of this.
