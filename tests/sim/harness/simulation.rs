@@ -2,6 +2,7 @@
 //! and reads no records.
 
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -116,6 +117,13 @@ pub fn seeds(few: u64) -> std::ops::Range<u64> {
     }
 }
 
+/// Runs all seeds, and then fails with the list of those that have panicked.
+pub fn check_seeds(seeds: impl IntoIterator<Item = u64>, run: impl Fn(u64) + RefUnwindSafe) {
+    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
+    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
 /// Where a node keeps its logs.
 pub fn log_directory(node: NodeId) -> PathBuf {
     PathBuf::from(format!("/simulated/node-{node}/data"))
@@ -198,6 +206,15 @@ impl Simulation {
     /// The Raft store of a node.
     pub fn store(&self, node: NodeId) -> &MemoryStore {
         &self.stores[&node]
+    }
+
+    /// Cuts all links to and from a node.
+    pub fn isolate(&self, node: NodeId) {
+        for (from, to) in self.pairs() {
+            if from == node || to == node {
+                self.faults(from, to).cut();
+            }
+        }
     }
 
     /// The faults on the way from one node to another.

@@ -26,6 +26,9 @@ use super::site::{Site, TOPIC, accepted, records_of, retry};
 /// The group whose offsets are mirrored.
 pub const GROUP: &str = "g";
 
+/// The groups that are mirrored from a source that poses as Apache Kafka.
+pub const GROUPS: [&str; 2] = [GROUP, "h"];
+
 /// An idempotent producer's state for one partition.
 #[derive(Default)]
 pub struct Producer {
@@ -201,7 +204,8 @@ impl Site {
         self.coordinator_of(GROUP).await
     }
 
-    async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
+    /// The coordinator of any group.
+    pub async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
         let request = FindCoordinatorRequest::for_group(group);
         let response: FindCoordinatorResponse = self.call_any(request).await?;
         let found = &response.coordinators[0];
