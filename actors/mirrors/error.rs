@@ -124,8 +124,6 @@ pub enum Error {
     Restarting,
     #[error("another broker coordinates the mirror now")]
     NotCoordinator,
-    #[error("the mirror has no coordinator")]
-    NoCoordinator,
     #[error("the offsets were not copied in time")]
     OffsetCopyTimedOut,
     #[error("the ACLs are copied but not enforced: set 'authorizer.class.name'")]

@@ -402,8 +402,7 @@ impl PartitionImage {
     /// The eligibility once the leader's log no longer has all committed records.
     pub(crate) fn allowing_truncation(&self, cause: TruncationCause) -> Eligibility {
         let followers = self.replicas.iter().copied().filter(|id| self.leader != Some(*id));
-        let with_cause =
-            |id| (id, self.truncation_cause(id).map_or(cause, |earlier| earlier.max(cause)));
+        let with_cause = |id| (id, self.truncation_cause(id).map_or(cause, |old| old.max(cause)));
         Eligibility {
             may_truncate: followers.map(with_cause).collect(),
             ..self.eligibility.clone()

@@ -13,7 +13,7 @@ use super::count::Count;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
-use crate::Result;
+use crate::{Error, Result};
 
 /// How long partitions stay FAILED before that is the result: some errors clear with the first
 /// retries, and a start itself retries old failures.
@@ -69,8 +69,8 @@ pub async fn wait(
     Ok(Some(CaughtUp { topics: progress.summary(&rows), removed_topics, rows }))
 }
 
-/// Copies the offsets of groups once more, so that a failover finds them. Returns the server's
-/// error messages.
+/// Copies the offsets of groups once more, so that a failover finds them. Returns a message
+/// for each failure.
 pub async fn copy_group_offsets(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -79,7 +79,12 @@ pub async fn copy_group_offsets(
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
     let check = SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, ..Default::default() };
-    admin.copy_offsets(&request, check, false).await.unwrap_or_default().errors
+    match admin.copy_offsets(&request, check, false).await {
+        Ok(status) => status.errors,
+        // Other implementations copy offsets only periodically.
+        Err(Error::NeedsHeliograph(_)) => Vec::new(),
+        Err(error) => vec![format!("not all offsets of groups were copied: {error}")],
+    }
 }
 
 /// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or

@@ -89,6 +89,7 @@ pub fn outcome_of(
     })
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "Kafka has over a hundred error codes")]
 fn error_of(topic: &str, code: ErrorCode, message: &str) -> ForwardError {
     let unavailable = || SourceFault::Unavailable { message: message.to_owned() };
     let refusal = |hint: &str| SourceRefusal {

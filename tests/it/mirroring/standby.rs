@@ -394,8 +394,8 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
     assert_eq!(
-        mirror.copy_offsets(CopyPurpose::Start, PATIENCE).await,
-        Ok(UncopiedOffsets::default())
+        mirror.copy_offsets(CopyPurpose::Start, PATIENCE).await.unwrap(),
+        UncopiedOffsets::default()
     );
     let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;
     assert_eq!(copied_at().await, NO_GROUPS.0, "no group is included");
