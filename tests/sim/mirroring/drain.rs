@@ -24,8 +24,8 @@ use super::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
 use super::workload::{Workload, group_offsets, settled_records};
 use crate::harness::simulation::{check_seeds, seeds};
 
-/// Long enough for a drain to end if it overlooks an idle client.
-const IDLE_TIME: Duration = Duration::from_millis(1_300);
+/// Long enough for a drain to end if it overlooks an idle client, even over a slow link.
+const IDLE_TIME: Duration = Duration::from_secs(3);
 
 /// The group of Kafka Connect's workers, which the mirror does not include.
 const CONNECT_GROUP: &str = "connect-cluster";
@@ -220,7 +220,7 @@ fn run(seed: u64) {
 
 #[test]
 fn drain_leaves_no_record_and_no_offset_at_the_source() {
-    // Seeds are cheap, and the gate would otherwise run only one.
+    // The gate would otherwise run only one seed.
     check_seeds(1..9, run);
 }
 

@@ -317,8 +317,10 @@ fn run(seed: u64) {
 
 #[test]
 fn push_back_moves_every_record_once_and_no_group_skips_one() {
-    // Seeds are cheap, and the gate would otherwise run only one.
-    check_seeds(1..9, run);
+    // These need a stored checkpoint (1), leave a topic behind (2), have three nodes (7, 8), end
+    // with a marker (12), delete a group's next record (13), put a stray record in the place of
+    // the last filler (26), and have a group in front of a late copy (30).
+    check_seeds([1, 2, 7, 8, 12, 13, 26, 30], run);
 }
 
 #[test]
