@@ -220,8 +220,8 @@ fn run(seed: u64) {
 
 #[test]
 fn drain_leaves_no_record_and_no_offset_at_the_source() {
-    // The gate would otherwise run only one seed.
-    check_seeds(1..9, run);
+    // These include a worker of Connect (3), three nodes (7, 8) and a pending offset (12).
+    check_seeds([1, 2, 3, 4, 5, 7, 8, 12], run);
 }
 
 #[test]
