@@ -27,7 +27,7 @@ const KEYS: [&str; 33] = [
     "incomplete_leader",
     "keep",
     "redirect",
-    "push-back",
+    "version",
     "phase",
     "dir",
     "incarnation",

@@ -131,7 +131,7 @@ impl Script {
         let request = self.writes.len();
         let log = |batch: &BatchHeader| self.log.sequences(batch);
         if self.forwarding.is_ordinary_write(&batch.header, &self.facts, &log) {
-            return format!("#{request} is an ordinary write\n");
+            return format!("ordinary-write #{request}\n");
         }
         let acks = if argument(command, "acks") == Some(1) { Acks::Leader } else { Acks::All };
         self.feed(Event::Write(Write { batch, acks, request }))

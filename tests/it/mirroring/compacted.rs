@@ -7,7 +7,9 @@ use std::sync::Arc;
 use actors::host::peers::LinkMode;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use protocol::messages::{StartMirroringRequest, StartMirroringResponse};
+use protocol::messages::{
+    StartMirrorTopicsResponse, StartMirroringRequest, StartMirroringResponse,
+};
 use storage::{Append, CompactionReach, Follows, Lease, LogDir, Origin, Reply};
 
 use crate::fixture::{Fixture, eventually};
@@ -144,7 +146,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
     assert_eq!(copy.resume("t").await, 0);
     let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(row.reason.as_ref().unwrap().contains("may lack some keys"), "{row:?}");
-    let _: StartMirroringResponse = copy.call(1, start(MIRROR, "t")).await;
+    let _: StartMirrorTopicsResponse = copy.call(1, start(MIRROR, "t")).await;
     assert_eq!(dry_run(&copy).await, [0, 0, 5]);
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
     let request =
