@@ -1,6 +1,7 @@
 //! Supervises this node's share partitions: one for each share group and partition that is read
-//! here. A fetch starts one, and it stops by itself once it is no longer used. The supervisor
-//! also runs the task that prunes the share coordinators' logs.
+//! on this node. A share partition is started by the first request for it, and stops by itself
+//! once it is no longer used. The supervisor also runs the task that prunes the share
+//! coordinators' logs.
 
 mod log;
 mod share_partition;
@@ -27,7 +28,7 @@ pub(crate) use log::{ReadLimits, settings_of};
 pub(crate) use share_partition::{Exchange, Exchanged, NO_STATE_ADVICE};
 use share_partition::{SharePartitionActor, SharePartitionHandle, SharePartitionMsg};
 
-/// The most share partitions on a node.
+/// The maximum number of share partitions on a node.
 const SHARE_PARTITIONS_MAX: usize = 50_000;
 
 /// How long a share partition may take to start, or to reply.
@@ -62,7 +63,7 @@ impl SharePartitions {
         mailbox::call(&actor, Some(DEADLINE), message).await.or(Err(unavailable))?
     }
 
-    /// Ends a member's locks.
+    /// Releases the record locks that a member holds in a share partition.
     pub(crate) fn release(&self, key: &ShareKey, member: &Arc<str>) {
         if let Some(actor) = self.running.get(key) {
             drop(actor.cast(SharePartitionMsg::Release(Arc::clone(member))));
@@ -83,7 +84,7 @@ impl SharePartitions {
 /// Messages to the supervisor.
 #[derive(Debug)]
 pub(crate) enum SharesMsg {
-    /// Start a share partition, unless it runs.
+    /// Start a share partition, unless it is already running.
     Start(ShareKey, RpcReplyPort<()>),
     Child(ChildMsg<ShareKey>),
 }

@@ -1,5 +1,5 @@
-//! The settings of a subscription to client metrics (KIP-714). As in a Kafka without a telemetry
-//! plugin, they are stored, and no client is asked for its metrics.
+//! The settings of a subscription to client metrics (KIP-714). Like Kafka without a telemetry
+//! plugin, the broker stores these settings but never requests metrics from a client.
 
 use crate::describe::{Described, Source, synonym};
 use crate::error::Fault;

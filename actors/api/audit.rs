@@ -20,7 +20,7 @@ use crate::request::context::RequestContext;
 /// Limits the text of a failed request, and the list of the resources that have the same error.
 const LIST_BYTES_MAX: usize = 16 << 10;
 
-/// Enough for the name of any topic.
+/// Longer texts are truncated. The limit is enough for the name of any topic.
 const TEXT_CHARS_MAX: usize = 255;
 
 /// The text of a field is shown if its name ends with one of these words.
@@ -50,8 +50,8 @@ enum Extent {
     Whole,
 }
 
-/// Begins the line for a request that needs an administrator's rights. The console's requests get
-/// none, because its HTTP port logs them.
+/// Begins the audit line for a request that needs an administrator's rights. The console's
+/// requests get no line, because the console's HTTP port logs them.
 pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<AuditLine>> {
     let key = request.api_key();
     let session = &context.session;
@@ -82,7 +82,8 @@ pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
     }
     let is_shortened = line.request.len() > LIST_BYTES_MAX || line.request.contains("\"...");
     if is_shortened {
-        describe(line.whole_request.insert(String::new()), "", rest, &[], Extent::Whole);
+        let whole_text = line.whole_request.insert(String::new());
+        describe(whole_text, "", rest, &[], Extent::Whole);
     }
 }
 
@@ -100,7 +101,9 @@ pub(super) fn finish(broker: &Broker, line: AuditLine, response: &Response) {
     });
     let text = Vec::from_iter(texts).join(", ");
     // A request that has timed out may still take effect.
-    if outcomes.keys().any(|code| *code == 0 || *code == ErrorCode::RequestTimedOut.code()) {
+    let may_have_effect =
+        outcomes.keys().any(|code| *code == 0 || *code == ErrorCode::RequestTimedOut.code());
+    if may_have_effect {
         line.write(text);
     } else {
         line.write_failure(text, &broker.budgets.audit_failures, broker.host.clock.now());
@@ -142,7 +145,8 @@ fn describe(
             *out += &constant_name(name, value, siblings).unwrap_or_else(|| value.to_string());
         }
         Value::Text(text) if is_public(name, text, siblings) => {
-            *out += &if extent == Extent::Whole { format!("{text:?}") } else { quoted(text) };
+            let shown = if extent == Extent::Whole { format!("{text:?}") } else { quoted(text) };
+            *out += &shown;
         }
         Value::Text(_) | Value::Bytes => *out += HIDDEN,
         Value::List(length, entry) => {
@@ -180,7 +184,8 @@ fn is_set((name, value): &Field<'_>) -> bool {
 /// Whether a text is known not to be a secret.
 fn is_public(field: &str, text: &str, siblings: &[Field<'_>]) -> bool {
     match (field, get(siblings, "name"), get(siblings, "value")) {
-        // No setting of a topic is a secret. Any other may be, such as a misspelled password.
+        // No topic setting is a secret. Any other setting may be one, such as a password whose
+        // key is misspelled.
         ("value", Value::Text(name), _) => config::topic_keys().iter().any(|key| key.name == name),
         // If a private key in a properties file lacks its line continuations, its lines become
         // names of settings. So a name is shown only if it looks like one.
@@ -200,11 +205,12 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// What a number in an ACL, or the type of a resource with settings, stands for.
+/// The symbolic name of a numeric code in an ACL, or of the type of a resource that has settings.
 fn constant_name(field: &str, value: i64, siblings: &[Field<'_>]) -> Option<String> {
     let code = i8::try_from(value).ok()?;
     let is_acl = siblings.iter().any(|(name, _)| *name == "permission_type");
-    Some(match (field.trim_start_matches("resource_").trim_end_matches("_filter"), is_acl) {
+    let base_name = field.trim_start_matches("resource_").trim_end_matches("_filter");
+    Some(match (base_name, is_acl) {
         ("type", true) => format!("{:?}", acl::ResourceType::from_code(code)?),
         ("pattern_type", true) => format!("{:?}", acl::PatternType::from_code(code)?),
         ("operation", true) => format!("{:?}", acl::Operation::from_code(code)?),
@@ -222,16 +228,17 @@ fn code_name(key: ApiKey, code: i16) -> String {
     }
 }
 
-/// The resources that have the same error code. Each code has its own limit, so failures cannot
-/// crowd out a change.
+/// The resources that have the same error code. Each code has its own length limit, so a long list
+/// of failures cannot push a successful change out of the line.
 #[derive(Default)]
 struct Resources {
     names: String,
     omitted: usize,
 }
 
-/// Adds the results in a part of a response, and returns whether it has any. `index` is its place
-/// in a list, and `parent` names what contains that.
+/// Adds the results in `part` of a response to `outcomes`, and returns whether there were any. If
+/// `part` is an entry of a list, `index` is its position, and `parent` is the name of the result
+/// that contains the list.
 fn collect(
     outcomes: &mut BTreeMap<i16, Resources>,
     part: &dyn Inspect,

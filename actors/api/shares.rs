@@ -64,13 +64,13 @@ pub(super) async fn acknowledge(
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
-    as_acknowledge_response(
-        serve(context, as_fetch(request), ShareApi::Acknowledge, Injected::new()).await,
-    )
+    let response = serve(context, as_fetch(request), ShareApi::Acknowledge, Injected::new()).await;
+    as_acknowledge_response(response)
 }
 
-/// Serves a request for which errors were injected. Unlike other requests it is not split into the
-/// refused partitions and the rest, because its session has to see all of them.
+/// Serves a request for which chaos commands have injected errors. Other requests are split into
+/// the refused partitions and the rest. This one is not, because its share session has to see
+/// every partition.
 pub(super) fn serve_whole(
     context: &RequestContext,
     whole: impl Into<Request>,
@@ -129,14 +129,15 @@ async fn serve(
 ) -> ShareFetchResponse {
     let member = member_of(&request);
     let sessions = &context.broker.share_sessions;
-    let admitted = match injected.values().find(|code| SESSION_CODES.contains(code)) {
+    let injected_session_error = injected.values().find(|code| SESSION_CODES.contains(code));
+    let admitted = match injected_session_error {
         Some(code) => Err(Error::from_code(*code)),
         // If the request is refused anyway, an injected error takes the place of the real one.
         None => admit(context, &member, &request, api)
             .map_err(|real| injected.values().next().map_or(real, |code| Error::from_code(*code))),
     };
-    let ended = match admitted {
-        Ok(ended) => ended,
+    let session_ended = match admitted {
+        Ok(token) => token,
         Err(error) => {
             if error.code() == ErrorCode::ShareSessionLimitReached {
                 // Clients retry this error without a backoff, so the response is delayed.
@@ -149,13 +150,14 @@ async fn serve(
             };
         }
     };
-    let closes = request.share_session_epoch == CLOSE;
-    let acquires = api == ShareApi::Fetch && !closes && !request.is_renew_ack;
-    let fetched = if acquires { sessions.fetched(&member) } else { Vec::new() };
+    let closes_session = request.share_session_epoch == CLOSE;
+    let acquires_records = api == ShareApi::Fetch && !closes_session && !request.is_renew_ack;
+    let fetched = if acquires_records { sessions.fetched(&member) } else { Vec::new() };
     let response =
-        Box::pin(exchanges::run(context, &member, request, fetched, &injected, &ended)).await;
-    if closes {
-        sessions.close(&member, &ended);
+        Box::pin(exchanges::run(context, &member, request, fetched, &injected, &session_ended))
+            .await;
+    if closes_session {
+        sessions.close(&member, &session_ended);
     }
     response
 }

@@ -18,7 +18,7 @@ use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::runtimes::run_slow;
 
-/// What a request holds until its response is written.
+/// The resources that a request holds until its response is written.
 pub(super) struct Charge {
     pub(super) owner: Owner,
     pub(super) is_large: bool,
@@ -45,13 +45,15 @@ fn awaits_login(context: &RequestContext) -> bool {
     context.login.as_ref().is_some_and(|login| login.user().is_none())
 }
 
-/// Whether the caller has to queue for threads. Before its login it has threads of its own.
-fn takes_turns(context: &RequestContext) -> bool {
+/// Whether the caller has to queue for threads. Other nodes never do, and a caller that has not
+/// logged in yet runs on the separate login threads.
+fn queues_for_threads(context: &RequestContext) -> bool {
     !awaits_login(context) && !is_between_nodes(context)
 }
 
-/// Charges the connection itself. It is free before its login, and for a node on a listener for
-/// nodes. `is_identified` is true once its first frame has shown whether it claims to be a node.
+/// Charges the connection against the limit on connections. Nothing is charged before the login,
+/// or for a node that uses a listener reserved for nodes. `is_identified` is true once the first
+/// frame has shown whether the caller claims to be a node.
 ///
 /// # Errors
 /// The account already has its share of the connections.
@@ -62,7 +64,7 @@ pub(super) fn admit_connection(
 ) -> Result<Option<Grant>, Error> {
     let host = &context.broker.host;
     let session = &context.session;
-    pacing.set_owner(takes_turns(context).then(|| session.owner()));
+    pacing.set_owner(queues_for_threads(context).then(|| session.owner()));
     let is_for_nodes = context.listener == ListenerPurpose::Controller
         || context.is_broker() && !host.config.clients_share_inter_broker();
     if awaits_login(context) || is_for_nodes && context.access().is_node() {
@@ -95,12 +97,14 @@ pub(super) fn entries_max(context: &RequestContext) -> usize {
     if is_between_nodes(context) { usize::MAX } else { ENTRIES_MAX }
 }
 
-/// Whether a request at this price has to leave the async threads. Nodes never wait for that.
+/// Whether a request is so expensive that it has to run in [`run_large`]. Requests from other
+/// nodes never count as large, so they never queue for a thread.
 pub(super) fn is_large(context: &RequestContext, price: usize) -> bool {
-    price >= LARGE_PRICE && takes_turns(context)
+    price >= LARGE_PRICE && queues_for_threads(context)
 }
 
-/// Decodes a request, and returns it with its price in bytes once `grant` covers that.
+/// Decodes a request, waits until `grant` covers its price in bytes, and returns the request and
+/// the price.
 /// For `queued_bytes`, see [`RequestSize::queued_bytes`].
 pub(super) async fn decode(
     context: &RequestContext,
@@ -109,7 +113,7 @@ pub(super) async fn decode(
     queued_bytes: Option<usize>,
     grant: &mut Grant,
 ) -> Result<(Request, usize), protocol::Error> {
-    let legal = reader.legal_budget();
+    let legal_bytes_max = reader.legal_budget();
     let attempt = move |bytes: usize| {
         let mut reader = reader.clone().with_budget(bytes);
         let request = Request::decode_first(api, context.version, &mut reader)?;
@@ -121,9 +125,9 @@ pub(super) async fn decode(
         let price = price(context, request.api_key(), size);
         Ok::<_, protocol::Error>((request, price))
     };
-    let mut decoded = attempt(legal.min(PARTS_BYTES_UNGRANTED));
+    let mut decoded = attempt(legal_bytes_max.min(PARTS_BYTES_UNGRANTED));
     if matches!(decoded, Err(protocol::Error::BudgetExceeded { .. })) {
-        let bytes = legal.min(PARTS_BYTES_MAX);
+        let bytes = legal_bytes_max.min(PARTS_BYTES_MAX);
         grant.grow(bytes).await;
         decoded = if is_large(context, bytes) {
             run_large(&context.broker, context.session.owner(), async { attempt(bytes) }).await
@@ -138,7 +142,7 @@ pub(super) async fn decode(
     Ok((request, price))
 }
 
-/// How many partitions a fetch involves through its session, without naming them.
+/// The number of partitions that a fetch does not list, but that its session adds.
 fn session_entries(broker: &Broker, request: &Request) -> usize {
     if let Request::Fetch(fetch) = request
         && fetch.session_id != 0
@@ -161,8 +165,9 @@ fn price(context: &RequestContext, api: ApiKey, size: RequestSize) -> usize {
     }
 }
 
-/// Runs a step of a large request. For each poll, another thread takes over the runtime's tasks.
-/// The permit for that is not held in between, so a request that waits holds up no other.
+/// Runs a step of a large request. During each poll of `work`, another thread takes over the
+/// runtime's other tasks, which requires a permit. The permit is released between polls, so a
+/// request that is waiting does not block other large requests.
 pub(super) fn run_large<T>(
     broker: &Broker,
     owner: Owner,
@@ -170,13 +175,13 @@ pub(super) fn run_large<T>(
 ) -> impl Future<Output = T> {
     // Boxed, so that small requests and idle connections do not hold the space.
     let mut work = Box::pin(work);
-    let mut turn = None;
+    let mut pending_permit = None;
     poll_fn(move |waker| {
-        let acquire = turn.get_or_insert_with(|| {
+        let acquire = pending_permit.get_or_insert_with(|| {
             Box::pin(broker.budgets.large_requests.acquire_only(owner.clone()))
         });
         let _permit = std::task::ready!(acquire.as_mut().poll(waker));
-        turn = None;
+        pending_permit = None;
         run_slow(|| work.as_mut().poll(waker))
     })
 }
@@ -193,7 +198,7 @@ mod tests {
     use crate::test_nodes::{PATIENCE, TestNodes};
 
     #[tokio::test]
-    async fn large_request_blocks_neither_its_runtime_nor_others_while_it_waits() {
+    async fn large_request_blocks_neither_the_runtime_nor_other_large_requests() {
         let nodes = TestNodes::start(1, "").await;
         let wait =
             |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
@@ -213,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_requests_of_one_account_leave_a_thread_to_the_others() {
+    async fn one_account_cannot_take_all_threads_for_large_requests() {
         let nodes = TestNodes::start(1, "").await;
         let node = nodes.node(1);
         let user = |name: &str| Owner::Principal(name.into());
@@ -223,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_keep_their_memory_on_a_listener_shared_with_clients() {
+    async fn clients_cannot_exhaust_the_request_memory_of_nodes_on_a_shared_listener() {
         let nodes = TestNodes::start(1, "").await;
         let node = Arc::clone(nodes.node(1));
         let listener = ListenerPurpose::InterBroker;

@@ -1,6 +1,7 @@
 //! Shares the time of the async threads among accounts. Whenever a client's connection has used a
-//! time slice, it queues for the next. Only a few pass before the runtime has checked its sockets
-//! and run what is ready, so a flood of requests that are each small delays others very little.
+//! time slice, it queues for the next one. Only a few connections leave the queue before the
+//! runtime has polled its sockets and run the tasks that are ready. A flood of small requests
+//! therefore delays other clients very little.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,7 +29,8 @@ struct State {
 }
 
 impl Pacing {
-    /// Sets the account in whose name the connection queues. Without one, it only yields.
+    /// Sets the account under which the connection queues. A connection without an account yields
+    /// after each time slice, but does not queue.
     pub(super) fn set_owner(&self, owner: Option<Owner>) {
         self.state.lock().owner = owner;
     }
@@ -40,21 +42,21 @@ impl Pacing {
         mut connection: Pin<&mut F>,
     ) -> F::Output {
         loop {
-            let mut left = TIME_SLICE;
-            let slice = poll_fn(|waker| {
-                let ends_at = Instant::now() + left;
+            let mut time_left = TIME_SLICE;
+            let slice = poll_fn(|context| {
+                let ends_at = Instant::now() + time_left;
                 self.state.lock().ends_at = Some(ends_at);
-                let polled = connection.as_mut().poll(waker).map(Some);
-                left = ends_at.duration_since(Instant::now());
-                if polled.is_pending() && left.is_zero() { Poll::Ready(None) } else { polled }
+                let polled = connection.as_mut().poll(context).map(Some);
+                time_left = ends_at.duration_since(Instant::now());
+                if polled.is_pending() && time_left.is_zero() { Poll::Ready(None) } else { polled }
             });
-            if let Some(ended) = slice.await {
-                return ended;
+            if let Some(output) = slice.await {
+                return output;
             }
             let owner = self.state.lock().owner.clone();
             // The turn is held across the yield, which limits how many connections pass at once.
             let _turn = match owner {
-                // Boxed, so that an idle connection does not hold its space.
+                // Boxed, so that this future does not add to the memory of every idle connection.
                 Some(owner) => Some(Box::pin(turns.acquire(owner)).await),
                 None => None,
             };

@@ -18,10 +18,10 @@ use crate::limits::admission::LongWork;
 /// [`Memo::run`].
 const QUICK_COST_MAX: usize = 16 << 20;
 
-/// How long one request's patterns keep a thread before those of other users get their turn.
+/// How long one request may occupy a thread before the requests of other users get their turn.
 const TIME_SLICE: Duration = Duration::from_millis(100);
 
-/// A request, with the results of its patterns so far.
+/// A request, with the results of the pattern matches that have been computed for it so far.
 #[derive(Debug)]
 pub struct PatternWork {
     pub(super) incoming: IncomingRequest,
@@ -43,7 +43,8 @@ impl PatternWork {
         inputs: &Inputs,
     ) -> Option<Result<Decision<Response>, Error>> {
         self.is_prepared = false;
-        // The course of a simulation must not depend on what the process has compiled before.
+        // A simulation has no cost limit, because its course must not depend on which patterns the
+        // process has compiled before.
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let mut total_cost = 0_usize;
         let admit = move |cost| {

@@ -33,6 +33,7 @@ async fn prune(
     let Ok(shard) = locate::shard::<ShareMachine>(shards, id.partition) else { return Ok(()) };
     let Some(log) = partitions.get(&id) else { return Ok(()) };
     let Some(view) = log.shared().view() else { return Ok(()) };
+    // Read before the snapshots are written, so that the deletion cannot reach them.
     let end = view.high_watermark();
     let timeout = shards.host.config.groups.share.write_timeout;
     let log_records = usize::try_from(end.0 - view.log_start().0).unwrap_or(0);

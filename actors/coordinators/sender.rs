@@ -1,10 +1,12 @@
 //! Charges the time that a coordinator spends on a command to the client that sent it.
 //!
-//! Most commands are quick, and run on the async threads. Others may take long because they are
-//! large or because their group is, which only shows afterwards. So an account that has had a slow
-//! command counts as slow for a while. Its commands, and large ones, wait outside the shard for
-//! their account's turn, and then leave the async threads. One account thus keeps only one shard
-//! busy at a time, and the commands of others overtake its backlog.
+//! Most commands are quick, and run on the async threads. A command may be slow because it is
+//! large, which is known in advance, or because its group is large, which is known only after it
+//! has run. So an account that has sent a slow command is marked as slow for a while.
+//!
+//! Large commands and the commands of slow accounts wait outside the shard for their account's
+//! turn, and then run off the async threads. One account thus keeps only one shard busy at a time,
+//! and the commands of other accounts overtake its backlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use tokio::time::Instant;
 use crate::limits::slow_accounts::{SLOW, SlowAccounts};
 use crate::runtime::runtimes::run_slow;
 
-/// From this many list entries on, a command is expected to be slow.
+/// A command with at least this many list entries is expected to be slow.
 const LARGE_ENTRIES: usize = 10_000;
 
 /// What is known about the work for a command before it runs.
@@ -30,13 +32,13 @@ pub enum Effort {
 }
 
 impl Effort {
-    /// This effort, unless the command has so many list entries that it is large.
+    /// Returns `Large` for a command with at least [`LARGE_ENTRIES`] list entries, else `self`.
     pub(super) fn unless_large(self, entries: usize) -> Effort {
         if entries >= LARGE_ENTRIES { Effort::Large } else { self }
     }
 }
 
-/// Counts time towards a quota.
+/// A callback that charges the duration of a command to the client's quota.
 pub(crate) type TimeMeter = Box<dyn FnOnce(Duration) + Send>;
 
 /// The client that pays for one command.
@@ -85,12 +87,12 @@ impl Sender {
             work();
             started.elapsed()
         };
-        let took = if self.turn.is_some() { run_slow(timed) } else { timed() };
-        if took >= SLOW {
-            self.accounts.add(self.owner, took);
+        let elapsed = if self.turn.is_some() { run_slow(timed) } else { timed() };
+        if elapsed >= SLOW {
+            self.accounts.add(self.owner, elapsed);
         }
         if let Some(meter) = self.meter {
-            meter(took);
+            meter(elapsed);
         }
     }
 }

@@ -42,16 +42,19 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> Shar
         return Ok(ShareState::none());
     }
     loop {
+        // The result is `None` if there is no coordinator, or if it has sent no usable response.
         let result = match coordinator_of(&host.image(), key) {
             None => None,
             Some(node) if node == host.node_id() => {
                 Some(call_here(shards, key.clone(), operation.clone()).await)
             }
             Some(node) => {
-                let leads = |image: &MetadataImage| coordinator_of(image, key) == Some(node);
-                let sent =
-                    leader_client::call(host, node, to_request(key, &operation), timeout, leads);
-                sent.await.ok().and_then(from_response)
+                let is_still_coordinator =
+                    |image: &MetadataImage| coordinator_of(image, key) == Some(node);
+                let request = to_request(key, &operation);
+                let response =
+                    leader_client::call(host, node, request, timeout, is_still_coordinator);
+                response.await.ok().and_then(from_response)
             }
         };
         if let Some(result) = result
@@ -79,7 +82,7 @@ fn is_retriable(shards: &Shards, key: &ShareKey, code: ErrorCode) -> bool {
     )
 }
 
-/// Like [`call`] for each operation. The results are in the same order.
+/// Runs each operation with [`call`], and returns the results in the order of the operations.
 pub async fn call_all(
     shards: &Shards,
     operations: Vec<(ShareKey, Operation)>,
@@ -110,10 +113,8 @@ pub(crate) async fn call_here(
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     let timeout = shards.host.config.groups.share.write_timeout;
-    shard
-        .call(ShareStateCommand::One(key, operation), timeout)
-        .await
-        .map_err(|error| error.code())?
+    let command = ShareStateCommand::One(key, operation);
+    shard.call(command, timeout).await.map_err(|error| error.code())?
 }
 
 fn coordinator_of(image: &MetadataImage, key: &ShareKey) -> Option<NodeId> {

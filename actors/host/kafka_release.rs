@@ -22,7 +22,7 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
     lines.filter_map(parse_row).collect()
 });
 
-/// The features of Kafka whose level changes what the cluster does. Others are only shown.
+/// The features of Kafka whose level changes what the cluster does. Others are only reported.
 const EFFECTIVE_FEATURES: [&str; 5] = [
     "eligible.leader.replicas.version",
     "group.version",

@@ -1,5 +1,5 @@
 //! Writes the lines of the audit log. Every change gets a line. Anyone can send requests that
-//! fail, so the rate of their lines is limited.
+//! fail, so the lines for failed requests are rate-limited.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ const FAILURES_MAX: u64 = 20;
 /// A longer request or outcome continues in further lines.
 const PART_BYTES_MAX: usize = 32 << 10;
 
-/// Whether lines would be written.
+/// Whether the log level lets audit lines through.
 pub(crate) fn is_enabled() -> bool {
     tracing::enabled!(target: AUDIT, tracing::Level::INFO)
 }
@@ -40,7 +40,8 @@ struct Failures {
     count: AtomicU64,
 }
 
-/// A line, written when it is dropped: a caller cannot avoid it by disconnecting.
+/// A line of the audit log. It is written when the value is dropped, so that a client cannot
+/// avoid being logged by disconnecting.
 #[derive(Debug)]
 pub(crate) struct AuditLine {
     principal: String,
@@ -83,6 +84,7 @@ impl AuditLine {
     pub fn write_failure(mut self, outcome: String, limit: &FailureLimit, now: TimestampMs) {
         let failures = limit.bucket_of(&self.principal);
         self.whole_request = None;
+        // The first failure in a new interval resets the count, and reports the suppressed lines.
         failures.interval.admit(now, |_| {
             let count = failures.count.swap(0, Ordering::Relaxed);
             self.suppressed = (count > FAILURES_MAX).then(|| count - FAILURES_MAX);
@@ -102,7 +104,8 @@ impl Drop for AuditLine {
             let request = take_part(&mut request_left);
             let outcome = take_part(&mut outcome_left);
             let is_last = request_left.is_empty() && outcome_left.is_empty();
-            let part = (number > 1 || !is_last).then_some(number);
+            let has_several_parts = number > 1 || !is_last;
+            let part = has_several_parts.then_some(number);
             tracing::info!(
                 target: AUDIT,
                 principal = principal.as_str(), %address, %request, %outcome, suppressed, part,
@@ -116,7 +119,7 @@ impl Drop for AuditLine {
 }
 
 /// Removes as much from the start of `text` as fits into a line. The part ends after a comma if
-/// possible, so that no name is split and a search finds each.
+/// possible, so that no name is split and a search of the log finds every name.
 fn take_part<'a>(text: &mut &'a str) -> &'a str {
     let mut end = text.floor_char_boundary(PART_BYTES_MAX);
     if end < text.len() {

@@ -33,7 +33,7 @@ pub(super) struct ForwardingRunner {
     machine: Forwarding<WaitingRequest>,
 }
 
-/// A client's request. It keeps its append permit until its response.
+/// A client's request, which keeps its append permit until the response is sent.
 #[derive(Debug)]
 pub(super) struct WaitingRequest {
     append: AppendRequest,
@@ -47,7 +47,7 @@ impl ForwardingRunner {
 }
 
 impl PartitionState {
-    /// Keeps the forwarding in step with the image while this replica leads.
+    /// Starts, updates or ends forwarding according to the image, while this replica leads.
     pub(super) fn configure_forwarding(&mut self, image: &MetadataImage) {
         let topic = image.topics.by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
@@ -64,7 +64,7 @@ impl PartitionState {
         runner.machine.configure(mirror, image.forwards_writes(self.shared.topic_id), now);
     }
 
-    /// Fails all writes, because the leadership has ended or the setting has changed.
+    /// Fails all pending writes, because the leadership has ended or `mirror.writes` has changed.
     pub(super) fn end_forwarding(&mut self) {
         let Some(runner) = self.forwarding.take() else { return };
         for request in runner.machine.end(&mut self.producer_order, self.host.clock.now()) {
@@ -86,7 +86,8 @@ impl PartitionState {
         let request = WaitingRequest { append, reply };
         self.run_forwarding(Event::Write(Write { batch: Arc::new(batch), acks, request }), facts);
         if let Some(taken) = taken {
-            // This starts the request's timeout. A caller that has its response no longer listens.
+            // This starts the request's timeout. The send fails harmlessly if the caller already
+            // has its response.
             let _ = taken.send(Instant::now());
         }
     }
@@ -115,7 +116,7 @@ impl PartitionState {
         }
     }
 
-    /// What a description shows.
+    /// The forwarding status that DescribeMirrorDetails reports for this partition.
     pub(super) fn forwarding_status(&self) -> ForwardingStatus {
         let now = self.host.clock.now();
         let status = self.forwarding.as_ref().and_then(|runner| runner.machine.status(now));
@@ -135,7 +136,8 @@ impl PartitionState {
         let high_watermark = self.lease.view.high_watermark();
         let write_access =
             self.mirror.as_ref().map_or(WriteAccess::Unknown, |runner| runner.write_access());
-        // The node's image is read last, because a drain's lease ends once the image has the stop.
+        // Check the drain lease before the node's image, because the lease ends as soon as the
+        // image contains the stop. In the other order, both checks could miss.
         let holds_writes = matches!(write_access, WriteAccess::ReadOnly(_))
             && (self.host.drains.holds_writes(topic) || !self.host.image().forwards_writes(topic));
         Some(LeaderFacts {
@@ -154,7 +156,8 @@ impl PartitionState {
         facts: &LeaderFacts,
     ) -> Option<RecordBatch> {
         let machine = &self.forwarding.as_ref()?.machine;
-        let batch = batch::split(append.original.as_ref()?.records.clone()).next()?.ok()?;
+        let records = append.original.as_ref()?.records.clone();
+        let batch = batch::split(records).next()?.ok()?;
         let log = |batch: &BatchHeader| logged_sequences(&self.lease.view, batch);
         (!machine.is_ordinary_write(&batch.header, facts, &log)).then_some(batch)
     }

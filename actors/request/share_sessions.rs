@@ -1,5 +1,5 @@
 //! Share sessions: the partitions that each member of a share group fetches from this node. A
-//! session ends with its connection at the latest, and the member's locks with it.
+//! session ends at the latest when its connection closes, which releases the member's locks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::shares::SharePartitions;
 pub(crate) const OPEN: i32 = 0;
 pub(crate) const CLOSE: i32 = -1;
 
-/// The memory for a partition in a session, without its group's id.
+/// The memory that is charged for a partition in a session, not counting the group id.
 const PARTITION_BYTES: usize = 512;
 
 /// A member of a share group. It has at most one session on a node.
@@ -41,7 +41,8 @@ impl Member {
         ShareKey { group: Arc::clone(&self.group), topic_id, partition: index }
     }
 
-    /// The group's id counts, because the name of each partition's actor repeats it.
+    /// The memory that is charged for each partition. It includes the group id, because the name
+    /// of each share partition's actor contains that id.
     fn bytes_per_partition(&self) -> usize {
         PARTITION_BYTES + self.group.len()
     }
@@ -71,13 +72,13 @@ struct ShareSession {
 }
 
 impl ShareSession {
-    /// Marks a partition as fetched, and charges `price` bytes if it is new to the session.
-    fn add(&mut self, partition: SessionPartition, price: usize) -> Result<(), ErrorCode> {
+    /// Marks a partition as fetched, and charges `bytes` if it is new to the session.
+    fn add(&mut self, partition: SessionPartition, bytes: usize) -> Result<(), ErrorCode> {
         if !self.partitions.contains_key(&partition) {
-            if self.memory.account().room() < price {
+            if self.memory.account().room() < bytes {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            self.memory.set(self.memory.amount() + price);
+            self.memory.set(self.memory.amount() + bytes);
         }
         self.partitions.insert(partition, Interest::Fetched);
         Ok(())
@@ -94,7 +95,7 @@ impl ShareSession {
 #[derive(Debug, Clone)]
 pub(crate) struct ShareSessions {
     sessions: Arc<Mutex<BTreeMap<Member, ShareSession>>>,
-    /// Counts sessions, so that an account with the maximum does not lock out the others.
+    /// The budget of sessions. An account that holds the maximum does not lock out other accounts.
     slots: Budget,
     memory: Budget,
     pub(crate) partitions: SharePartitions,
@@ -130,12 +131,12 @@ impl ShareSessions {
             None => (member.clone(), BTreeMap::new()),
         };
         partitions.values_mut().for_each(|interest| *interest = Interest::Forgotten);
-        let price = (partitions.len() + 1) * member.bytes_per_partition();
-        let of_connection =
+        let bytes = (partitions.len() + 1) * member.bytes_per_partition();
+        let on_same_connection =
             sessions.values().filter(|session| Arc::ptr_eq(&session.disconnected, &disconnected));
-        if let Some(memory) = self.memory.account(owner.clone()).try_take(price)
+        if let Some(memory) = self.memory.account(owner.clone()).try_take(bytes)
             && let Some(slot) = self.slots.account(owner).try_take(1)
-            && of_connection.count() < CONNECTION_SHARE_SESSIONS_MAX
+            && on_same_connection.count() < CONNECTION_SHARE_SESSIONS_MAX
         {
             let ended = CancellationToken::new();
             let session = ShareSession {
@@ -155,8 +156,8 @@ impl ShareSessions {
         }
     }
 
-    /// Checks a request's epoch, and adds its partitions to the session if it `is_fetch`. Returns
-    /// a token that is cancelled when the session ends.
+    /// Checks a request's session epoch. If `is_fetch` is set, also adds the request's partitions
+    /// to the session. Returns a token that is cancelled when the session ends.
     pub(crate) fn resume(
         &self,
         member: &Member,
@@ -186,7 +187,7 @@ impl ShareSessions {
         Ok(session.ended.clone())
     }
 
-    /// How many partitions a request involves without naming them.
+    /// The number of partitions in the sender's session, which a request covers implicitly.
     pub(crate) fn implied_entries(&self, request: &ShareFetchRequest) -> usize {
         let member = member_of(request);
         self.sessions.lock().get(&member).map_or(0, |session| session.partitions.len())
@@ -237,7 +238,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn neither_a_connection_nor_an_account_takes_all_sessions() {
+    async fn share_sessions_are_limited_per_connection_and_per_account() {
         let sessions = ShareSessions::new(Budget::new(21), Budget::new(usize::MAX));
         let open_all = |group: &str, user: &str| {
             let connection = Arc::default();
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reopened_session_pays_for_earlier_partitions_but_does_not_fetch_them() {
+    async fn reopened_session_still_counts_earlier_partitions_but_does_not_fetch_them() {
         let sessions = ShareSessions::new(Budget::new(1), Budget::new(usize::MAX));
         let empty = ShareFetchRequest::default();
         let topic =

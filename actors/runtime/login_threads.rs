@@ -2,7 +2,7 @@
 //! a node sign a handshake or check a token, so that must not happen on the threads of Raft, of
 //! established connections, or of another port's logins.
 //!
-//! Addresses take turns, so a flood from one does not queue ahead of the logins of others.
+//! Addresses take turns, so a flood from one address does not hold up logins from other addresses.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -25,7 +25,7 @@ const THREADS_MAX: usize = 4;
 const QUEUES: usize = 1 << u8::BITS;
 
 tokio::task_local! {
-/// Whether the connection's peer is another node. It is `None` until [`leave`] sets it.
+    /// Whether the connection's peer is another node. It is `None` until [`leave`] sets it.
     static IS_NODE: Cell<Option<bool>>;
 }
 
@@ -66,6 +66,7 @@ impl LoginThreads {
                 *pool = start().inspect_err(report).ok();
             }
             let ThreadPool { runtime, queues } = pool.as_ref()?;
+            // The lowest byte of the hash selects the queue.
             let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
             let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
             AbortOnDropHandle::new(runtime.spawn(IS_NODE.scope(Cell::new(None), polled)))
@@ -73,7 +74,7 @@ impl LoginThreads {
         let LoggedIn { is_node, rest } = task.await.ok()??;
         let rest = async move {
             rest.await;
-            // Keep the runtime alive until now: it drives the timers from before the login.
+            // Keep the runtime alive until now: it drives timers created before the login.
             drop(self);
         };
         Some(LoggedIn { is_node, rest })
@@ -108,34 +109,36 @@ fn start() -> io::Result<ThreadPool> {
     Ok(ThreadPool { runtime, queues })
 }
 
-/// Polls a connection until it leaves or closes. It holds a permit only while it is being polled,
-/// so a silent connection delays no other.
+/// Polls a connection until it calls [`leave`] or closes. The connection holds a permit only while
+/// it is being polled, so an idle connection does not delay others.
 async fn poll_in_turns(
     queue: Arc<Semaphore>,
     mut connection: BoxFuture<'static, ()>,
 ) -> Option<LoggedIn<BoxFuture<'static, ()>>> {
-    let signal = Arc::new(WakeSignal(Notify::new()));
+    let signal = Arc::new(WakeSignal { woken: Notify::new() });
     let waker = Waker::from(Arc::clone(&signal));
     loop {
-        let turn = queue.acquire().await;
+        let permit = queue.acquire().await;
         // Lets the other connections of this address line up behind the permit.
         yield_now().await;
         let polled = connection.as_mut().poll(&mut Context::from_waker(&waker));
-        drop(turn);
+        drop(permit);
         match (polled, IS_NODE.with(Cell::get)) {
             (Poll::Ready(()), _) => return None,
             (Poll::Pending, Some(is_node)) => return Some(LoggedIn { is_node, rest: connection }),
-            (Poll::Pending, None) => signal.0.notified().await,
+            (Poll::Pending, None) => signal.woken.notified().await,
         }
     }
 }
 
 /// A waker that notifies [`poll_in_turns`], which then queues for a permit again.
-struct WakeSignal(Notify);
+struct WakeSignal {
+    woken: Notify,
+}
 
 impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
-        self.0.notify_one();
+        self.woken.notify_one();
     }
 }
 

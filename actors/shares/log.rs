@@ -36,12 +36,13 @@ pub(crate) fn settings_of(host: &Host, group: &str) -> ShareSettings {
 #[derive(Clone)]
 pub(crate) struct ReadLimits {
     pub demand: Demand,
-    /// With fewer bytes at the end of the log, nothing is acquired yet.
+    /// A read that reaches the end of the log with fewer bytes than this waits for more, unless it
+    /// already has as many records as were requested.
     pub bytes_min: usize,
     pub bytes_max: usize,
-    /// The response is still empty: its first batch may be of any size.
+    /// Whether the response is still empty. Its first batch may exceed `bytes_max`.
     pub is_first: bool,
-    /// Pays for the records until they are sent.
+    /// The account that is charged for the memory of the records until they are sent.
     pub account: net::Account,
 }
 
@@ -91,12 +92,12 @@ impl Log {
         (serving.role == ServingRole::Leader).then_some(Log { shared, view, serving, up_to })
     }
 
-    /// Where the group's reads end.
+    /// The first offset that the group may not read yet.
     pub(super) fn end(&self) -> i64 {
         self.view.bound(self.up_to).0
     }
 
-    /// Loads a share partition's state. The first leader also chooses and stores its start.
+    /// Loads a share partition's state. If it has no start offset yet, chooses and stores one.
     pub(super) async fn load(self, shards: Shards, key: ShareKey) -> ShareResult {
         let leader_epoch = self.serving.leader_epoch.0;
         let latest = self.view.high_watermark();
@@ -127,8 +128,9 @@ impl Log {
             host.image().mirror_of(id.topic_id, id.partition),
             Some(MirrorRole::Mirroring { desired, .. }) if desired != MirrorDesired::Stopped
         );
-        // New records will take the offsets past the log's end, so any state there is void. But a
-        // mirror copies the same records from its source again, and their state stays valid.
+        // New records will take the offsets past the log's end, so any delivery state for these
+        // offsets is invalid. A mirror is the exception: it copies the same records from its
+        // source again, so their state stays valid.
         if !is_mirroring {
             starts.push(EpochStart {
                 epoch: self.serving.leader_epoch.0,
@@ -174,12 +176,14 @@ impl Log {
         let Some(from) = machine.next_offset().filter(|next| *next < end) else {
             return Ok(Acquisition::default());
         };
-        let wanted = record_bytes.saturating_mul(usize::try_from(demand.records).unwrap_or(0));
-        let mut grant = account.take_some(wanted.saturating_add(READ_BYTES_MIN).min(bytes_max));
+        let estimated_bytes =
+            record_bytes.saturating_mul(usize::try_from(demand.records).unwrap_or(0));
+        let mut grant =
+            account.take_some(estimated_bytes.saturating_add(READ_BYTES_MIN).min(bytes_max));
         let bytes = grant.amount();
-        let read =
+        let read_batches =
             move |view: &ReadView, mode| view.read(Offset(from), bytes, up_to, is_first, mode);
-        let read = read_cached_first(&self.view, read).await?;
+        let read = read_cached_first(&self.view, read_batches).await?;
         let should_wait_for_more = read.bytes.len() < bytes_min
             && read.next_offset.0 >= end
             && end - from < demand.records;
@@ -191,14 +195,14 @@ impl Log {
         );
         let batches: Vec<_> = headers.iter().map(|header| log_batch(header, &read)).collect();
         let ranges = machine.acquire(member, demand, &batches);
-        let Some(sent) = byte_range(&headers, &ranges) else {
+        let Some(sent_bytes) = byte_range(&headers, &ranges) else {
             return Ok(Acquisition::default());
         };
         let records: usize =
             headers.iter().map(|header| usize::try_from(header.record_count).unwrap_or(0)).sum();
         *record_bytes = read.bytes.len().div_ceil(records.max(1));
         grant.set(read.bytes.len());
-        Ok(Acquisition { batches: with_grant(read.bytes.slice(sent), grant), ranges })
+        Ok(Acquisition { batches: with_grant(read.bytes.slice(sent_bytes), grant), ranges })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Runs one share partition beside its partition's leader: loads its state, reads the log for its
 //! members, and stores changes with the share coordinator, one write at a time.
 //!
-//! Acquired records wait for a write too, although locks are not stored. It proves that no later
-//! leader has loaded the state, so a deposed one never delivers what was accepted elsewhere.
+//! Acquired records are delivered only after a write too, although locks are not stored. A
+//! successful write proves that no later leader has loaded the state. A deposed leader therefore
+//! never delivers records that a member has accepted at the new leader.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ const TICK: Duration = Duration::from_millis(500);
 
 /// How long the actor keeps running without requests, if it has loaded its state.
 const IDLE_LOADED: Duration = Duration::from_secs(60);
-/// The same, if it has no state or no longer leads the partition.
+/// How long it keeps running without requests, if it has no state or this node is not the leader.
 const IDLE_UNLOADED: Duration = Duration::from_secs(2);
 
 /// The assumed size of a record, until the first ones have been read.
@@ -46,7 +47,7 @@ const RECORD_BYTES_GUESS: usize = 2_048;
 pub(crate) const NO_STATE_ADVICE: &str = "The share group has no state in this partition. If it \
     is assigned, the state was lost: stop the members, and reset the group's offsets.";
 
-/// What one request of a member wants of one share partition.
+/// The part of a member's request that concerns one share partition.
 pub(crate) struct Exchange {
     pub member: Arc<str>,
     /// Whether this is the member's first fetch from the partition. The state is then verified,
@@ -65,9 +66,9 @@ pub(crate) struct Exchanged {
     pub lacks_state: bool,
     pub records: Bytes,
     pub acquired: Vec<AcquiredRecords>,
-    /// The member may learn of the result only once this yields a value.
+    /// Yields a value once the change is stored. The member must not get the result before that.
     pub stored: Option<oneshot::Receiver<()>>,
-    /// Set if nothing was acquired. It closes when another attempt is worthwhile.
+    /// Set if a fetch acquired nothing. The channel closes when the fetch should be retried.
     pub changed: Option<oneshot::Receiver<()>>,
 }
 
@@ -82,7 +83,7 @@ pub(super) enum SharePartitionMsg {
     Tick,
 }
 
-/// An exchange that waits for a write.
+/// An exchange whose result is held back until a write to the share coordinator succeeds.
 struct Unconfirmed {
     member: Arc<str>,
     acquired: Vec<AcquiredRecords>,
@@ -121,8 +122,8 @@ pub(super) struct SharePartitionState {
     /// `None` until the state has been loaded in `leader_epoch`.
     machine: Option<SharePartition>,
     call: Call,
-    /// The error of the last call. Nothing is acquired until one succeeds: the records would hold
-    /// up those of other partitions in the same response.
+    /// The error of the last call. Nothing is acquired until a call succeeds, because records that
+    /// wait for a write would delay the records of other partitions in the same response.
     call_error: Option<ErrorCode>,
     /// Whether to write even without a change, to find out if the state was reset.
     must_verify: bool,
@@ -200,7 +201,8 @@ impl Worker for SharePartitionState {
 }
 
 impl SharePartitionState {
-    /// Applies the time, the settings and the leadership. Returns the log if this node leads it.
+    /// Brings the state machine up to date with the clock, the group's settings and the leader
+    /// epoch. Returns the log if this node leads the partition.
     fn catch_up(&mut self) -> Option<Log> {
         let settings = settings_of(&self.args.shards.host, &self.key.group);
         let log = Log::find(&self.args.partitions, &self.key, &settings)?;
@@ -268,7 +270,7 @@ impl SharePartitionState {
                     result.records = acquisition.batches;
                     result.acquired = acquisition.ranges;
                 }
-                // Retention has overtaken the read; the next event skips those records.
+                // Retention deleted the records before they were read. The next event skips them.
                 Err(error) if error.error_code() == ErrorCode::OffsetOutOfRange => {}
                 Err(error) => result.read_error = Some(error),
             }
@@ -292,7 +294,8 @@ impl SharePartitionState {
         });
     }
 
-    /// Starts the load, or the next write.
+    /// Unless a call is running or has just failed, starts loading the state from the share
+    /// coordinator, or starts the next write if one is needed.
     fn call_coordinator(&mut self, log: Option<&Log>) {
         let Call::Idle = self.call else { return };
         let shards = self.args.shards.clone();
@@ -346,7 +349,7 @@ impl SharePartitionState {
                     }
                 }
             }
-            // The other members keep their locks while the coordinator is away.
+            // The other members keep their locks while the coordinator is unavailable.
             (Some(machine), Err(ErrorCode::CoordinatorNotAvailable)) => {
                 for exchange in self.unconfirmed.drain(..) {
                     machine.revoke(&exchange.member, &exchange.acquired);
@@ -384,7 +387,8 @@ impl SharePartitionState {
         (!offsets.is_empty()).then_some(offsets)
     }
 
-    /// Wakes the fetches that would now find other records, and watches the log for the rest.
+    /// Wakes the waiting fetches if the available offsets have changed since their last attempt,
+    /// and subscribes to new records in the log for those that keep waiting.
     fn wake_fetches(&mut self, log: &Log) {
         if self.waiting.is_empty() {
             return;

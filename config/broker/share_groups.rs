@@ -311,7 +311,7 @@ pub struct ShareSettings {
 }
 
 impl ShareGroupConfig {
-    /// The settings in force for a group that has set `own`.
+    /// The settings in force for a group. `own` has those that are set on the group itself.
     pub fn settings_of(&self, own: &Properties) -> ShareSettings {
         let text = |key: &Key| own.get(key.name).map_or("", |raw| raw.trim());
         let delivery_limit = self.bounded.number(&DELIVERY_LIMIT, own);
@@ -353,14 +353,15 @@ fn parse_offset_reset(text: &str) -> Option<StartPosition> {
         return text.parse().ok();
     }
     // The age is an ISO 8601 duration without years and months, such as P1DT12H.
-    let age = text.strip_prefix("by_duration:")?.to_ascii_lowercase();
-    let age = age.strip_prefix('p')?;
-    let (days, time) = age.split_once('t').unwrap_or((age, ""));
+    let iso_duration = text.strip_prefix("by_duration:")?.to_ascii_lowercase();
+    let components = iso_duration.strip_prefix('p')?;
+    let (days, time) = components.split_once('t').unwrap_or((components, ""));
     let has_units = |part: &str, units: &str| {
         part.chars().all(|letter| letter.is_ascii_digit() || units.contains(letter))
     };
     let age = humantime::parse_duration(&format!("{days}{time}")).ok()?;
-    (has_units(days, "d") && has_units(time, "hms.")).then_some(StartPosition::Age(age))
+    let has_only_iso_units = has_units(days, "d") && has_units(time, "hms.");
+    has_only_iso_units.then_some(StartPosition::Age(age))
 }
 
 pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ShareGroupConfig {

@@ -191,7 +191,7 @@ pub struct StreamsGroupSettings {
 }
 
 impl StreamsGroupConfig {
-    /// The settings in force for a group that has set `own`.
+    /// The settings in force for a group. `own` holds the group's overrides.
     pub fn settings_of(&self, own: &Properties) -> StreamsGroupSettings {
         let standby_replicas = self.bounded.number(&STANDBY_REPLICAS, own);
         StreamsGroupSettings {
@@ -218,6 +218,7 @@ impl StreamsGroupConfig {
             let text = format!("'{name}' is not a registered task assignor: only sticky exists");
             return Err(Fault::conflict(text));
         }
+        // The set is smaller than the list if a tag is empty or repeated.
         if let Some(raw) = own.get(TAGS.name).filter(|raw| !raw.trim().is_empty())
             && BTreeSet::from_iter(split_list(raw)).len() != raw.split(',').count()
         {

@@ -16,7 +16,7 @@ pub enum StartPosition {
     Latest,
     /// At the first record that is at most this old.
     Age(Duration),
-    /// At the first record of this time or later.
+    /// At the first record whose timestamp is this time or later.
     Time(DateTime<Utc>),
 }
 
@@ -66,9 +66,10 @@ impl FromStr for StartPosition {
 
 /// Parses an RFC 3339 time. The time zone defaults to UTC, and the time of day to midnight.
 fn parse_time(text: &str) -> Option<DateTime<Utc>> {
-    ["", "Z", "T00:00:00Z"]
+    let default_suffixes = ["", "Z", "T00:00:00Z"];
+    default_suffixes
         .iter()
-        .find_map(|omitted| DateTime::parse_from_rfc3339(&format!("{text}{omitted}")).ok())
+        .find_map(|suffix| DateTime::parse_from_rfc3339(&format!("{text}{suffix}")).ok())
         .map(DateTime::from)
 }
 
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_parse_to_timestamps_and_survive_printing() {
+    fn start_position_parses_to_its_timestamp_and_round_trips_through_display() {
         for (text, expected) in [
             ("earliest", None),
             ("latest", None),

@@ -148,11 +148,13 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 fn check_report_path(page: &Path) -> Result<()> {
     let is_page = !page.is_dir() && page.with_extension("json") != page;
     ensure!(is_page, "--report names the HTML file, such as drill.html");
-    let probe = tempfile::tempfile_in(Path::new(".").join(page).with_file_name(""));
+    let directory = Path::new(".").join(page).with_file_name("");
+    let probe = tempfile::tempfile_in(directory);
     probe.map(drop).with_context(|| format!("cannot write {}: see --report", page.display()))
 }
 
-/// Whoever can use the temporary cluster during the copy can also use its mirror's login.
+/// Refuses `--keep` without `--user` if the connection to the standby has a login. During the
+/// copy, anybody who can use the temporary cluster can also use that login through its mirror.
 fn check_users(arguments: &Arguments) -> Result<()> {
     if arguments.keep && arguments.users.is_empty() {
         let security = read_settings(arguments.command_config.as_deref(), "drill")?.security;
@@ -173,13 +175,15 @@ fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {
         builder = builder.user(&user.username, user.password.reveal());
     }
     if !arguments.keep {
-        // A random password keeps this machine's other users from the standby's records and login.
+        // With a random password, other users of this machine can neither read the standby's
+        // records nor use the login to the standby.
         builder = builder.user("drill", uuid::Uuid::new_v4().to_string());
     }
     builder.start().context("cannot start the temporary cluster")
 }
 
-/// Returns no report for a dry run.
+/// Prepares the drill, checks the disk space, and runs the steps. A dry run skips the steps, and
+/// returns no report.
 async fn rehearse(
     arguments: &Arguments,
     cluster: &Cluster,
@@ -191,10 +195,12 @@ async fn rehearse(
 }
 
 fn publish(arguments: &Arguments, report: &Report) -> Result<()> {
-    let dated = || format!("drill-{}-{}.html", report.mirror, report.started_at.replace(':', ""));
-    let page = arguments.report.clone().unwrap_or_else(|| dated().into());
-    let json = (page.with_extension("json"), serde_json::to_string_pretty(report)? + "\n");
-    for (path, text) in [(page, page::render(report)), json] {
+    let default_name =
+        || format!("drill-{}-{}.html", report.mirror, report.started_at.replace(':', ""));
+    let html_path = arguments.report.clone().unwrap_or_else(|| default_name().into());
+    let json_path = html_path.with_extension("json");
+    let json = serde_json::to_string_pretty(report)? + "\n";
+    for (path, text) in [(html_path, page::render(report)), (json_path, json)] {
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         arguments.print(&format!("Saved {}", path.display()));
     }

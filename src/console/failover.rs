@@ -1,5 +1,6 @@
-//! `/api/mirror/failover`: what a failover left behind, and where clients go now. The report is
-//! built from what the cluster has recorded, so it does not matter who failed over, or with what.
+//! `/api/mirror/failover`: which records a failover left at the source, and where clients connect
+//! now. The report is built from what the cluster has recorded, so it does not matter who failed
+//! over, or with which tool.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::query::{Named, Parameters};
 use crate::survey::{Survey, abridged, check_mirror_exists};
 use crate::{Console, Reply};
 
-/// Topics that a report lists; the rest are only counted.
+/// The maximum number of topics that a report lists. The rest are only counted.
 const TOPICS_MAX: usize = 100;
 
 #[derive(Serialize, ToSchema)]
@@ -120,7 +121,7 @@ fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
     let config = &survey.broker.host.config;
     let mut listeners: Vec<_> =
         config.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker).collect();
-    // Clients share the brokers' own listener only if there is no other.
+    // Offer the inter-broker listener to clients only if there is no other listener.
     if listeners.len() > 1 {
         listeners.retain(|listener| config.inter_broker_listener.as_ref() != Some(&listener.name));
     }
@@ -139,11 +140,13 @@ impl From<&Report> for LossReport {
         let rows = || report.losses.iter().map(|loss| &loss.row);
         // A time of -1 means unknown. A lower one marks a topic without groups, which is skipped.
         let copy_times = rows().map(|row| row.offsets_copied_ms).filter(|time| *time >= -1);
+        let oldest_contact_ms = rows().map(|row| row.source_heard_ms).min();
+        let missing: Count = topics.iter().map(|(_, missing, _)| *missing).sum();
         LossReport {
             total: topics.len(),
             topics: listed.collect(),
-            missing: topics.iter().map(|(_, missing, _)| *missing).sum::<Count>().into(),
-            source_heard_ms: rows().map(|row| row.source_heard_ms).min().filter(|time| *time >= 0),
+            missing: missing.into(),
+            source_heard_ms: oldest_contact_ms.filter(|time| *time >= 0),
             offsets_copied_ms: copy_times.min().filter(|time| *time >= 0),
             details: abridged(wording::report::details(report)),
         }

@@ -27,7 +27,7 @@ pub use protocol::messages::read_share_group_state_request::EpochStart;
 pub use protocol::messages::share_snapshot_value::StateBatch;
 use stored::Stored;
 
-/// A start offset that `share.auto.offset.reset` decides, at the first fetch.
+/// In place of a start offset, lets `share.auto.offset.reset` choose it at the first fetch.
 pub const START_BY_SETTING: i64 = -1;
 
 /// Requests the start offset 0, but only if there is no state yet. A plain 0 would rewind the
@@ -65,7 +65,7 @@ impl ShareKey {
         TopicIdPartition { topic_id: TopicId(self.topic_id), partition }
     }
 
-    /// Which of `count` partitions of `__share_group_state` has its state.
+    /// Which of the `count` partitions of `__share_group_state` stores the state for this key.
     pub fn coordinator(&self, count: i32) -> PartitionIndex {
         let ShareKey { group, topic_id, partition } = self;
         partition_for(&format!("{group}:{}:{partition}", TopicId(*topic_id)), count)
@@ -79,13 +79,13 @@ pub struct ShareState {
     pub state_epoch: i32,
     /// The partition's leader epoch when the state was last loaded or reset; −1 before that.
     pub leader_epoch: i32,
-    /// All records below it are finished; −1 until a leader has chosen it.
+    /// All records below this offset are finished. It is −1 until a leader has chosen the start.
     pub start_offset: i64,
     /// How many offsets above the start offset are finished.
     pub complete_count: i32,
     /// The ranges from the start offset on that are finished or were delivered, in order.
     pub batches: Vec<StateBatch>,
-    /// Who has set the start offset. Only the coordinator knows that.
+    /// Whether a client or a mirror has set the start offset. Only the coordinator fills this in.
     pub origin: OffsetOrigin,
 }
 
@@ -183,7 +183,8 @@ impl ShareMachine {
         ShareMachine { updates_per_snapshot, ..ShareMachine::default() }
     }
 
-    /// Makes the states follow the truncations of mirror partitions.
+    /// Gives the machine access to the mirrors' metadata, so that it can drop the delivery state
+    /// of records that a mirror has truncated.
     #[must_use]
     pub fn with_mirrors(self, mirrored: Box<dyn MirroredPartitions>) -> ShareMachine {
         ShareMachine { mirrored: Some(mirrored), ..self }
@@ -198,7 +199,7 @@ impl ShareMachine {
         !self.states.is_empty() && self.states.len() < log_records
     }
 
-    /// Runs a key's operations until one has to wait for its record.
+    /// Runs a key's queued operations until one has to wait for its record to be appended.
     fn advance(&mut self, now: TimestampMs, key: ShareKey, effects: &mut Effects<Self>) {
         while let Some((_, operation)) = self.queues.get(&key).and_then(VecDeque::front) {
             let mirrored = self.mirrored.as_deref();
@@ -222,16 +223,17 @@ impl ShareMachine {
         self.queues.remove(&key);
     }
 
-    /// Ends a key's first operation. A request ends with its last operation, or its first error.
+    /// Removes the first operation from a key's queue. Returns the reply to its request, if this
+    /// was the request's last operation or the first one to fail.
     fn finish(
         &mut self,
         key: &ShareKey,
         result: Result<(), ErrorCode>,
     ) -> Option<Effect<ShareResult, ()>> {
         let (to, _) = self.queues.get_mut(key)?.pop_front()?;
-        let left = self.requests.remove(&to)? - 1;
-        if left > 0 && result.is_ok() {
-            self.requests.insert(to, left);
+        let remaining_operations = self.requests.remove(&to)? - 1;
+        if remaining_operations > 0 && result.is_ok() {
+            self.requests.insert(to, remaining_operations);
             return None;
         }
         let response =

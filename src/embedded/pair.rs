@@ -24,14 +24,16 @@ enum StopMode {
 #[derive(Debug)]
 #[must_use = "the clusters stop when the pair is dropped"]
 pub struct MirroredPair {
-    // Dropped first, so that it does not log the loss of its source.
+    // The destination is declared first so that it is dropped first. Otherwise it would log the
+    // loss of its source.
     pub destination: Cluster,
     pub source: Cluster,
     has_failed_over: AtomicBool,
 }
 
 impl MirroredPair {
-    /// The mirror's name: `destination.cut("mirror:standby", "source")` interrupts it.
+    /// The mirror's name. For example, `destination.cut("mirror:standby", "source")` interrupts
+    /// the mirror.
     pub const MIRROR: &str = "standby";
 
     pub(super) fn connect(source: Cluster, destination: Cluster) -> Result<MirroredPair> {
@@ -76,8 +78,8 @@ impl MirroredPair {
         self.stop_topics(StopMode::Immediately)
     }
 
-    /// Waits until the source's clients have left, and all records and offsets of groups are
-    /// copied, and then fails over.
+    /// Fails over once the clients have left the source, and the destination has all records and
+    /// group offsets.
     pub fn fail_over_after_drain(&self) -> Result<()> {
         self.stop_topics(StopMode::AfterDrain)
     }

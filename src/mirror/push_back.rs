@@ -22,12 +22,13 @@ pub enum PushPhase {
 }
 
 impl PushPhase {
-    /// Its number on the wire.
+    /// The phase's number on the wire.
     pub fn code(self) -> i8 {
         self as i8
     }
 
-    /// `None` for a partition that is not being pushed back.
+    /// Parses a phase's number. Returns `None` for any other number, such as that of a partition
+    /// which is not being pushed back.
     pub fn from_code(code: i8) -> Option<Self> {
         [Self::Writable, Self::ReadOnly, Self::Finished]
             .into_iter()
@@ -40,7 +41,7 @@ impl PushPhase {
     }
 }
 
-/// The offsets here whose committed records have been pushed back.
+/// The range of this cluster's offsets whose committed records have been pushed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushedRange {
     /// The offset at which this log and the source's diverge.
@@ -61,14 +62,16 @@ impl PushedRange {
         if source_start <= self.start {
             return source_start;
         }
-        let kept = self.source_end.0.saturating_sub(source_start.0);
-        Offset(self.end.0.saturating_sub(kept)).max(source_start)
+        let offsets_kept_at_source = self.source_end.0.saturating_sub(source_start.0);
+        let local_start = Offset(self.end.0.saturating_sub(offsets_kept_at_source));
+        local_start.max(source_start)
     }
 
     /// The first offset whose record would be lost if this log were truncated to `to`.
     ///
-    /// `source_end` is where [`Self::source_epoch`] now ends at the source. If that is earlier
-    /// than it was, the source has lost pushed records, and none of them counts as saved.
+    /// `source_end` is where [`Self::source_epoch`] now ends at the source. If that is below
+    /// [`Self::source_end`], the source has lost pushed records, and no pushed record counts as
+    /// saved.
     #[must_use]
     pub fn first_unsaved(self, to: Offset, source_end: Offset) -> Offset {
         let is_intact_at_source = self.source_end <= source_end;

@@ -23,7 +23,7 @@ const WRITERS_MAX: usize = 20;
 pub struct Forwarding {
     /// Whether the mirror is protected and current, and no recent direct writer is known.
     pub zero_recovery_point: bool,
-    /// How far back all leaders would have noticed a direct writer.
+    /// How long all leaders have been watching for direct writers, up to ten minutes.
     pub observed_ms: i64,
     /// The most recent direct writers. `direct_writer_count` also counts the others.
     pub direct_writers: Vec<DirectWriter>,
@@ -44,7 +44,7 @@ pub struct DirectWriter {
 }
 
 impl Forwarding {
-    /// Whether a leader is too new to know of all recent direct writers.
+    /// Whether some leader has been watching too briefly to know all recent direct writers.
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.observed_ms < RECENT_MS
@@ -57,8 +57,8 @@ impl Forwarding {
         for producer in rows.iter().flat_map(|row| &row.forwarding.direct_producers) {
             let producer_id = producer.producer_id;
             let age_ms = producer.age_ms;
-            let new = DirectWriter { producer_id, records: 0, age_ms };
-            let writer = writers.entry(producer_id).or_insert(new);
+            let new_writer = DirectWriter { producer_id, records: 0, age_ms };
+            let writer = writers.entry(producer_id).or_insert(new_writer);
             writer.records = writer.records.saturating_add(producer.records);
             writer.age_ms = writer.age_ms.min(age_ms);
         }
@@ -68,14 +68,13 @@ impl Forwarding {
         let is_current =
             rows.iter().all(|row| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
         let observed_ms = rows.iter().map(|row| row.forwarding.observed_ms).min();
+        let record_counts = writers.iter().map(|writer| writer.records);
+        let direct_records = record_counts.fold(0, i64::saturating_add);
         Forwarding {
             zero_recovery_point: is_protected && is_current && writers.is_empty(),
             observed_ms: observed_ms.unwrap_or(0).min(RECENT_MS),
             direct_writer_count: writers.len(),
-            direct_records: writers
-                .iter()
-                .map(|writer| writer.records)
-                .fold(0, i64::saturating_add),
+            direct_records,
             direct_writers: writers.into_iter().take(WRITERS_MAX).collect(),
         }
     }
@@ -100,6 +99,7 @@ mod tests {
 
     use super::*;
 
+    /// A partition that forwards writes. Each direct writer is given as its id and its age in ms.
     fn row(writers: &[(i64, i64)]) -> DescribedMirrorPartition {
         let seen = |&(producer_id, age_ms)| DirectProducer { producer_id, records: 2, age_ms };
         let direct_producers = writers.iter().map(seen).collect();

@@ -1,18 +1,19 @@
 //! Decides when the offsets of groups may be copied under `mirror.groups.sync.after.records`.
 //!
 //! An application commits an offset after it has written the output for it. So that output lies
-//! below the high watermarks that the source reports after the offsets were read. The offsets are
-//! safe here once every copy is stable up to its watermark: a stop then aborts none of it.
+//! below the high watermarks that the source reports after the offsets were read. The offsets may
+//! be copied once the last stable offset of every mirror log has reached its watermark. From then
+//! on, stopping the mirror cannot abort any of that output.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use protocol::ids::{Offset, PartitionIndex, TopicName};
 
-/// The prefix of a sync's remark that says that offsets are waiting for records.
+/// The start of the status message of a sync whose offsets are waiting for records.
 pub const OFFSETS_WAIT: &str = "newer offsets of groups wait for";
 
-/// A partition by name, because it may not exist here yet.
+/// Identifies a partition by its topic's name, because the topic may not exist locally yet.
 pub type PartitionName = (TopicName, PartitionIndex);
 
 /// What the source says about the end of a partition.
@@ -20,24 +21,26 @@ pub type PartitionName = (TopicName, PartitionIndex);
 pub enum Watermark {
     /// Its high watermark.
     At(Offset),
-    /// The source has the partition, but has not reported its end. A later end is just as safe.
+    /// The source has the partition, but has not reported its end. The result of a later query
+    /// can safely be used instead.
     Unknown,
     /// The source does not list a topic that is mirrored here. The topic may be deleted, hidden
     /// from the mirror's user, or unknown to a broker that has just started.
     Unlisted,
 }
 
-/// How far a partition has been copied, according to its leader here.
+/// How far a partition has been copied, according to its leader on this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyProgress {
     /// The mirror does not have the partition.
     Absent,
     /// A local topic outside the mirror has the same name, and the mirror never takes it over.
     NameTaken,
-    /// It has no leader, has not been compared with the source yet, or has failed for good.
+    /// The partition has no leader, has not been compared with the source yet, or has failed
+    /// permanently.
     NoCopy,
     /// The log is a copy, but is not MIRRORING. Its last stable offset proves nothing, because a
-    /// stop raises that by aborting open transactions.
+    /// stop raises that offset by aborting open transactions.
     Halted,
     Mirroring {
         last_stable: Offset,
@@ -45,7 +48,7 @@ pub enum CopyProgress {
     },
 }
 
-/// The partition that holds the offsets back.
+/// A partition that keeps the groups' offsets from being copied, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holdup {
     partition: PartitionName,
@@ -59,7 +62,7 @@ impl fmt::Display for Holdup {
     }
 }
 
-/// The source's ends of all partitions that may hold output.
+/// The source's watermarks for all partitions that may hold an application's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watermarks(pub BTreeMap<PartitionName, Watermark>);
 
@@ -70,14 +73,15 @@ impl Watermarks {
         is_selected: impl Fn(&TopicName) -> bool,
         progress: impl Fn(&PartitionName) -> CopyProgress,
     ) -> Option<Holdup> {
-        self.0.iter().filter(|((topic, _), _)| is_selected(topic)).find_map(|(partition, mark)| {
+        let mut selected = self.0.iter().filter(|((topic, _), _)| is_selected(topic));
+        selected.find_map(|(partition, mark)| {
             let reason = why_not_reached(*mark, progress(partition))?;
             Some(Holdup { partition: partition.clone(), reason })
         })
     }
 
-    /// Fills in unknown ends from a later query. Returns false if these watermarks are void: a
-    /// partition was stopped, excluded or deleted, or the source has lost records.
+    /// Fills in unknown ends from a later query. Returns false if these watermarks are no longer
+    /// valid: a partition was stopped, excluded or deleted, or the source has lost records.
     #[must_use]
     pub fn update(&mut self, later: &Watermarks) -> bool {
         self.0.iter_mut().all(|(partition, mark)| match (*mark, later.0.get(partition)) {
@@ -95,7 +99,8 @@ impl Watermarks {
     }
 }
 
-/// Completes the sentence of a [`Holdup`]. Returns `None` if the watermark has been reached.
+/// The reason for a [`Holdup`], worded as the end of its message. Returns `None` if the partition
+/// does not have to be waited for.
 fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<&'static str> {
     match (mark, progress) {
         // The mirror has given up on a topic that was deleted at the source.
@@ -139,7 +144,7 @@ mod tests {
     const AT_NINE: Watermark = Watermark::At(Offset(9));
 
     #[test]
-    fn only_a_mirroring_copy_that_is_stable_up_to_its_watermark_releases_the_offsets() {
+    fn offsets_wait_until_last_stable_offset_reaches_the_watermark() {
         let holdup = |mark, progress| watermarks(mark).holdup(|_| true, |_| progress);
         assert_eq!(holdup(AT_NINE, mirroring(9, 12)), None);
         assert_eq!(holdup(Watermark::Unlisted, CopyProgress::NoCopy), None);
@@ -159,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn later_query_fills_in_unknown_ends_and_raises_no_known_one() {
+    fn update_fills_in_unknown_watermarks_and_keeps_known_ones() {
         let later = watermarks(Watermark::At(Offset(20)));
         let mut known = watermarks(AT_NINE);
         let mut unknown = watermarks(Watermark::Unknown);
@@ -169,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn watermarks_are_void_once_a_partition_leaves_or_loses_records() {
+    fn update_fails_if_a_partition_is_removed_or_loses_records() {
         let shorter = Watermark::At(Offset(8));
         let unlisted = Watermark::Unlisted;
         for later in [Watermarks::default(), watermarks(shorter), watermarks(unlisted)] {

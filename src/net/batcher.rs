@@ -1,5 +1,5 @@
-//! Lets concurrent callers share a request. One of them sends whatever is waiting, and those that
-//! arrive meanwhile share the next request.
+//! Lets concurrent callers share a request. One caller sends all queued items, and the callers
+//! that arrive in the meantime share the next request.
 
 use std::collections::VecDeque;
 
@@ -38,7 +38,7 @@ impl<I, O> Batcher<I, O> {
                 result = &mut result => return Ok(result.ok().flatten()),
                 guard = self.sending.lock() => guard,
             };
-            // Callers that were woken together get into the same batch.
+            // Yield, so that callers that were woken at the same time can join this batch.
             tokio::task::yield_now().await;
             let (items, replies): (Vec<_>, Vec<_>) = {
                 let mut waiting = self.waiting.lock();
@@ -47,7 +47,8 @@ impl<I, O> Batcher<I, O> {
                 waiting.drain(..count).unzip()
             };
             if !items.is_empty() {
-                for (output, reply) in send(items).await?.into_iter().zip(replies) {
+                let outputs = send(items).await?;
+                for (output, reply) in outputs.into_iter().zip(replies) {
                     drop(reply.send(output));
                 }
             }

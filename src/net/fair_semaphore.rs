@@ -1,4 +1,4 @@
-//! A semaphore at which accounts take turns, however many requests each has waiting.
+//! A semaphore that serves accounts in turn, regardless of how many waiters each account has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,14 +25,15 @@ struct Queue {
     head: Arc<Semaphore>,
 }
 
-/// A place in an account's queue. Dropping the last one removes the queue.
+/// A place in an account's queue. The queue is removed when its last waiter is dropped.
 #[derive(Debug)]
 struct Waiter {
     queues: Queues,
     owner: Owner,
 }
 
-/// A permit whose holder stays at the head of its queue, so that its account gets no other.
+/// A permit whose holder stays at the head of its queue. The account cannot get a second permit
+/// until this one is dropped.
 #[derive(Debug)]
 pub struct OnlyPermit {
     permit: OwnedSemaphorePermit,
@@ -51,7 +52,7 @@ impl FairSemaphore {
         self.acquire_only(owner).await.permit
     }
 
-    /// Waits for a permit, and keeps the account from getting another until it is dropped.
+    /// Waits for a permit. The account cannot get another permit until this one is dropped.
     pub async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
         let head = {
             let mut queues = self.queues.lock();
@@ -70,7 +71,7 @@ impl FairSemaphore {
         OnlyPermit { permit, _head: head, _waiter: waiter }
     }
 
-    /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or waits.
+    /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or is waiting for a permit.
     pub(crate) fn is_exhausted_with(&self, owner: &Owner) -> bool {
         self.permits.available_permits() == 0 && self.queues.lock().contains_key(owner)
     }

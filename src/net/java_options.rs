@@ -10,7 +10,7 @@ pub const JAAS_FILE: &str = "java.security.auth.login.config";
 /// that store's password and type.
 const TRUSTSTORE: &str = "javax.net.ssl.trustStore";
 
-/// The variables with options for Java. Later ones take precedence.
+/// The environment variables that hold options for Java. Later ones take precedence.
 pub const VARIABLES: [&str; 9] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -37,10 +37,10 @@ pub fn is_understood(option: &str) -> bool {
 
 /// The truststore that replaces the system's certificates. Its type is detected from its content.
 pub(crate) fn truststore() -> Option<Store> {
-    let mut system = system_properties();
+    let mut properties = system_properties();
     // With NONE, Java uses a store of the operating system.
-    let path = system.remove(TRUSTSTORE).filter(|path| !path.is_empty() && path != "NONE")?;
-    let password = system.remove(&format!("{TRUSTSTORE}Password")).map(Secret::new);
+    let path = properties.remove(TRUSTSTORE).filter(|path| !path.is_empty() && path != "NONE")?;
+    let password = properties.remove(&format!("{TRUSTSTORE}Password")).map(Secret::new);
     Some(Store::File { path, format: None, password })
 }
 

@@ -19,7 +19,8 @@ const BROKERS_MAX: usize = 10_000;
 pub struct ResponseLimits {
     /// Maximum size of a response in bytes.
     pub frame_bytes_max: usize,
-    /// Maximum memory for the lists and names of one response. Records stay in their frame.
+    /// Maximum memory for the decoded lists and strings of one response. Records do not count,
+    /// because they are not copied out of the frame.
     pub parts_bytes_max: usize,
     /// The account that is charged for the frame and its parts until the response is decoded.
     pub account: Account,
@@ -47,12 +48,14 @@ impl ResponseLimits {
         key: ApiKey,
         version: i16,
     ) -> Result<Response, protocol::Error> {
-        let bytes_max = Reader::new(frame.bytes.clone()).legal_budget().min(self.parts_bytes_max);
+        let legal_bytes_max = Reader::new(frame.bytes.clone()).legal_budget();
+        let bytes_max = legal_bytes_max.min(self.parts_bytes_max);
         let attempt = |budget| decode(frame.bytes.clone(), budget, key, version);
         let mut decoded = attempt(bytes_max.min(PARTS_BYTES_UNGRANTED));
         if matches!(decoded, Err(protocol::Error::BudgetExceeded { .. })) {
-            let mut parts = frame.grant.sibling();
-            parts.grow(bytes_max).await;
+            // The response is large, so reserve memory for it and decode it again.
+            let mut parts_grant = frame.grant.sibling();
+            parts_grant.grow(bytes_max).await;
             (self.run_slow)(&mut || decoded = attempt(bytes_max));
         }
         decoded

@@ -1,7 +1,8 @@
 //! Decodes the fields of messages in place, for the generated code.
 //!
-//! There are thousands of fields, so each costs only a call and a branch: nothing here is inlined,
-//! no value is moved or dropped by the caller, and a boxed error fits into a register.
+//! There are thousands of fields, so the generated code for each is kept to a call and a branch.
+//! To achieve that, the decoders are never inlined, the caller neither moves nor drops a value,
+//! and errors are boxed so that a result fits into a register.
 
 use bytes::Bytes;
 use uuid::Uuid;

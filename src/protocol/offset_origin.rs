@@ -1,8 +1,9 @@
 //! Where a group's offset in a mirror topic comes from: a client of this cluster, or the mirror's
 //! source. It is stored with committed offsets and with the start offsets of share groups.
 //!
-//! Records and messages carry it in a tagged field: the author (1 byte), the copied offset (8) and
-//! the time of the stop (8). The default, which all offsets of ordinary topics have, is empty.
+//! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
+//! (8 bytes) and the time of the stop (8 bytes). All offsets in ordinary topics have the default
+//! origin, which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -28,9 +29,9 @@ pub struct OffsetOrigin {
     pub author: OffsetAuthor,
     /// The last offset that the mirror stored; -1 if it never did.
     pub copied_offset: i64,
-    /// When the partition had last been stopped, as of the last copy or commit during mirroring;
-    /// `NONE` if it never had. If the partition's latest stop is later than this, the offset
-    /// predates the mirror's last start.
+    /// The time of the partition's last stop, or `NONE` if there was none. It is recorded whenever
+    /// the offset is copied, or is committed during mirroring. If the partition's latest stop is
+    /// later than this, the offset predates the mirror's last start.
     pub stopped_at: TimestampMs,
 }
 
@@ -41,7 +42,8 @@ impl Default for OffsetOrigin {
 }
 
 impl OffsetOrigin {
-    /// The origin of a mirror's copy. `stopped_at` is the time of the partition's last stop.
+    /// The origin of an offset that a mirror has copied. `stopped_at` is the time of the
+    /// partition's last stop.
     #[must_use]
     pub fn of_copy(copied_offset: i64, stopped_at: TimestampMs) -> Self {
         Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at }
@@ -68,7 +70,7 @@ impl OffsetOrigin {
         self.author == OffsetAuthor::Mirror
     }
 
-    /// The content of the tagged field.
+    /// Encodes the origin as the content of the tagged field.
     #[must_use]
     pub fn encode(self) -> Bytes {
         let mut bytes = BytesMut::new();
@@ -80,7 +82,7 @@ impl OffsetOrigin {
         bytes.freeze()
     }
 
-    /// Reads the tagged field. Anything but a complete origin is the default.
+    /// Decodes the tagged field. Returns the default if the field is empty or invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
         Self::try_decode(bytes).unwrap_or_default()
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_stays_moved_through_commits_after_a_stop() {
+    fn author_stays_moved_client_after_a_commit_in_a_writable_partition() {
         let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
         let moved = copy.after_commit_while_mirrored(TimestampMs(5)).after_commit_while_writable();
         assert_eq!((moved.author, moved.copied_offset), (OffsetAuthor::MovedClient, 10));

@@ -23,10 +23,10 @@ pub struct Cleaning {
     pub kind: CleaningKind,
     /// All records below this offset must be committed before the log is cleaned.
     pub end: Offset,
-    /// The log must have received these settings first.
+    /// The log is not cleaned until it has received these settings.
     pub config: LogConfig,
     /// The wall-clock time against which the age of records is measured.
     pub now: TimestampMs,
-    /// The directory's settings, as for a tick.
+    /// The log directory's cleanup settings, the same that the periodic cleanup receives.
     pub cleanup: CleanupConfig,
 }

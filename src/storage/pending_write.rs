@@ -12,7 +12,7 @@ use protocol::batch::PREFIX_BYTES;
 use crate::disk::DiskFile;
 use crate::open_files::Files;
 
-/// Bytes to be written next.
+/// A piece of the bytes that one write appends to a file.
 pub(crate) enum Chunk {
     /// The rewritten start of a batch.
     Prefix([u8; PREFIX_BYTES]),
@@ -29,8 +29,8 @@ impl Chunk {
     }
 }
 
-/// Writes `chunks` in order, starting at `position`, if the disk has space for them. That is
-/// checked only now, because the free space does not reflect writes that are still queued.
+/// Writes `chunks` in order, starting at `position`, if the disk has space for them. The space is
+/// checked here and not at staging, because the free space does not reflect queued writes.
 pub(crate) fn write_chunks(
     files: &Files,
     file: &DiskFile,
@@ -44,10 +44,10 @@ pub(crate) fn write_chunks(
     file.write_vectored_at(position, &mut parts)
 }
 
-/// A write that runs at most once, on the first thread that gets to it. So the writer can complete
-/// or cancel it without waiting for the jobs before it.
+/// A write that runs at most once, on whichever thread calls [`PendingWrite::run`] first. The
+/// writer can therefore complete or cancel the write without waiting for earlier queued jobs.
 pub(crate) struct PendingWrite {
-    /// Where its bytes end in the file.
+    /// The position in the file after the last byte of this write.
     pub(crate) end: u64,
     /// Locked while the write runs.
     state: Mutex<State>,
@@ -61,7 +61,7 @@ enum State {
         chunks: Vec<Chunk>,
     },
     Done(io::Result<()>),
-    /// It was cancelled, or the writer has taken its result.
+    /// The write was cancelled, or the writer has taken its result.
     Over,
 }
 
@@ -76,7 +76,7 @@ impl PendingWrite {
         Self { end, state: Mutex::new(State::Due { file, path, position, chunks }) }
     }
 
-    /// Writes the bytes if that is still due.
+    /// Writes the bytes, unless the write has already run or was cancelled.
     pub(crate) fn run(&self, files: &Files) {
         let mut state = self.state.lock();
         if let State::Due { file, path, position, chunks } = &*state {
@@ -93,7 +93,7 @@ impl PendingWrite {
         }
     }
 
-    /// Once this returns, the write no longer changes the file.
+    /// Cancels the write, or waits for it if it is running. Afterwards it cannot change the file.
     pub(crate) fn cancel(&self) {
         *self.state.lock() = State::Over;
     }

@@ -1,12 +1,14 @@
-//! The summary of a segment: what its writer knew about the parts that have no checksum, which are
-//! the base offsets of its batches, and its indexes. Defines the file format but does no I/O.
+//! A segment's summary file protects the data that no batch CRC covers: the base offsets of the
+//! batches, and the indexes. This module defines the file format but does no I/O.
 //!
 //! Gaps between offsets can be real: compaction leaves them, and mirrors and followers copy them.
-//! Only the summary distinguishes such a gap from a damaged base offset. So it is written before a
-//! batch that follows a gap and synced with it, and otherwise written together with the indexes.
+//! Only the summary distinguishes such a gap from a damaged base offset. The summary is therefore
+//! written before any batch that follows a gap, and synced with that batch. Otherwise it is
+//! written together with the indexes.
 //!
-//! Compaction and truncation put other batches under a segment's name. So a summary names the last
-//! batch that it describes, and says nothing about a file that does not have that batch.
+//! Compaction and truncation change a segment's batches but keep its file name. A summary
+//! therefore identifies the last batch that it describes, and does not apply to a segment file
+//! that lacks this batch.
 //!
 //! Kafka has no such file. `<base>.summary` is big-endian, and −1 stands for an unknown checksum:
 //!
@@ -38,15 +40,15 @@ const NO_GAPS: Option<u32> = Some(0);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) extent: Extent,
-    /// `None` if the indexes were not written with it.
+    /// `None` if the indexes were not written together with this summary.
     pub(crate) indexes: Option<IndexChecksums>,
 }
 
 /// Identifies the contents of a segment's index files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexChecksums {
-    /// The last timestamp of the time index. Retention relies on it, and a start reads too little
-    /// of that index to verify its checksum.
+    /// The last timestamp of the time index. It is stored here because retention relies on it, and
+    /// the broker reads too little of the time index at startup to verify the index's checksum.
     pub(crate) max_timestamp: TimestampMs,
     pub(crate) offsets: u32,
     pub(crate) times: u32,
@@ -60,7 +62,7 @@ pub(crate) struct Extent {
     /// The offset after the last batch.
     pub(crate) next_offset: Offset,
     /// A checksum of where each gap begins and ends. `None` if computing it would take a scan of
-    /// the segment, as after the truncation of one with gaps.
+    /// the segment, for example after a segment with gaps was truncated.
     gaps: Option<u32>,
     pub(crate) last_batch: Option<BatchIdentity>,
 }
@@ -73,16 +75,17 @@ pub(crate) struct BatchIdentity {
 }
 
 impl Extent {
-    /// No batches, in the segment that starts at `base`.
+    /// The extent of an empty segment that starts at `base`.
     pub(crate) fn empty(base: Offset) -> Self {
         Self { bytes: 0, next_offset: base, gaps: NO_GAPS, last_batch: None }
     }
 
-    /// The first `bytes` of a segment, which end with the batch `last`. `whole` describes at least
-    /// these bytes, if it is known.
+    /// The extent of a segment's first `bytes`, which end with the batch `last`. If `whole` is
+    /// given, it must cover at least these bytes.
     pub(crate) fn part_of(whole: Option<Self>, bytes: u64, last: &BatchHeader) -> Self {
-        let known = whole.filter(|whole| whole.bytes == bytes || !whole.may_have_gaps());
-        let gaps = known.and_then(|whole| whole.gaps);
+        // The checksum of the gaps stays valid only if no bytes are removed, or there are no gaps.
+        let with_same_gaps = whole.filter(|whole| whole.bytes == bytes || !whole.may_have_gaps());
+        let gaps = with_same_gaps.and_then(|whole| whole.gaps);
         let last_batch = BatchIdentity { position: bytes - size_of_batch(last), crc: last.crc };
         Self { bytes, next_offset: last.next_offset(), gaps, last_batch: Some(last_batch) }
     }
@@ -92,7 +95,9 @@ impl Extent {
         let follows_gap = header.base_offset != self.next_offset;
         if follows_gap && let Some(earlier) = self.gaps {
             let fields = [i64::from(earlier), self.next_offset.0, header.base_offset.0];
-            self.gaps = Some(crc32c(fields.map(i64::to_be_bytes).as_flattened()).max(1));
+            let checksum = crc32c(fields.map(i64::to_be_bytes).as_flattened());
+            // The value 0 is reserved for a segment without gaps.
+            self.gaps = Some(checksum.max(1));
         }
         self.last_batch = Some(BatchIdentity { position: self.bytes, crc: header.crc });
         self.bytes += size_of_batch(header);
@@ -104,28 +109,28 @@ impl Extent {
         self.gaps != NO_GAPS
     }
 
-    /// Whether both end at the same offset, with a batch at the same position.
+    /// Whether both extents end at the same offset, with a batch at the same position.
     pub(crate) fn ends_like(&self, other: &Self) -> bool {
         let last_position = |extent: &Self| extent.last_batch.map(|last| last.position);
         self.next_offset == other.next_offset && last_position(self) == last_position(other)
     }
 
-    /// Whether both describe the same batches, perhaps at different offsets.
+    /// Whether both extents describe the same batches, perhaps at different offsets.
     fn has_batches_of(&self, other: &Self) -> bool {
         self.bytes == other.bytes && self.last_batch == other.last_batch
     }
 
-    /// Whether both can describe the same batches at the same offsets.
+    /// Whether both extents can describe the same batches at the same offsets.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let gaps = self.gaps.zip(other.gaps);
         self.has_batches_of(other)
             && self.next_offset == other.next_offset
-            && gaps.is_none_or(|(one, other)| one == other)
+            && gaps.is_none_or(|(own_gaps, other_gaps)| own_gaps == other_gaps)
     }
 }
 
 impl Summary {
-    /// The bytes of the file. Their number is always the same, so it can be overwritten in place.
+    /// Encodes the summary. The file has a fixed size, so it can be overwritten in place.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         let Self { extent, indexes } = self;
         let checksum = |value: Option<u32>| value.map_or(UNKNOWN, i64::from);
@@ -206,7 +211,7 @@ impl Order {
     /// Checks the next batch.
     ///
     /// # Errors
-    /// [`Error::CorruptBatch`] if its offset is damaged, or that of an earlier batch.
+    /// [`Error::CorruptBatch`] if the base offset of this batch or of an earlier one is damaged.
     pub(crate) fn check(&mut self, header: &BatchHeader, segment: &Segment) -> Result<(), Error> {
         let from = header.base_offset;
         let to = header.next_offset();

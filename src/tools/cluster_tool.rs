@@ -121,13 +121,13 @@ async fn endpoints(admin: &Admin, include_fenced_brokers: bool) -> Result<String
     let host_width = nodes.iter().map(|node| node.host.len()).max().unwrap_or(0);
     let rack_width = nodes.iter().filter_map(|node| Some(node.rack.as_ref()?.len())).max();
     let rack_width = rack_width.unwrap_or(10);
-    let line = |[id, host, port, rack, state, kind]: [&str; 6]| {
+    let format_row = |[id, host, port, rack, state, kind]: [&str; 6]| {
         let state = if are_brokers { format!("{state:10} ") } else { String::new() };
         format!("{id:10} {host:host_width$} {port:10} {rack:rack_width$} {state}{kind:15}\n")
     };
-    let mut text = line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
+    let mut text = format_row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for node in nodes {
-        text += &line([
+        text += &format_row([
             &node.broker_id.to_string(),
             &node.host,
             &node.port.to_string(),

@@ -63,7 +63,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     let offsets = read_offsets(path).with_context(|| path.display().to_string())?;
     let admin = arguments.connection.connect("kafka-delete-records", None).await?;
     say("Executing records delete operation\n");
-    let call = |leader, led| delete(&admin, leader, led, &offsets).boxed_local();
+    let call = |leader, partitions| delete(&admin, leader, partitions, &offsets).boxed_local();
     let results = admin.call_leaders(offsets.keys().cloned().collect(), &call).await?;
     say("Records delete operation completed:\n");
     for (partition, result) in results {
@@ -94,18 +94,19 @@ async fn delete(
     partitions: Vec<TopicPartition>,
     offsets: &Offsets,
 ) -> client::Result<LeaderResponse> {
-    let topics = by_topic(partitions.iter().map(|name| {
-        (name, DeleteRecordsPartition { partition_index: name.partition.0, offset: offsets[name] })
-    }));
-    let topics = topics.map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
+    let deletions = partitions.iter().map(|id| {
+        (id, DeleteRecordsPartition { partition_index: id.partition.0, offset: offsets[id] })
+    });
+    let topics =
+        by_topic(deletions).map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
     let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms: 10_000 };
     let response: DeleteRecordsResponse = admin.call(leader, request).await?;
-    let mut starts = LeaderResponse::new();
+    let mut log_starts = LeaderResponse::new();
     for topic in response.topics {
-        starts.extend(topic.partitions.iter().map(|result| {
+        log_starts.extend(topic.partitions.iter().map(|result| {
             let partition = TopicPartition::new(&topic.name, result.partition_index);
             (partition, check_code(result.error_code, None).map(|()| result.low_watermark))
         }));
     }
-    Ok(starts)
+    Ok(log_starts)
 }

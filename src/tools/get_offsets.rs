@@ -95,7 +95,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: &Arguments) -> Result<()> {
-    let Arguments { partitions: ids, topic_partitions: rules, .. } = arguments;
+    let indexes = &arguments.partitions;
+    let rules = &arguments.topic_partitions;
     let pattern = topic_list_pattern(arguments.topic.as_deref().unwrap_or(".*"))?;
     let admin = arguments.connection.connect("kafka-get-offsets", None).await?;
     let mut topics = admin.all_topics().await?;
@@ -104,19 +105,22 @@ async fn execute(arguments: &Arguments) -> Result<()> {
         .iter()
         .filter(|topic| pattern.matches(&topic.name))
         .flat_map(|topic| topic.topic_partitions())
-        .filter(|name| ids.is_empty() || ids.contains(&name.partition.0))
+        .filter(|name| indexes.is_empty() || indexes.contains(&name.partition.0))
         .filter(|name| rules.is_empty() || rules.iter().any(|rule| rule.matches(name)))
         .collect();
     ensure!(
         !partitions.is_empty(),
         "Could not match any topic-partitions with the specified filters"
     );
-    let call = |leader, led| list_offsets(&admin, leader, led, arguments.time).boxed_local();
+    let call = |leader, partitions| {
+        list_offsets(&admin, leader, partitions, arguments.time).boxed_local()
+    };
     let results = admin.call_leaders(partitions, &call).await?;
     // Kafka sorts by the text, so partition 10 precedes partition 2.
     let mut lines = BTreeMap::new();
     for (name, result) in results {
         match result {
+            // The partition has no record at or after the requested time.
             Ok(-1) => {}
             Ok(offset) => {
                 let line = format!("{}:{}:{offset}\n", name.topic, name.partition);
@@ -137,7 +141,7 @@ async fn list_offsets(
     partitions: Vec<TopicPartition>,
     timestamp: i64,
 ) -> client::Result<LeaderResponse> {
-    // An older broker would take the number for a time before 1970.
+    // A broker that does not know a special timestamp would read it as a time before 1970.
     let version = Box::pin(admin.version(leader, 0, ApiKey::ListOffsets)).await?;
     if TIMES.iter().any(|time| time.timestamp == timestamp && version < time.version_min) {
         return Err(client::Error::Failed(format!("Broker {leader} is too old for this --time.")));

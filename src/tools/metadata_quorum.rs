@@ -99,14 +99,15 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn execute(Arguments { connection, action }: &Arguments) -> Result<()> {
     connection.bootstrap()?;
-    say(&match action {
+    let output = match action {
         Action::Describe { status, human_readable, .. } => {
             let quorum = describe::Quorum::read(&connection.connect(TOOL).await?).await?;
             if *status { quorum.status() } else { quorum.replication(*human_readable) }
         }
         Action::AddController { dry_run } => add(connection, *dry_run).await?,
         Action::RemoveController(removal) => remove(connection, removal).await?,
-    });
+    };
+    say(&output);
     Ok(())
 }
 
@@ -117,8 +118,9 @@ async fn add(connection: &NodeOptions, dry_run: bool) -> Result<String> {
         add_request(&read_properties(path)?).with_context(|| path.display().to_string())?;
     let id = request.voter_id;
     let directory = DirectoryId(request.voter_directory_id);
-    let endpoints = request.listeners.iter();
-    let endpoints = endpoints
+    let endpoints = request
+        .listeners
+        .iter()
         .map(|listener| describe::endpoint(&listener.name, &listener.host, listener.port));
     let endpoints = Vec::from_iter(endpoints).join(", ");
     if !dry_run {
@@ -134,10 +136,11 @@ async fn add(connection: &NodeOptions, dry_run: bool) -> Result<String> {
     ))
 }
 
-/// Reads only the settings that it needs: a file of Apache Kafka may have others that we refuse.
+/// Builds the request from the new controller's properties. It reads only the settings that it
+/// needs, because a file written for Apache Kafka may have settings that Heliograph refuses.
 fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
     let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
-    let first = |keys: &[&str]| {
+    let first_value = |keys: &[&str]| {
         let value = keys.iter().flat_map(|key| list(key)).next();
         value.with_context(|| format!("{} must be set", keys.join(" or ")))
     };
@@ -145,11 +148,11 @@ fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
         list("process.roles").iter().any(|role| role == "controller"),
         "process.roles lacks 'controller': give the new controller's properties file"
     );
-    let voter_id = first(&["node.id", "broker.id"])?.parse().context("node.id")?;
-    let directory = first(&["metadata.log.dir", "log.dirs", "log.dir"])?;
-    let meta = read_unresolved(&Path::new(&directory).join("meta.properties"))
+    let voter_id = first_value(&["node.id", "broker.id"])?.parse().context("node.id")?;
+    let log_dir = first_value(&["metadata.log.dir", "log.dirs", "log.dir"])?;
+    let meta = read_unresolved(&Path::new(&log_dir).join("meta.properties"))
         .context("start the controller, and run this command on its machine")?;
-    let directory = meta.get("directory.id").context("meta.properties has no directory.id")?;
+    let directory_id = meta.get("directory.id").context("meta.properties has no directory.id")?;
     let addresses = [list("advertised.listeners"), list("listeners")].concat();
     let mut listeners = Vec::new();
     for name in list("controller.listener.names").iter().map(|name| name.to_uppercase()) {
@@ -165,7 +168,7 @@ fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
         cluster_id: meta.get("cluster.id").cloned(),
         timeout_ms: 30_000,
         voter_id,
-        voter_directory_id: directory.parse::<DirectoryId>().context("directory.id")?.0,
+        voter_directory_id: directory_id.parse::<DirectoryId>().context("directory.id")?.0,
         listeners,
         ack_when_committed: true,
     })

@@ -49,7 +49,8 @@ async fn try_heartbeat(
         other => return Err(other.into()),
     };
     if let Some(request) = missing {
-        // The group has one such call at a time for each topic, and repeats one that fails.
+        // Initialize the missing state in the background. The group allows only one initialization
+        // per topic at a time, and a later heartbeat retries one that fails.
         let caller = context.clone();
         context.broker.host.runtimes.spawn_data(async move {
             if let Err(code) = initialize_state(&caller, request).await {

@@ -83,9 +83,8 @@ pub async fn describe(
             continue;
         }
         let mut group = Group { group_id: requested.group_id, ..Group::default() };
-        match describe_group(context, &group.group_id, requested.topics, request.include_origins)
-            .await
-        {
+        let includes_origins = request.include_origins;
+        match describe_group(context, &group.group_id, requested.topics, includes_origins).await {
             Ok(topics) => group.topics = topics,
             Err(error) => {
                 group.error_code = error.code.code();
@@ -275,8 +274,8 @@ async fn try_delete(
     check_enabled(context, GroupKind::Share)?;
     check_group_id(&request.group_id)?;
     let ids = request.topics.iter().map(|topic| find(context, &topic.topic_name).id).collect();
-    let deletion = match call(context, &request.group_id, ShareCommand::DeleteOffsets(ids)).await?
-    {
+    let command = ShareCommand::DeleteOffsets(ids);
+    let deletion = match call(context, &request.group_id, command).await? {
         GroupResponse::DeleteShareState(deletion) => deletion,
         other => return Err(other.into()),
     };

@@ -2,8 +2,8 @@
 //! StreamsGroupTopologyDescriptionUpdate, version 0 (KIP-1331). Checks the caller's access to a
 //! topology's topics, and creates the internal ones with the caller's rights and quota.
 //!
-//! Kafka stores descriptions of topologies only in a Java plugin, and has none by default. This
-//! broker responds as Kafka does without one.
+//! Kafka stores descriptions of topologies only through a Java plugin, and has no such plugin by
+//! default. This broker responds as Kafka does without the plugin.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
 use crate::api::admin;
 use crate::request::context::RequestContext;
 
-/// How long a heartbeat waits for the controller to create topics. The next one tries again.
+/// How long a heartbeat waits for the controller to create topics. After a timeout, the next
+/// heartbeat tries again.
 const CREATION_WAIT: Duration = Duration::from_secs(2);
 
 /// The status in a heartbeat's response that lists the topics to create.
@@ -106,7 +107,8 @@ fn check_topology(context: &RequestContext, topology: &Topology) -> Result<(), G
     Ok(check_topics(context, names)?)
 }
 
-/// Returns the first failure. A timeout is not a failure, because the next heartbeat tries again.
+/// Creates a topology's internal topics on behalf of the caller, and returns the first failure.
+/// A timeout is not a failure, because the next heartbeat tries again.
 async fn create_internal_topics(
     context: &RequestContext,
     topics: Vec<CreatableTopic>,
@@ -119,9 +121,9 @@ async fn create_internal_topics(
     {
         return Err(CreationError::Unauthorized { topic: name.to_owned() });
     }
-    // In the newest version, topics beyond the client's quota are refused.
-    let creator =
-        context.with_request(*ApiKey::CreateTopics.versions().end(), context.client_id.clone());
+    // Use the newest version of CreateTopics, which refuses topics beyond the client's quota.
+    let newest_version = *ApiKey::CreateTopics.versions().end();
+    let creator = context.with_request(newest_version, context.client_id.clone());
     let creation = admin::forward(&creator, CreateTopicsRequest { topics, ..Default::default() });
     let Ok(CreateTopicsResponse { topics, .. }) =
         tokio::time::timeout(CREATION_WAIT, creation).await
@@ -161,8 +163,8 @@ fn visible_group(
     let GroupResponse::DescribeStreamsGroup(group) = response else {
         return Err(response.into());
     };
-    for subtopology in group.topology.iter().flat_map(|topology| &topology.subtopologies).flatten()
-    {
+    let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
+    for subtopology in subtopologies.flatten() {
         let internal = subtopology
             .repartition_source_topics
             .iter()
@@ -173,7 +175,8 @@ fn visible_group(
     Ok(*group)
 }
 
-/// Handles a StreamsGroupTopologyDescriptionUpdate request, which no member is asked to send.
+/// Handles a StreamsGroupTopologyDescriptionUpdate request by refusing it. This broker never asks
+/// a member to send one.
 pub fn update_description() -> StreamsGroupTopologyDescriptionUpdateResponse {
     let message = "The broker has no streams group topology description plugin configured.";
     GroupError::new(ErrorCode::UnsupportedVersion, message).into()

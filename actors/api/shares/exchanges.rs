@@ -40,8 +40,8 @@ struct RequestedPartition {
     /// The acknowledgements that the share partition has not received yet.
     acknowledgements: Vec<AcknowledgementBatch>,
     writes: Vec<PendingWrite>,
-    /// The group has no state here. Unlike other errors this does not end the wait for records,
-    /// because clients would retry it without a backoff.
+    /// The share coordinator has no state for this partition. Unlike other errors, this one does
+    /// not end the wait for records, because clients would retry without a backoff.
     lacks_state: bool,
     data: PartitionData,
 }
@@ -49,7 +49,9 @@ struct RequestedPartition {
 /// A write of the share coordinator that the response waits for.
 struct PendingWrite {
     stored: oneshot::Receiver<()>,
+    /// Whether the write stores acknowledgements of this request.
     acknowledges: bool,
+    /// Whether the same exchange acquired records for the response.
     delivers: bool,
 }
 
@@ -65,23 +67,23 @@ pub(super) async fn run(
     let settings = settings_of(&context.broker.host, group);
     let quota = FetchQuota::of(context).filter(|_| !fetched.is_empty());
     let mut limits = limits_of(context, &request);
-    limits.bytes_max =
-        limits.bytes_max.min(quota.as_ref().map_or(usize::MAX, FetchQuota::bytes_max));
+    let quota_bytes_max = quota.as_ref().map_or(usize::MAX, FetchQuota::bytes_max);
+    limits.bytes_max = limits.bytes_max.min(quota_bytes_max);
     let deadline = Instant::now() + max_wait(&request);
-    let turn = usize::try_from(request.share_session_epoch).unwrap_or(0);
+    let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0);
     let mut may_wait = !fetched.is_empty() && limits.bytes_max > 0;
     let mut requested = requested_partitions(group, request, fetched, settings.allows_renewal);
-    // The partitions take turns at being first.
-    let mut all = Vec::from_iter(0..requested.len());
-    all.rotate_left(turn % requested.len().max(1));
-    let mut due = all.clone();
+    // Rotate the order with each request of the session, so that no partition is starved.
+    let mut all_indexes = Vec::from_iter(0..requested.len());
+    all_indexes.rotate_left(rotation % requested.len().max(1));
+    let mut due_indexes = all_indexes.clone();
     let mut changes = FuturesUnordered::new();
     loop {
-        for index in due {
+        for index in due_indexes {
             let (key, entry) = &mut requested[index];
             let fault = injected.get(&(key.topic_id, key.partition)).copied();
             let changed = entry.exchange(context, key, member, fault, &mut limits).await;
-            changes.extend(changed.map(|changed| changed.map(move |_| index)));
+            changes.extend(changed.map(|receiver| receiver.map(move |_| index)));
             // The first records or the first error end the wait.
             may_wait &= limits.is_first && entry.data.error_code == 0;
         }
@@ -94,14 +96,14 @@ pub(super) async fn run(
             };
             index
         };
-        due = match timeout_at(deadline, ended.run_until_cancelled(next_changed)).await {
+        due_indexes = match timeout_at(deadline, ended.run_until_cancelled(next_changed)).await {
             // The session has ended.
             Ok(None) => break,
             Ok(Some(index)) if Instant::now() < deadline => vec![index],
             // The time is up, so try all partitions once more without the minimum size.
             _ if limits.bytes_min > 1 => {
                 limits.bytes_min = 0;
-                all.clone()
+                all_indexes.clone()
             }
             _ => break,
         };
@@ -160,7 +162,7 @@ fn requested_partitions(
 }
 
 /// Checks that the caller may read the partition, and that this node leads it.
-fn check(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
+fn check_readable(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
     let image = context.broker.host.image();
     let id = key.id();
     let topic = image.topics.name_of(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
@@ -170,7 +172,7 @@ fn check(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
 }
 
 impl RequestedPartition {
-    /// Refuses all acknowledgements if one of them renews a lock and may not.
+    /// Refuses all acknowledgements if one of them renews a lock although that is not allowed.
     fn check_renewals(&mut self, is_renew_ack: bool, allows_renewal: bool) {
         if !self.acknowledgements.iter().any(|batch| batch.acknowledge_types.contains(&RENEW)) {
             return;
@@ -194,8 +196,8 @@ impl RequestedPartition {
         self.acknowledgements.clear();
     }
 
-    /// Calls the share partition, and deducts the acquired records from `limits`. If there are
-    /// none, returns a receiver that closes when another attempt is worthwhile.
+    /// Calls the share partition, and deducts the acquired records from `limits`. If no records
+    /// were acquired, returns a receiver that closes when another attempt is worthwhile.
     async fn exchange(
         &mut self,
         context: &RequestContext,
@@ -215,7 +217,7 @@ impl RequestedPartition {
             acknowledgements: std::mem::take(&mut self.acknowledgements),
             fetch: (self.is_fetched && has_room).then(|| limits.clone()),
         };
-        let result = match fault.or_else(|| check(context, key).err()) {
+        let result = match fault.or_else(|| check_readable(context, key).err()) {
             Some(code) => Err(code),
             None if !acknowledges && !exchange.is_first_fetch && exchange.fetch.is_none() => {
                 return None;

@@ -13,7 +13,7 @@ use crate::coordinators::{Shards, share_states};
 /// Defines a handler. The first closure turns a partition of the request into an operation. The
 /// second lists the fields of that partition's result, given the state after the operation.
 ///
-/// Brokers name one partition in each request, so several are simply run in turn.
+/// Brokers send one partition per request, so a request with several is handled sequentially.
 macro_rules! handler {
     (
         $name:ident($request:ident) -> $response:ident,

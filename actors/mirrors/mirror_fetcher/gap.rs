@@ -18,7 +18,7 @@ use super::MirrorFetcherState;
 /// A gap that the next append to a partition has to cross.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PendingGap {
-    /// The end of the log here.
+    /// The end of the mirror's log, where the gap begins.
     pub(super) from: Offset,
     /// The source's log start, where the next fetch begins.
     pub(super) to: Offset,
@@ -32,8 +32,10 @@ impl PendingGap {
     /// may begin below its log start.
     pub(super) fn batches(&self, records: &Bytes, high_watermark: Offset) -> Option<Bytes> {
         let (end, epoch) = match batch::split(records.clone()).next() {
-            Some(Ok(first)) => {
-                (first.header.base_offset.min(self.to), first.header.leader_epoch.min(self.epoch))
+            Some(Ok(first_batch)) => {
+                let end = first_batch.header.base_offset.min(self.to);
+                let epoch = first_batch.header.leader_epoch.min(self.epoch);
+                (end, epoch)
             }
             None if high_watermark == self.to => (self.to, self.epoch),
             Some(Err(_)) | None => return None,

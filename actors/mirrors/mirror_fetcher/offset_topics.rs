@@ -48,10 +48,11 @@ impl OffsetTopics {
 #[derive(Debug, Clone, Copy)]
 pub struct AwaitedLimit {
     partition: TopicIdPartition,
-    /// Identifies the partition's assignment, so that the timer of an earlier one is ignored.
+    /// Identifies the partition's assignment, so that timers of earlier assignments are ignored.
     valid_from: u64,
     /// The limit that was too low.
     limit: Offset,
+    /// When the partition began to wait.
     since: Instant,
 }
 
@@ -62,15 +63,12 @@ impl MirrorFetcherState {
         if !self.offset_topics.patterns.matches(topic) {
             return None;
         }
-        Some(
-            self.running
-                .get(&id)
-                .map_or(Offset::ZERO, |running| running.shared().copy_limit.get()),
-        )
+        let running = self.running.get(&id);
+        Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))
     }
 
-    /// Removes the batches above the partition's limit. Returns whether there were any, in which
-    /// case the partition waits.
+    /// Removes the batches above the partition's limit. Returns true if any were removed. The
+    /// partition then leaves the fetch session and waits for a higher limit.
     pub(super) fn apply_copy_limit(&mut self, id: TopicIdPartition, records: &mut Bytes) -> bool {
         let Some(limit) = self.copy_limit(id) else { return false };
         let Some(assigned) = self.partitions.get(&id) else { return false };
@@ -99,7 +97,8 @@ impl MirrorFetcherState {
             return self.check_limit_soon(awaited);
         }
         self.session.hold(id, false);
-        // Abandoning a request in flight would cost all other partitions their session.
+        // Let a request in flight finish: abandoning it would reset the fetch session of all
+        // partitions.
         if matches!(self.stage, Stage::Idle) {
             self.send_request();
         }

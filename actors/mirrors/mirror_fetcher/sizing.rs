@@ -1,8 +1,9 @@
 //! Adapts the size of fetches to the latency and bandwidth of the link. This file does no I/O.
 //!
 //! A fetch begins where the previous response ended, so the link is idle for one round trip per
-//! response. A fetch from a distant broker therefore asks for as much as has lately arrived in a
-//! few round trips. A near broker gets the default sizes, which need less memory.
+//! response. A fetch from a distant broker therefore requests as many bytes as the link has
+//! recently carried in a few round trips. Fetches from a near broker use the default sizes, which
+//! need less memory.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -29,7 +30,7 @@ const RESPONSE_BYTES_MAX: usize = 55 << 20;
 /// memory budget is left for busy fetchers.
 const RESPONSE_BYTES_MIN: usize = 2 << 20;
 
-/// The round trip is the shortest of this many measurements; the others waited in some queue.
+/// The round trip is the shortest of this many measurements. Longer ones include queueing delays.
 const PROBES: usize = 5;
 
 /// The time between measurements, after the first [`PROBES`].
@@ -38,8 +39,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a connection must be the bottleneck before more connections are opened.
 const SATURATED_AFTER: Duration = Duration::from_secs(1);
 
-/// After a response of this size, forwarding producers may have had all their requests in flight.
-/// It is two batches of the Java client's default size.
+/// A fetch lingers only after a response of at least this size, which suggests that the producers
+/// of forwarded writes had all their requests in flight. The size equals two batches of the Java
+/// client's default size.
 const LINGER_FROM_BYTES: usize = 32 << 10;
 
 /// The longest that a fetch lingers at the source. It is enough to commit the previous response
@@ -87,7 +89,7 @@ impl Sizing {
     /// Whether the next request should measure the round trip.
     pub(super) fn is_probe_due(&self, now: Instant) -> bool {
         self.round_trips.len() < PROBES
-            || self.probed_at.is_none_or(|at| now >= at + PROBE_INTERVAL)
+            || self.probed_at.is_none_or(|probed_at| now >= probed_at + PROBE_INTERVAL)
     }
 
     pub(super) fn on_probe(&mut self, round_trip: Duration, now: Instant) {
@@ -135,7 +137,8 @@ impl Sizing {
         }
     }
 
-    /// Whether the connection has held back several partitions since this last returned true.
+    /// Whether the connection has been the bottleneck for several partitions for at least
+    /// [`SATURATED_AFTER`]. If so, the measurement starts again.
     pub(super) fn take_saturation(&mut self) -> bool {
         let is_saturated = self.saturated_for >= SATURATED_AFTER;
         if is_saturated {
@@ -156,8 +159,8 @@ impl Sizing {
         self.capacity.max(minimum)
     }
 
-    /// The size limit for each partition in a response. Those that are behind get equal parts, and
-    /// leave an eighth for the new records of the others.
+    /// The size limit for each partition in a response. Partitions that are behind share the
+    /// response equally, but leave an eighth of it for new records of the other partitions.
     pub(super) fn partition_bytes(
         &self,
         config: &MirrorFetchConfig,
@@ -167,13 +170,16 @@ impl Sizing {
         if config.is_partition_size_set {
             return configured;
         }
-        configured.max(self.capacity.min(response_bytes / 8 * 7) / self.behind.len().max(1))
+        let shared_bytes = self.capacity.min(response_bytes / 8 * 7);
+        let partitions_behind = self.behind.len().max(1);
+        configured.max(shared_bytes / partitions_behind)
     }
 
     /// Chooses how long the source may delay the next response.
     ///
-    /// A response acknowledges forwarded writes, and their producers send more at once. Those
-    /// reach the source just after the next fetch, and lose a round trip unless it lingers there.
+    /// A fetch response causes forwarded writes to be acknowledged, and their producers send more
+    /// at once. The new writes reach the source just after the next fetch does. They would lose a
+    /// round trip unless that fetch lingers at the source.
     pub(super) fn wait(&self, config: &MirrorFetchConfig) -> FetchWait {
         let min_bytes = config.fetch.min_bytes;
         let wait_max_ms = config.fetch.wait_max_ms;
@@ -217,6 +223,7 @@ mod tests {
         }
     }
 
+    /// The size limit of a response, and that of each partition in it.
     fn limits(sizing: &Sizing, config: &MirrorFetchConfig) -> (usize, usize) {
         let response = sizing.response_bytes(config);
         (response, sizing.partition_bytes(config, response))
@@ -241,7 +248,10 @@ mod tests {
 
     #[test]
     fn fetches_grow_with_distance_and_bandwidth() {
-        let mebibytes = |ms, rate| limits(&catching_up(ms, rate, 1), &defaults()).1 / MIB;
+        let mebibytes = |round_trip_ms, rate| {
+            let (_, partition_bytes) = limits(&catching_up(round_trip_ms, rate, 1), &defaults());
+            partition_bytes / MIB
+        };
         assert_eq!([1, 10, 100, 1_000].map(|rate| mebibytes(80, rate)), [1, 3, 25, 48]);
         assert_eq!(limits(&catching_up(1, 1_000, 1), &defaults()), (10 * MIB, MIB));
     }
@@ -255,12 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn sizes_that_are_set_do_not_grow() {
+    fn explicitly_configured_fetch_sizes_do_not_grow() {
         let sizing = catching_up(80, 1_000, 1);
         let config = MirrorFetchConfig { is_partition_size_set: true, ..defaults() };
-        assert_eq!(limits(&sizing, &config).1, MIB);
+        let (_, partition_bytes) = limits(&sizing, &config);
+        assert_eq!(partition_bytes, MIB);
         let config = MirrorFetchConfig { is_response_size_set: true, ..defaults() };
-        assert_eq!(limits(&sizing, &config).0, 10 * MIB);
+        let (response_bytes, _) = limits(&sizing, &config);
+        assert_eq!(response_bytes, 10 * MIB);
     }
 
     #[test]
@@ -283,12 +295,14 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_link_gets_small_fetches_and_no_more_connections() {
-        assert_eq!(limits(&Sizing::default(), &defaults()).0, 2 * MIB);
+    fn low_bandwidth_link_gets_small_fetches_and_no_more_connections() {
+        let (unmeasured_response_bytes, _) = limits(&Sizing::default(), &defaults());
+        assert_eq!(unmeasured_response_bytes, 2 * MIB);
         for (seconds, mebibytes, is_saturated) in [(5, 6, true), (20, 2, false)] {
             let mut sizing = catching_up(80, 2, 12);
             sizing.on_response(10 * MIB, Duration::from_secs(seconds));
-            assert_eq!(limits(&sizing, &defaults()).0, mebibytes * MIB);
+            let (response_bytes, _) = limits(&sizing, &defaults());
+            assert_eq!(response_bytes, mebibytes * MIB);
             assert_eq!(sizing.take_saturation(), is_saturated);
         }
     }
@@ -302,8 +316,8 @@ mod tests {
             (min_bytes, wait_max_ms)
         };
         let read_only = defaults();
-        let mut tuned = defaults();
         let forwarding = MirrorFetchConfig { forwards_writes: true, ..defaults() };
+        let mut tuned = defaults();
         tuned.forwards_writes = true;
         tuned.fetch.min_bytes = 7;
         assert_eq!(wait(&forwarding, 12, 0, 50_000), (100_000, 3));

@@ -1,9 +1,10 @@
-//! Bounds the memory that one pass over a source keeps. Each response has a limit of its own, but
-//! the source decides how many brokers and groups there are, and so how many responses.
+//! Limits the memory that one pass over a source's groups, offsets or settings may use. The size
+//! limit of a single response is not enough: the number of responses depends on how many brokers
+//! and groups the source reports.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Enough for some 4 million offsets, or the settings of 70,000 topics.
+/// Enough for about 4 million offsets, or the settings of 70,000 topics.
 const PASS_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The approximate size of an entry without its strings.

@@ -1,4 +1,5 @@
-//! Looks up which offsets of a source's topics a start will copy, and how large they are.
+//! Looks up which offsets of the source's topics a mirror will copy when it is started, and how
+//! many bytes those ranges hold.
 //!
 //! A copy never begins above the last stable offset, so it gets every record of a transaction that
 //! is still open. If it begins inside a finished transaction, it gets that transaction's marker.
@@ -48,7 +49,7 @@ const COMMITTED: i8 = 1;
 /// The ranges by topic name, in the order of the partition indexes.
 pub type CopyRanges = BTreeMap<String, Vec<CopyRange>>;
 
-/// What a start copies of one partition.
+/// The offsets of one partition that the mirror will copy when it is started.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyRange {
     pub log_start: i64,
@@ -58,7 +59,7 @@ pub struct CopyRange {
     pub end: i64,
     /// The first offset on the leader's disk. Those before it are in tiered storage.
     local_start: i64,
-    /// The size of the log on that disk, if the source shows it.
+    /// The size of the log on the leader's disk, if the source reports it.
     local_bytes: Option<i64>,
     /// What the first batches of the range show, if they were read.
     pub sample: Option<Sample>,
@@ -82,12 +83,14 @@ impl CopyRange {
         if offsets <= 0 {
             return (self.start == self.end).then_some(0);
         }
-        let bytes = i128::from(bytes) * i128::from(self.end - self.start);
-        (bytes / i128::from(offsets)).try_into().ok()
+        let offsets_to_copy = i128::from(self.end - self.start);
+        let estimate = i128::from(bytes) * offsets_to_copy / i128::from(offsets);
+        estimate.try_into().ok()
     }
 }
 
-/// Whether a topic must be copied whole: the only record of a key may be of any age.
+/// Whether a topic is compacted. Such a topic must be copied from its beginning, because the only
+/// record of a key may be of any age.
 pub fn is_compacted(settings: &SourceSettings) -> bool {
     settings.effective.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
@@ -148,10 +151,13 @@ impl RangeQuery<'_> {
                 by_leader.entry(leader.ok_or_else(no_leader)?).or_default().push(partition);
             }
         }
-        let queries: Vec<_> =
-            by_leader.iter().map(|(leader, led)| self.ranges_at(*leader, led)).collect();
-        let found = try_join_all(queries).await?.concat();
-        let mut found = Vec::from_iter(by_leader.values().flatten().zip(found));
+        let queries: Vec<_> = by_leader
+            .iter()
+            .map(|(leader, partitions)| self.ranges_at(*leader, partitions))
+            .collect();
+        let ranges_in_query_order = try_join_all(queries).await?.concat();
+        let partitions_in_query_order = by_leader.values().flatten();
+        let mut found = Vec::from_iter(partitions_in_query_order.zip(ranges_in_query_order));
         found.sort_by_key(|(id, _)| id.partition);
         let mut ranges = CopyRanges::new();
         for (id, range) in found {
@@ -179,7 +185,7 @@ impl RangeQuery<'_> {
         let local_starts = self.local_starts(leader, partitions).await;
         let ranges = partitions.iter().enumerate().map(|(index, partition)| {
             let log_start = log_starts[index].max(0);
-            // -1 means that all records are older.
+            // ListOffsets returns -1 if all records are older than the requested time.
             let start =
                 if wanted[index] < 0 { stable[index] } else { wanted[index].min(stable[index]) };
             let start = start.max(log_start);
@@ -247,8 +253,8 @@ impl RangeQuery<'_> {
         let mut sizes = BTreeMap::new();
         for topic in directories.into_iter().flat_map(|directory| directory.topics) {
             for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
-                sizes
-                    .insert((topic.name.clone(), replica.partition_index), replica.partition_size);
+                let partition = (topic.name.clone(), replica.partition_index);
+                sizes.insert(partition, replica.partition_size);
             }
         }
         Some(sizes)

@@ -16,10 +16,10 @@ use super::allowance::Allowance;
 use super::{CallError, NEW_TOPIC_PAUSE};
 use crate::mirrors::sync::write_rules::add_implied_limits;
 
-/// DescribeConfigs' resource type of topics.
+/// The `resource_type` that stands for a topic in DescribeConfigs.
 pub(super) const TOPIC: i8 = 2;
 
-/// DescribeConfigs' source of settings that are explicitly set on the topic.
+/// The `config_source` with which DescribeConfigs marks a setting that is set on the topic itself.
 const SET_ON_TOPIC: i8 = 1;
 
 /// The maximum number of topics in one DescribeConfigs request.
@@ -37,7 +37,7 @@ pub struct SourceSettings {
     pub effective: ExplicitSettings,
 }
 
-/// The settings of topics, or why the source does not show them.
+/// For each topic, its settings or the error that the source returned for it.
 pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>>;
 
 /// Reads the settings of topics. The source does not reveal sensitive ones, so they are missing.

@@ -1,6 +1,6 @@
-//! Finds the source's groups with offsets that wait for the end of a transaction. A commit is
-//! acknowledged before its markers are written, so the application may have left already, and its
-//! output may be stable while the group still shows the previous offsets.
+//! Finds the source's groups whose offsets are pending in a transaction. Kafka acknowledges a
+//! transaction's commit before it writes the markers. The application may therefore have exited,
+//! and its output may be readable, while the group still shows the previous offsets.
 //!
 //! Kafka reports such offsets as unstable. The request has to name the partitions: a request for
 //! all of a group's offsets leaves out those partitions whose first commit is pending.
@@ -24,8 +24,9 @@ use crate::mirrors::error::Error;
 /// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
 
-/// Up to this many pairs of a group and a partition on one broker, every group is queried about
-/// every partition. Above it, a group that has offsets is queried only about their topics.
+/// The limit for pairs of a group and a partition on one broker. Within the limit, every group is
+/// queried for every partition. Above it, a group that has committed offsets is queried only for
+/// the topics in which it has them.
 const PAIRS_MAX: usize = 20_000;
 
 impl SourceChecker<'_> {
@@ -62,7 +63,8 @@ impl SourceChecker<'_> {
         Ok(pending)
     }
 
-    /// Sends one request for stable offsets. `groups_max` is 1 if the broker needs the old layout.
+    /// Sends one request for stable offsets. `groups_max` is 1 if the broker is not known to
+    /// support the versions of OffsetFetch that carry several groups.
     async fn fetch_stable(
         &self,
         broker: i32,

@@ -1,9 +1,10 @@
-//! Finds the groups whose offsets at the source lie below the start of a partial copy. They resume
-//! at that start after a failover, so the operator has to learn what they would miss.
+//! Finds the groups whose offsets at the source lie below the log start of a partial copy. After a
+//! failover, such a group resumes at the log start, so the operator is warned how many records it
+//! would miss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::ids::{Offset, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 
 use super::SyncContext;
@@ -11,7 +12,7 @@ use super::locate::{START, locate_offsets};
 use super::offsets::{self, GroupOffsets};
 use crate::mirrors::error::abbreviate;
 
-/// An offset of a group that is below the log's start here.
+/// A group's offset at the source that is below the log start on this cluster.
 struct Shortfall<'a> {
     group: &'a String,
     id: TopicIdPartition,
@@ -24,7 +25,9 @@ struct Shortfall<'a> {
 pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &GroupOffsets) {
     let mut partial_copies = BTreeMap::new();
     for (id, commit) in groups.values().flatten() {
-        if commit.offset < image.copy_start(*id).0 || !image.suspends_retention(id.topic_id) {
+        let Offset(copy_start) = image.copy_start(*id);
+        let has_local_retention = !image.suspends_retention(id.topic_id);
+        if commit.offset < copy_start || has_local_retention {
             partial_copies.insert(*id, vec![START]);
         }
     }
@@ -44,22 +47,24 @@ pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &
     }
     let names: BTreeSet<_> = shortfalls.iter().map(|shortfall| shortfall.group.clone()).collect();
     let stored = offsets::stored(context, &names).await;
-    let mut topics: BTreeMap<TopicId, BTreeMap<String, i64>> = BTreeMap::new();
+    let mut missing_by_topic: BTreeMap<TopicId, BTreeMap<String, i64>> = BTreeMap::new();
     for Shortfall { group, id, source_offset, log_start } in shortfalls {
-        // A group that has moved here no longer updates its offset at the source.
+        // A group that has moved to this cluster no longer updates its offset at the source. It is
+        // not reported if its local offset is above the log start.
         let local_offset = stored.get(group).and_then(|committed| committed.get(&id));
         if local_offset.is_none_or(|offset| *offset <= log_start) {
-            let missing = topics.entry(id.topic_id).or_default().entry(group.clone()).or_default();
+            let missing_by_group = missing_by_topic.entry(id.topic_id).or_default();
+            let missing = missing_by_group.entry(group.clone()).or_default();
             *missing = missing.saturating_add(log_start.saturating_sub(source_offset));
         }
     }
     for topic in image.active_topics(context.mirror()) {
-        let groups = topics.remove(&topic.id).unwrap_or_default();
+        let groups = missing_by_topic.remove(&topic.id).unwrap_or_default();
         context.shared.syncs.edit_topic(topic.id, |status| status.groups_behind_start = groups);
     }
 }
 
-/// Words the problem for the operator, given the number of records that each group would miss.
+/// Builds the warning for the operator from the number of records that each group would miss.
 pub fn describe(groups: &BTreeMap<String, i64>) -> Option<String> {
     let counts = groups.iter().map(|(group, missing)| format!("{group} (up to {missing})"));
     let counts = abbreviate(counts)?;

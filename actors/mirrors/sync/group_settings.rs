@@ -1,6 +1,6 @@
 //! Copies the `share.*` settings of share groups that read the mirror's topics. Other consumers
 //! keep their settings in the client, but a share group's are on the broker. With this cluster's
-//! defaults, it could skip its backlog after a failover.
+//! defaults, a share group could skip its backlog after a failover.
 //!
 //! A value that is already set here is never replaced, because the group may read other topics
 //! too. If the group is known to read other topics, none of its settings is copied.
@@ -26,7 +26,7 @@ use crate::mirrors::sync_status::StepResult;
 /// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
 
-/// DescribeConfigs' source of settings that are explicitly set on the group.
+/// The `config_source` with which DescribeConfigs marks a setting that is set on the group itself.
 const SET_ON_GROUP: i8 = 8;
 
 /// The settings that decide which records a group gets. No broker setting changes their defaults.
@@ -76,7 +76,8 @@ impl CopyPlan {
     }
 }
 
-/// Remembers the groups that a copy of offsets has found, and copies the settings of new ones.
+/// Remembers the share groups that the offset sync has found at the source, and copies the
+/// settings of the groups that are new.
 pub(super) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
     let mut new_groups = Vec::new();
     {
@@ -122,7 +123,7 @@ async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result
     }
     let incomplete: Vec<&String> =
         plans.iter().filter(|plan| !plan.missing.is_empty()).map(|plan| &plan.group).collect();
-    let allowed = Box::pin(changeable(context, &incomplete, &mut errors)).await;
+    let allowed = Box::pin(changeable_groups(context, &incomplete, &mut errors)).await;
     let mut resources = Vec::new();
     for plan in plans {
         let is_copied = allowed.contains(&plan.group);
@@ -145,7 +146,7 @@ async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result
 
 /// Selects the groups whose settings may be changed: on this cluster, they are known to have start
 /// offsets only in the mirror's topics.
-async fn changeable(
+async fn changeable_groups(
     context: &SyncContext,
     groups: &[&String],
     errors: &mut Vec<Error>,
@@ -153,14 +154,14 @@ async fn changeable(
     if groups.is_empty() {
         return BTreeSet::new();
     }
-    let shares: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
-    let mut known = offsets::load_offsets(context, &shares, errors).await;
+    let queries: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
+    let mut start_offsets = offsets::load_offsets(context, &queries, errors).await;
     let image = context.host.image();
     let mirror = context.mirror();
     let mirrored: BTreeSet<_> = image.mirror_topics(mirror).map(|topic| topic.id).collect();
-    known.retain(|_, starts| starts.keys().all(|id| mirrored.contains(&id.topic_id)));
+    start_offsets.retain(|_, starts| starts.keys().all(|id| mirrored.contains(&id.topic_id)));
     let skipped: Vec<_> =
-        groups.iter().filter(|group| !known.contains_key(group.as_str())).collect();
+        groups.iter().filter(|group| !start_offsets.contains_key(group.as_str())).collect();
     if !skipped.is_empty() {
         tracing::info!(
             mirror,
@@ -168,10 +169,10 @@ async fn changeable(
             "not copying settings: the groups read other topics here, or cannot be described"
         );
     }
-    known.into_keys().collect()
+    start_offsets.into_keys().collect()
 }
 
-/// Adds the source's settings that are missing here, as far as this broker's limits allow them.
+/// Returns `local` plus each of the source's settings that it lacks and that `limits` allow.
 fn merged(
     limits: &ShareGroupConfig,
     local: &ExplicitSettings,
@@ -247,10 +248,10 @@ pub(super) fn differences(
     };
     let image = context.host.image();
     let local = image.configs.settings(ResourceKind::Group, group);
-    let after = merged(&context.host.config.groups.share, local, at_source);
-    let local = if after_copy { &after } else { local };
-    let mut phrases = settings::differences(&decisive(local), &decisive(at_source), false);
-    for (name, value) in at_source.iter().filter(|(name, _)| !after.contains_key(*name)) {
+    let with_copied = merged(&context.host.config.groups.share, local, at_source);
+    let compared = if after_copy { &with_copied } else { local };
+    let mut phrases = settings::differences(&decisive(compared), &decisive(at_source), false);
+    for (name, value) in at_source.iter().filter(|(name, _)| !with_copied.contains_key(*name)) {
         phrases.push(format!("{name} is {value} there, which the limits here do not allow"));
     }
     phrases
@@ -263,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_missing_values_within_the_limits_are_copied() {
+    fn share_group_settings_are_copied_only_if_missing_and_within_limits() {
         let parse = |text: &str| config::parse_properties(&text.replace(' ', "\n")).unwrap();
         let broker = "node.id=1 process.roles=broker,controller \
                       listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0 \

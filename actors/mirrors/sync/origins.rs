@@ -26,14 +26,16 @@ impl Origins {
         self.0.get(group)?.get(&id).copied()
     }
 
-    /// Whether the group has committed here while the partition was being mirrored. If the mirror
-    /// forwards writes, that is real progress and not a drill, so a start does not rewind it.
+    /// Whether the group has committed on this cluster while the partition was being mirrored. If
+    /// the mirror forwards writes, such a commit is real progress and not a drill, so starting the
+    /// mirror does not rewind the group.
     pub(super) fn has_moved(&self, group: &str, id: TopicIdPartition) -> bool {
         self.get(group, id).is_some_and(|origin| origin.author == OffsetAuthor::MovedClient)
     }
 
     /// Whether the group's consumers wait for the offset that a push-back has committed at the
-    /// source. The offset here no longer counts: the pushed records may have other offsets now.
+    /// source. The group's offset on this cluster is obsolete, because the pushed records may have
+    /// other offsets now.
     pub(super) fn awaits_pushed_offset(
         &self,
         image: &MetadataImage,

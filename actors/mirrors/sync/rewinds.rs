@@ -1,6 +1,6 @@
 //! Predicts which groups would be rewound if mirroring started, either because a log is truncated
-//! or because the first copy of offsets replaces theirs. Only offsets that clients have committed
-//! on this cluster count: a copied offset just follows the source.
+//! or because the first offset sync overwrites the group's offsets. Only offsets that clients have
+//! committed on this cluster are considered, since a copied offset just follows the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
 use crate::mirrors::source_check::OFFSETS_TOPIC;
 
-/// What a start does to existing topics.
+/// The existing topics that a mirror's start would affect, and where it would truncate them.
 #[derive(Default)]
 pub(crate) struct PlannedStart {
     pub(crate) topics: BTreeSet<TopicId>,
@@ -29,7 +29,7 @@ pub(crate) struct PlannedStart {
 /// For each topic, the groups that are rewound, with the distance summed over all partitions.
 pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, i64>>;
 
-/// Compares the offsets here with the source's. Changes nothing.
+/// Predicts the rewinds by comparing this cluster's offsets with the source's. Changes nothing.
 pub(crate) async fn predict(
     context: &SyncContext,
     start: &PlannedStart,
@@ -46,7 +46,7 @@ pub(crate) async fn predict(
         return Ok(Rewinds::new());
     }
     let source = source_offsets(context, &image, start).await?;
-    let forwards =
+    let forwards_writes =
         config::forwards_writes(image.configs.settings(ResourceKind::Mirror, context.mirror()));
     let mut rewinds = Rewinds::new();
     for (group, offsets) in &offsets {
@@ -63,11 +63,13 @@ pub(crate) async fn predict(
                 }
                 // Below the pushed records, offsets mean the same on both clusters.
                 Some(at_source) if pushed_from.is_some() => at_source.offset,
-                // The copy keeps progress that the group has made here during mirroring.
-                Some(at_source) if is_active || (forwards && origins.has_moved(group, id)) => {
+                // The sync keeps any progress that the group made locally during mirroring.
+                Some(at_source)
+                    if is_active || (forwards_writes && origins.has_moved(group, id)) =>
+                {
                     truncated.max(at_source.offset)
                 }
-                // Otherwise the first copy overwrites the local offset.
+                // Otherwise the first sync overwrites the local offset.
                 Some(at_source) => at_source.offset,
             };
             if predicted < current {
@@ -111,7 +113,7 @@ async fn local_offsets(
         .collect();
     let mut errors = Vec::new();
     let stored = offsets::load_stored(context, &queries, &mut errors).await;
-    // The errors may name groups, which not every caller may see.
+    // Leave out the details: they may name groups that the caller is not allowed to see.
     if !errors.is_empty() {
         return Err(Error::LocalOffsetsIncomplete);
     }

@@ -30,11 +30,13 @@ use crate::mirrors::source::{self, SurveyPlan};
 use crate::mirrors::sync_status::CopyPurpose;
 use crate::partition::mirror::services::SourcePartition;
 
-/// How long a copy that an operator has requested waits for its round, and how often it checks.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// If an operator has requested a copy of offsets, it waits this long for its round's release.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The pause between two checks during that wait.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Offsets of groups, and what must be copied before them.
+/// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
 #[derive(Debug, Clone)]
 pub(in crate::mirrors) struct Round {
     /// The wall time before the offsets were read.
@@ -51,13 +53,13 @@ pub(in crate::mirrors) struct Round {
 
 /// What one copy of offsets may commit.
 pub(super) struct Release {
-    /// The newest round whose records are here.
+    /// The newest round whose records have all been copied.
     round: Option<Round>,
     /// What keeps the newest round from being released.
     pub(super) holdup: Option<Holdup>,
     /// When the pending round began, if there is one.
     pub(super) pending_since: Option<TimestampMs>,
-    /// Where the logs here begin.
+    /// The log start offset of each of the mirror's partitions on this cluster.
     pub(super) log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
 
@@ -132,13 +134,13 @@ struct CopyStatus {
 }
 
 /// Queries how far the mirror's partitions are copied. If an operator has requested the copy of
-/// offsets, waits up to [`PATIENCE`] for the partitions to reach their watermarks.
+/// offsets, waits up to [`RELEASE_WAIT_MAX`] for the partitions to reach their watermarks.
 async fn await_copies(
     context: &SyncContext,
     watermarks: &Watermarks,
     purpose: &CopyPurpose,
 ) -> CopyStatus {
-    let until = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RELEASE_WAIT_MAX;
     loop {
         let copies = locate::log_bounds(context).await;
         let image = context.host.image();
@@ -146,8 +148,8 @@ async fn await_copies(
             |topic| purpose.covers(topic),
             |partition| copies.progress(&image, context.mirror(), partition),
         );
-        if holdup.is_none() || matches!(purpose, CopyPurpose::Periodic) || Instant::now() >= until
-        {
+        let is_periodic = matches!(purpose, CopyPurpose::Periodic);
+        if holdup.is_none() || is_periodic || Instant::now() >= deadline {
             return CopyStatus { copies, holdup };
         }
         sleep(CHECK_PAUSE).await;
@@ -155,7 +157,8 @@ async fn await_copies(
 }
 
 impl Round {
-    /// The order matters: first all offsets, then the list of partitions, then their ends.
+    /// Reads a round. The order matters: first the offsets of groups and the ends of the offset
+    /// topics, then the list of the other topics' partitions, and last their high watermarks.
     async fn read(
         context: &SyncContext,
         config: &MirrorConfig,
@@ -165,6 +168,7 @@ impl Round {
         let image = context.host.image();
         let offset_topics = PatternSet::new(&config.offset_topics)?;
         let running = image.mirror_topics(context.mirror()).filter(|topic| !is_stopped(topic));
+        // Topics in `mirror.offset.topics` hold offsets. Any other topic may hold output.
         let (with_offsets, with_output): (Vec<&TopicImage>, Vec<&TopicImage>) =
             running.map(AsRef::as_ref).partition(|topic| offset_topics.matches(&topic.name));
         let names =
@@ -177,7 +181,8 @@ impl Round {
         }
 
         let discovers_topics = !config.topics_include.is_empty();
-        let survey = survey(context, (!discovers_topics).then(|| names(&with_output))).await?;
+        let surveyed_topics = if discovers_topics { None } else { Some(names(&with_output)) };
+        let survey = survey(context, surveyed_topics).await?;
         let mut watermarks = query_ends(context, &survey, &with_output).await;
         let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
         let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
@@ -213,8 +218,8 @@ impl Round {
         }
     }
 
-    /// Whether a partition was truncated, stopped or deleted here since the round began. Its
-    /// history counts a stop as a truncation.
+    /// Whether a partition was truncated, stopped or deleted here since the round began. A
+    /// partition's history counts a stop as a truncation.
     fn was_truncated(&self, image: &MetadataImage) -> bool {
         self.truncations.iter().any(|(id, number)| {
             let partition = image.topics.partition(*id);
@@ -272,7 +277,8 @@ async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImag
             source::log_ends(&context.client, &led, *leader, SOURCE_DEADLINE).await.ok()
         });
     }
-    let ends: BTreeMap<_, _> = join_all(queries).await.into_iter().flatten().flatten().collect();
+    let responses = join_all(queries).await;
+    let ends: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
     for partition in by_leader.into_values().flatten() {
         if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
             watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
@@ -303,7 +309,7 @@ fn absent_partitions(
 }
 
 impl Located {
-    /// How far a partition of the source is copied. The bounds of its log must have been located.
+    /// How far a partition of the source is copied. `self` must come from `locate::log_bounds`.
     fn progress(
         &self,
         image: &MetadataImage,

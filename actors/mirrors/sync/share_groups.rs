@@ -1,10 +1,11 @@
 //! Translates between the start offsets of share groups and committed offsets, so that the same
 //! rules apply to copies of both.
 //!
-//! Kafka reports a share group's start offset from before its last acknowledgement. But a group
-//! without lag has finished all records up to the log's end, so that end is copied instead. It is
-//! remembered as the group's *floor*: otherwise the next record, which brings the lag back, would
-//! look like a reset to the reported offset.
+//! The start offset that Kafka reports for a share group predates the group's last
+//! acknowledgement. But a group without lag has finished all records up to the log end, so the
+//! mirror copies the log end instead, and remembers it as the group's *floor*. Without the floor,
+//! the next record would give the group a lag again, and the group would seem to have been reset
+//! to the reported offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,7 +41,7 @@ use crate::partition::mirror::services::SourcePartition;
 /// Groups per request, unless their response is too large.
 const GROUPS_MAX: usize = 1_000;
 
-/// What each group adds to the deadline of a request. Kafka can take 16 ms for one.
+/// What each group adds to the deadline of a request. Kafka can take 16 ms to describe a group.
 const TIME_PER_GROUP: Duration = Duration::from_millis(50);
 
 /// These requests have their own connection. Kafka can take seconds to compute the groups' lag,
@@ -52,12 +53,12 @@ const FLOOR_MEMORY: Duration = Duration::from_secs(60 * 60);
 
 /// Whether `group` is a share group whose broker reports start offsets. Kafka 4.0 does not.
 pub(in crate::mirrors) fn has_offsets(client: &Client, broker: i32, group: &ListedGroup) -> bool {
-    group.group_type.eq_ignore_ascii_case("share") && {
-        let connection = client.reconnecting(broker, 0).open_connection();
-        connection.is_none_or(|connection| {
-            connection.version(ApiKey::DescribeShareGroupOffsets).is_some()
-        })
+    if !group.group_type.eq_ignore_ascii_case("share") {
+        return false;
     }
+    let connection = client.reconnecting(broker, 0).open_connection();
+    connection
+        .is_none_or(|connection| connection.version(ApiKey::DescribeShareGroupOffsets).is_some())
 }
 
 /// The floors by group and partition.
@@ -104,11 +105,16 @@ impl Floors {
         end_before: Option<Offset>,
         end_after: Option<Offset>,
     ) {
-        // If the group was reset to exactly the reported offset, only its lag shows that.
-        let floor = self.get(start).filter(|floor| {
-            end_after.is_none_or(|end| end.0.saturating_sub(start.lag.max(0)) >= *floor)
-        });
-        let finished = end_before.filter(|_| start.lag == 0).map(|end| end.0).or(floor);
+        // A reset to exactly the reported offset shows only in the lag, which then reaches below
+        // the floor. Such a floor is no longer valid.
+        let lag = start.lag.max(0);
+        let valid_floor = self
+            .get(start)
+            .filter(|floor| end_after.is_none_or(|Offset(end)| end.saturating_sub(lag) >= *floor));
+        let finished = match end_before {
+            Some(Offset(end)) if start.lag == 0 => Some(end),
+            Some(_) | None => valid_floor,
+        };
         let key = (start.group.to_owned(), start.partition.id());
         let reported = *start.offset;
         if let Some(finished) = finished.filter(|finished| *finished > reported) {
@@ -138,15 +144,16 @@ pub(in crate::mirrors) async fn fetch(
         let count = u32::try_from(part.len()).unwrap_or(u32::MAX);
         let deadline = SOURCE_DEADLINE + TIME_PER_GROUP * count;
         let describe = || client.call_on(broker, LANE, all_of(part), deadline);
-        let first = describe().await;
-        if parts.split_if_too_large(part, &first)? {
+        let first_response = describe().await;
+        if parts.split_if_too_large(part, &first_response)? {
             continue;
         }
-        let mut response = only_requested(expect(first)?, part);
+        let mut response = only_requested(expect(first_response)?, part);
         let idle = partitions_where(&starts(&mut response, is_wanted), |start| start.lag == 0);
         let ends_before = log_ends(client, broker, &idle).await?;
         if !idle.is_empty() {
-            // A lag of zero proves something only if it was read after the log end.
+            // Describe the groups again. A lag of zero proves that a group has reached a log end
+            // only if the lag was read after that log end.
             response = only_requested(expect(describe().await)?, part);
         }
         let starts = starts(&mut response, is_wanted);
@@ -223,17 +230,20 @@ async fn log_ends(
     let request = metadata_request(Some(&Vec::from_iter(names)));
     let survey = Survey::new(expect(client.call(broker, request, SOURCE_DEADLINE).await)?);
     let mut seen = BTreeSet::new();
-    let mut ends = BTreeMap::new();
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
     for partition in partitions.iter().filter(|partition| seen.insert(partition.id())) {
         if let Some(leader) = survey.leader(partition).ok().and_then(|leader| leader.broker) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let queries = by_leader
-        .iter()
-        .map(|(leader, led)| source::log_ends(client, led, *leader, SOURCE_DEADLINE));
-    ends.extend(join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten());
+    let queries = by_leader.iter().map(|(leader, partitions)| {
+        source::log_ends(client, partitions, *leader, SOURCE_DEADLINE)
+    });
+    let results = join_all(Vec::from_iter(queries)).await;
+    let mut ends = BTreeMap::new();
+    for ends_of_leader in results.into_iter().filter_map(Result::ok) {
+        ends.extend(ends_of_leader);
+    }
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {
         return Err(Error::ShareLogEndsMissing);
@@ -252,7 +262,8 @@ pub(super) fn all_of(names: &[String]) -> DescribeShareGroupOffsetsRequest {
 }
 
 /// Converts start offsets to committed offsets. Each partition has its own share coordinator. If
-/// one of them fails, so does the whole group, or that partition would seem to have no offset.
+/// one of them fails, the whole group gets its error code. Otherwise the failed partition would
+/// seem to have no offset.
 pub(super) fn as_commits(
     response: DescribeShareGroupOffsetsResponse,
     is_wanted: &dyn Fn(&str) -> bool,

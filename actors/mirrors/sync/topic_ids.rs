@@ -13,9 +13,10 @@ use crate::mirrors::watch;
 /// The maximum number of ids in one request. The next sync records the rest.
 const IDS_MAX: usize = 5_000;
 
-/// Records the source's first id for each topic in `mirroring`. Only those are known to be the
-/// same topics as before: fetchers compare the logs whenever they reconnect, and a topic that was
-/// recreated fails that comparison.
+/// Records the source's id for each topic in `mirroring` that has no source id yet.
+///
+/// Only a topic that is still mirroring is known not to have been recreated at the source.
+/// Fetchers compare the logs whenever they reconnect, and a recreated topic fails that comparison.
 pub(super) async fn record_first(
     context: &SyncContext,
     survey: &Survey,

@@ -8,10 +8,11 @@ use super::{SOURCE_DEADLINE, SyncContext, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
 
-/// The problem that checks and descriptions report for a topic without that right.
+/// The problem that checks and descriptions report if the mirror may not write to a topic.
 pub const NEEDS_WRITE: &str = "the mirror's user needs WRITE at the source to forward writes";
 
-/// The topics that forward writes, although the mirror's user may not write to them.
+/// The topics that forward writes, although the mirror's user may not write to them at the
+/// source.
 pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, Error> {
     let image = context.host.image();
     let topics =
@@ -26,14 +27,14 @@ pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, Error> 
     };
     let response: MetadataResponse =
         expect(context.client.call_any(request, SOURCE_DEADLINE).await)?;
-    let found: Vec<_> =
+    let described: Vec<_> =
         response.topics.into_iter().filter(|topic| topic.error_code == 0).collect();
-    if found.iter().any(|topic| topic.topic_authorized_operations < 0) {
+    if described.iter().any(|topic| topic.topic_authorized_operations < 0) {
         return Err(Error::RightsNotReported);
     }
     let write_bit = 1 << Operation::Write.code();
     let denied =
-        found.into_iter().filter(|topic| topic.topic_authorized_operations & write_bit == 0);
+        described.into_iter().filter(|topic| topic.topic_authorized_operations & write_bit == 0);
     Ok(denied.filter_map(|topic| topic.name).collect())
 }
 

@@ -11,7 +11,7 @@ pub const OLD_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
 
 const DECOMPRESSED_LIMIT: &str = "max.decompressed.message.bytes";
 
-/// Adds the limits that are in force at an older source, under the names that they have here.
+/// Adds the limits that are in force at an older source, under the names that Heliograph uses.
 pub fn add_implied_limits(effective: &mut ExplicitSettings, explicit: &ExplicitSettings) {
     if let Some(old_limit) = effective.get(OLD_TIMESTAMP_LIMIT).cloned() {
         for key in TIMESTAMP_LIMITS {
@@ -21,8 +21,8 @@ pub fn add_implied_limits(effective: &mut ExplicitSettings, explicit: &ExplicitS
         }
     }
     // A source without this setting has no limit, which matches our default: the highest value.
-    let key = config::topic_keys().iter().find(|key| key.name == DECOMPRESSED_LIMIT);
-    if let Some(highest) = key.and_then(|key| key.default) {
+    let definition = config::topic_keys().iter().find(|key| key.name == DECOMPRESSED_LIMIT);
+    if let Some(highest) = definition.and_then(|key| key.default) {
         effective.entry(DECOMPRESSED_LIMIT.to_owned()).or_insert_with(|| highest.to_owned());
     }
 }
@@ -37,7 +37,7 @@ pub fn refuses_more(key: &str, local: &ExplicitSettings, source: &ExplicitSettin
     match key {
         // Compacted topics refuse records without a key.
         "cleanup.policy" => local_value.contains("compact") && !source_value.contains("compact"),
-        // The size limit applies again to a batch that was compressed differently.
+        // A batch that is recompressed may grow, and is checked against the size limit again.
         "compression.type" => local_value != source_value && local_value != "producer",
         "max.message.bytes" | DECOMPRESSED_LIMIT => is_lower(),
         // A batch has to fit into one segment.
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stricter_value_here_refuses_more() {
+    fn local_setting_refuses_more_writes_only_if_stricter_than_the_source() {
         for (key, strict, lenient) in [
             ("cleanup.policy", "compact,delete", "delete"),
             ("compression.type", "uncompressed", "producer"),

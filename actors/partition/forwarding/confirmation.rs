@@ -1,4 +1,5 @@
-//! Checks that the committed batch at the offset that the source returned is the forwarded one.
+//! Confirms a forwarded write. The source has returned an offset for the forwarded batch, and this
+//! checks that the mirror has copied that same batch back at that offset.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::partition::reads::read_cached_first;
 use crate::partition::{AppendResult, PartitionState};
 use crate::runtime::mailbox::respond;
 
-/// Reads the copy and responds, without blocking the actor.
+/// Spawns a task that compares the local log with `sent`, and then responds to the producer.
 pub(super) fn spawn(
     partition: &PartitionState,
     sent: RecordBatch,
@@ -23,10 +24,10 @@ pub(super) fn spawn(
 ) {
     let host = Arc::clone(&partition.host);
     let view = Arc::clone(&partition.lease.view);
-    let truncations = view.truncations();
+    let truncations_before = view.truncations();
     partition.host.runtimes.spawn_data(async move {
-        let is_copied = is_at(&host, &view, sent, result.first_offset).await == Some(true)
-            && view.truncations() == truncations;
+        let is_copied = has_batch_at(&host, &view, sent, result.first_offset).await == Some(true)
+            && view.truncations() == truncations_before;
         let not_found =
             Refusal::ForwardingFailed { reason: RetryReason::NotFound, is_in_doubt: true };
         respond(request.reply, if is_copied { Ok(result) } else { Err(not_found.into()) });
@@ -36,14 +37,15 @@ pub(super) fn spawn(
 }
 
 /// Whether the log has the records of `sent` at `offset`; `None` if it cannot be read there.
-async fn is_at(
+async fn has_batch_at(
     host: &Host,
     view: &Arc<ReadView>,
     sent: RecordBatch,
     offset: Offset,
 ) -> Option<bool> {
     let read = move |view: &ReadView, mode| view.read(offset, 1, ReadUpTo::LogEnd, true, mode);
-    let stored = batch::split(read_cached_first(view, read).await.ok()?.bytes).next()?.ok()?;
+    let bytes = read_cached_first(view, read).await.ok()?.bytes;
+    let stored = batch::split(bytes).next()?.ok()?;
     let may_be_copy = stored.header.base_offset == offset
         && stored.header.producer_id == sent.header.producer_id
         && stored.header.record_count == sent.header.record_count

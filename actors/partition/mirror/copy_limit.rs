@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use protocol::ids::Offset;
 
-/// The offset below which batches may be copied. It is only in the leader's memory: a new leader
-/// copies nothing until the mirror's coordinator completes its next round of offsets.
+/// The offset below which batches may be copied. The limit is not stored, so a new leader copies
+/// nothing until the mirror's coordinator completes its next round of offsets.
 #[derive(Debug, Default)]
 pub struct CopyLimit(AtomicI64);
 
@@ -19,7 +19,7 @@ impl CopyLimit {
         self.0.fetch_max(to.0, Ordering::Relaxed);
     }
 
-    /// Forgets the limit, because the source may now have other records below it.
+    /// Resets the limit to zero, because the source may now have other records below the old one.
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }

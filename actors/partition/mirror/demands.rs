@@ -20,16 +20,19 @@ impl Demands {
             MirrorRole::Ordinary { .. } => None,
             MirrorRole::Mirroring { mirror, desired, adopted, keeps_local_records, last_stop } => {
                 let last_stop = last_stop.as_deref();
-                let stop_of_copy = last_stop.filter(|stop| stop.was_mirrored());
+                let stop_after_mirroring = last_stop.filter(|stop| stop.was_mirrored());
                 // Until its first stop, a topic that the mirror created has only copied records.
                 let has_only_copies = last_stop.is_none() && !adopted;
-                let same_source = last_stop.filter(|stop| has_same_source(host, mirror, stop));
+                let stop_with_same_source =
+                    last_stop.filter(|stop| has_same_source(host, mirror, stop));
+                let push_back = stop_with_same_source.and_then(|stop| stop.push_back.as_ref());
                 let record = ControllerRecord {
-                    mirrored_before: stop_of_copy.is_some() || has_only_copies,
+                    mirrored_before: stop_after_mirroring.is_some() || has_only_copies,
                     keeps_local_records: *keeps_local_records,
-                    is_same_source: stop_of_copy.is_some() && same_source.is_some(),
-                    pushed: same_source.and_then(|stop| Some(stop.push_back.as_ref()?.pushed)),
-                    ..record_of(stop_of_copy)
+                    is_same_source: stop_after_mirroring.is_some()
+                        && stop_with_same_source.is_some(),
+                    pushed: push_back.map(|push_back| push_back.pushed),
+                    ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
                     MirrorDesired::Active => DesiredState::Active,

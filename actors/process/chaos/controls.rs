@@ -103,12 +103,13 @@ impl Controls {
         found.ok_or_else(|| not_yet(format!("node {id} is not running")))
     }
 
-    /// Waits until all running nodes see a change. A node that is cut off causes a short wait.
+    /// Waits until the image of every running node satisfies `is_seen`. The wait for a node that
+    /// is cut off ends after a short time.
     async fn await_images(&self, is_seen: impl Fn(&MetadataImage) -> bool) {
         join_all(self.running().iter().map(|node| wait_until_seen(&node.host, &is_seen))).await;
     }
 
-    /// Runs `work` on a node's own runtime, because it may open links.
+    /// Runs `work` on a node's own runtime, because the work may open links to other nodes.
     async fn on_any_node<T: Send + 'static, F>(
         &self,
         work: impl FnOnce(Arc<Broker>) -> F,

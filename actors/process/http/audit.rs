@@ -1,5 +1,5 @@
-//! The audit log's lines for the HTTP API: every request whose method may change something, and
-//! every refused token. The principal is the name of the token's setting.
+//! Writes the audit log for the HTTP API. It logs every request whose method may change something,
+//! and every refused token. The logged principal is the name of the setting that holds the token.
 
 use std::net::IpAddr;
 
@@ -77,7 +77,8 @@ fn start_line(config: &BrokerConfig, address: IpAddr, request: &Request) -> Audi
     AuditLine::new(access::principal(config, request.headers()), address, &action, String::new())
 }
 
-/// Returns the bytes of a body that is already in memory, and their JSON value or else null.
+/// Reads a body that is already in memory. Returns its bytes and its parsed JSON, which is null if
+/// the body is not valid JSON.
 async fn read_json(body: Body) -> (Bytes, Value) {
     let bytes = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let json = serde_json::from_slice(&bytes).unwrap_or_default();

@@ -134,15 +134,16 @@ impl JaasFile {
         let mut options = BTreeMap::new();
         // If several modules have an option, the first one wins.
         for module in modules.iter().rev() {
-            options
-                .extend(module.options.iter().filter(|(name, _)| login.uses_option(module, name)));
+            let used = module.options.iter().filter(|(name, _)| login.uses_option(module, name));
+            options.extend(used);
         }
         let mut text = format!("{} required", login.module_class());
         for (name, value) in options {
             let value = expand(value.reveal(), system).ok_or_else(|| {
                 Fault::conflict(format!("'{name}' refers to a property that no -D option sets"))
             })?;
-            text += &format!(" {name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""));
+            let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
+            text += &format!(" {name}=\"{escaped}\"");
         }
         Ok(Some((login.key(), text + ";")))
     }

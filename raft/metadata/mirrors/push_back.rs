@@ -22,7 +22,8 @@ use crate::metadata::records::{
 /// Checkpoints must be small, because every node keeps them in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
 
-/// The most partitions in a request. It bounds the response, and the entry in the metadata log.
+/// The maximum number of partitions in a request. This bounds the size of the response, and of
+/// the entry in the metadata log.
 const PARTITIONS_MAX: usize = 256;
 
 impl PushBack {
@@ -72,12 +73,12 @@ impl MirrorRole {
 }
 
 impl TopicImage {
-    /// Whether a stop would open one of its partitions for writes, or end a push-back.
+    /// Whether stopping the topic would make one of its partitions writable, or end a push-back.
     pub fn is_opened_by_stop(&self) -> bool {
         self.is_read_only() || self.reopening_records().next().is_some()
     }
 
-    /// Ends the push-back of each partition that has one.
+    /// The records that end the push-back of each partition that has one.
     pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(|(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
@@ -90,9 +91,9 @@ impl TopicImage {
 impl MetadataImage {
     /// Returns the mirror that still has to replace a group's offset, if there is one.
     ///
-    /// A finished push-back has committed the group's position at the source, and the mirror
-    /// copies that back. This matters only if the mirror forwards writes, because only then do
-    /// consumers stay on this cluster.
+    /// A finished push-back has committed the group's offset at the source, and the mirror has to
+    /// copy that offset back to this cluster. This matters only if the mirror forwards writes,
+    /// because only then do consumers stay on this cluster.
     pub fn mirror_owing_offset(
         &self,
         id: TopicIdPartition,
@@ -100,7 +101,8 @@ impl MetadataImage {
     ) -> Option<&MirrorName> {
         let mirror = &self.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
         let partition = self.topics.partition(id)?;
-        let is_owed = partition.stop.last()?.push_back.as_ref()?.phase == PushPhase::Finished
+        let push_back = partition.stop.last()?.push_back.as_ref()?;
+        let is_owed = push_back.phase == PushPhase::Finished
             && !partition.history.has_copied_offsets
             && !origin.is_copy()
             && origin.stopped_at != partition.history.stopped_at

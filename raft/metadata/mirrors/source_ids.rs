@@ -1,6 +1,7 @@
 //! Handles mirror topics whose source has no topic ids, like Kafka before 2.8. Such a topic gets
-//! its own id on this cluster. After an upgrade the source reports an id too, and the first one is
-//! stored. Only a later change of that id shows that the topic was deleted and recreated.
+//! its own id on this cluster. Once the source is upgraded, it reports an id too, and the
+//! controller stores the first id that is reported. Only a later change of that id shows that the
+//! topic was deleted and recreated.
 
 use protocol::ids::TopicId;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
@@ -16,7 +17,8 @@ impl MetadataImage {
     }
 
     /// Whether a mirror has to request topics by name, because its source may not know their ids.
-    /// Topics that are in no mirror count too: the dry run of a start reads them at the source.
+    /// Topics that belong to no mirror are considered too, because the dry run of a start reads
+    /// them at the source.
     pub fn requires_topic_names(&self, mirror: &str) -> bool {
         let records = self.mirrors.source_topic_ids();
         let mut topics = records.filter_map(|record| self.topics.by_id(record.topic_id));
@@ -33,11 +35,11 @@ impl MetadataImage {
             topic_id: TopicId(ids.topic_id),
             source_id: TopicId(ids.source_id),
         });
-        let first = records.filter(|record| {
+        let new_records = records.filter(|record| {
             self.topics.by_id(record.topic_id).is_some_and(|topic| topic.is_active_in(mirror))
                 && self.mirrors.source_topic_id(record.topic_id).is_zero()
         });
-        first.map(MetadataRecord::MirrorSourceTopicId).collect()
+        new_records.map(MetadataRecord::MirrorSourceTopicId).collect()
     }
 }
 

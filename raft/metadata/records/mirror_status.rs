@@ -1,4 +1,4 @@
-//! The records of what brokers have seen of a mirror.
+//! Metadata records that store what brokers have observed about a mirror and its source.
 
 use mirror::protection::Timeline;
 use protocol::ids::TopicId;
@@ -21,6 +21,6 @@ pub struct MirrorStatus {
 pub struct MirrorSourceTopicId {
     /// The topic's id on this cluster.
     pub topic_id: TopicId,
-    /// Zero while the source has reported none.
+    /// Zero as long as the source has not reported an id.
     pub source_id: TopicId,
 }

@@ -13,7 +13,7 @@ use super::report::GroupResult;
 /// Committed offsets by group; for a share group, its start offsets.
 pub type GroupOffsets = BTreeMap<String, Offsets>;
 
-/// What groups have committed in the partitions of `ends`.
+/// Reads every group's committed offsets in the partitions that `ends` lists.
 pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
     let mut groups = GroupOffsets::new();
     for group in admin.groups().await?.into_iter().filter(|group| group.has_offsets()) {
@@ -41,20 +41,21 @@ pub async fn compare(
     let mut results = Vec::new();
     for (group, offsets) in before {
         let mut result = GroupResult { group: group.clone(), ..GroupResult::default() };
-        for (partition, &first) in offsets {
+        for (partition, &offset_before) in offsets {
             let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
             let found = find(&copied)
                 .with_context(|| format!("Group {group} has lost its offset in {partition}."))?;
             let start = starts.get(partition).copied().unwrap_or(0);
             let end = ends[partition];
-            let last = find(&after).unwrap_or(first);
+            let offset_after = find(&after).unwrap_or(offset_before);
             ensure!(
-                expected(first, last, start..end).contains(&found.max(start)),
-                "Group {group} resumes {partition} at {found}, but on the standby at {last}."
+                expected(offset_before, offset_after, start..end).contains(&found.max(start)),
+                "Group {group} resumes {partition} at {found}, but on the standby at \
+                 {offset_after}."
             );
             result.partitions += 1;
             result.lag += (end - found).max(0);
-            result.skipped += (start - last).max(0);
+            result.skipped += (start - offset_after).max(0);
         }
         results.push(result);
     }
@@ -64,7 +65,12 @@ pub async fn compare(
 /// The offsets at which a group may resume in the copy, if it has moved from `first` to `last` on
 /// the standby. The copy's log begins at `start`, and reaches at least `end`.
 fn expected(first: i64, last: i64, Range { start, end }: Range<i64>) -> RangeInclusive<i64> {
-    first.min(last).min(end).max(start)..=first.max(last).max(start)
+    let lowest_committed = first.min(last);
+    let highest_committed = first.max(last);
+    // The copy may have grown beyond `end`, so only the lower bound is capped there.
+    let lowest = lowest_committed.min(end).max(start);
+    let highest = highest_committed.max(start);
+    lowest..=highest
 }
 
 #[cfg(test)]
@@ -72,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_may_differ_only_by_movement_or_by_the_bounds_of_the_copy() {
+    fn expected_group_offsets_allow_for_commits_during_the_drill_and_for_log_bounds() {
         assert_eq!(expected(5, 5, 0..9), 5..=5);
         assert_eq!(expected(5, 7, 0..9), 5..=7);
         assert_eq!(expected(2, 2, 4..9), 4..=4);

@@ -1,4 +1,4 @@
-//! A drill's report as one HTML page, without scripts or other files.
+//! Renders a drill's report as one self-contained HTML page without scripts.
 
 use std::fmt::Display;
 
@@ -13,7 +13,7 @@ pub fn render(report: &Report) -> String {
     let mirror = escape(&report.mirror);
     let source = escape(&report.source);
     let standby = escape(&report.standby);
-    let time = readable(&report.started_at);
+    let time = readable_time(&report.started_at);
     let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
     format!(
         include_str!("page.html"),
@@ -44,7 +44,7 @@ fn figures(report: &Report) -> String {
         ProtectionState::NotProtected => Some("Not protected".to_owned()),
         ProtectionState::FailedOver => Some("Failed over".to_owned()),
     };
-    let equal: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
+    let equal_offsets: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
     let figures = [
         figure(
             "Recovery point",
@@ -58,7 +58,7 @@ fn figures(report: &Report) -> String {
         ),
         figure(
             "Equal to the standby",
-            (!report.topics.is_empty()).then(|| plural(thousands(equal), "offset")),
+            (!report.topics.is_empty()).then(|| plural(thousands(equal_offsets), "offset")),
             format!(
                 "In {}, with the positions of {}",
                 plural(report.topics.len(), "topic"),
@@ -87,12 +87,13 @@ fn steps(report: &Report) -> String {
 
 fn findings(report: &Report) -> String {
     let check = &report.check;
-    let silent = check
+    let source_error = check
         .source_error
         .iter()
         .map(|why| format!("The source could not be checked during the drill: {why}"));
-    let time = check.checked_ms.map(|at| format!("As of {}.", readable(&utc(at))));
-    let age = Vec::from_iter(time.into_iter().chain(silent)).join(" ");
+    let checked_at =
+        check.checked_ms.map(|time_ms| format!("As of {}.", readable_time(&utc(time_ms))));
+    let introduction = Vec::from_iter(checked_at.into_iter().chain(source_error)).join(" ");
     let rows = String::from_iter(check.findings.iter().map(|finding| {
         let status = match finding.severity {
             Severity::Blocker => Badge { tone: "bad", label: "Blocker" },
@@ -102,7 +103,7 @@ fn findings(report: &Report) -> String {
         };
         status_row(status, finding.subject.title(), finding)
     }));
-    format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(age))
+    format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(introduction))
 }
 
 /// The coloured label in front of a step or a finding.
@@ -139,7 +140,8 @@ fn groups(report: &Report) -> String {
     table("Consumer groups", ["Name", "Partitions", "Skipped by the drill", "Left to read"], rows)
 }
 
-/// A section, unless there are no rows. Cells are HTML.
+/// Renders a section with a table, or nothing if there are no rows. The caller must escape the
+/// cells.
 fn table<const N: usize>(
     title: &str,
     header: [&str; N],
@@ -153,11 +155,12 @@ fn table<const N: usize>(
     format!("<section><h2>{title}</h2><table class=numbers>{header}{rows}</table></section>")
 }
 
-fn readable(time: &str) -> String {
+fn readable_time(time: &str) -> String {
     time.replace('T', " ").replace('Z', " UTC")
 }
 
-/// Escapes the text of an element: any client of the source can choose the name of a group.
+/// Escapes text for an HTML element. Names are untrusted: any client of the source can choose the
+/// name of a group.
 fn escape(text: impl Display) -> String {
     text.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

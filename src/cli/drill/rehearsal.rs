@@ -45,9 +45,11 @@ pub struct Rehearsal<'a> {
     arguments: &'a Arguments,
     cluster: &'a Cluster,
     standby: MirrorAdmin,
+    /// The admin client of the temporary cluster, which holds the copy.
     copy: MirrorAdmin,
     topics: TopicSelector,
-    /// The copy's last stable offsets before its failover, which changes nothing below them.
+    /// The temporary cluster's last stable offsets before its failover. The failover changes
+    /// nothing below these offsets.
     ends: Offsets,
     /// The standby's committed offsets at that time.
     groups: GroupOffsets,
@@ -63,7 +65,7 @@ impl<'a> Rehearsal<'a> {
         let settings = read_settings(arguments.command_config.as_deref(), NAME)?;
         let standby = MirrorAdmin::new(settings.client(&servers.join(",")));
         let rows = standby.describe(Some(mirror)).await?;
-        let all = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
+        let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
         let selection =
             select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
         fail_if_any(
@@ -73,7 +75,7 @@ impl<'a> Rehearsal<'a> {
                 .flat_map(|failure| wording::outcome::error_lines(failure, mirror)),
         )?;
         let names = selection.names;
-        let unknown = names.iter().filter(|name| !all.contains(name));
+        let unknown = names.iter().filter(|name| !mirrored.contains(name));
         fail_if_any(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")))?;
         ensure!(!names.is_empty(), "--topics names no topic");
         let listed = standby.list().await?.into_iter().find(|row| row.mirror == *mirror);
@@ -96,7 +98,7 @@ impl<'a> Rehearsal<'a> {
             steps: Vec::new(),
             topics: Vec::new(),
             groups: Vec::new(),
-            not_proven: report::not_proven(arguments, all.len() - names.len()),
+            not_proven: report::not_proven(arguments, mirrored.len() - names.len()),
             bootstrap: None,
         };
         let copy = cluster.mirror_admin(cluster.bootstrap(), NAME);
@@ -162,7 +164,7 @@ impl<'a> Rehearsal<'a> {
         Ok(())
     }
 
-    /// Runs each step, unless one has failed that it depends on.
+    /// Runs the steps in order. If the copy or the failover fails, the later steps are skipped.
     pub async fn run(mut self) -> Report {
         self.step("Check the standby", async |rehearsal| rehearsal.check_standby()).await;
         if self.step("Copy the topics", Self::copy_topics).await
@@ -189,8 +191,8 @@ impl<'a> Rehearsal<'a> {
         let result = result.map_err(timed_out).flatten();
         let passed = result.is_ok();
         let detail = result.unwrap_or_else(|error| format!("{error:#}"));
-        self.arguments
-            .print(&format!("{name}: {}. {detail}", if passed { "ok" } else { "FAILED" }));
+        let verdict = if passed { "ok" } else { "FAILED" };
+        self.arguments.print(&format!("{name}: {verdict}. {detail}"));
         self.report.steps.push(Step { name, passed, ms: millis(began.elapsed()), detail });
         passed
     }
@@ -210,7 +212,7 @@ impl<'a> Rehearsal<'a> {
     async fn copy_topics(&mut self) -> Result<String> {
         let outcomes = self.copy.start(&self.request(), LocalRecordsPolicy::Keep).await?;
         fail_if_any(outcomes.iter().filter_map(|outcome| outcome.failure_line()))?;
-        // Ctrl-C ends the whole drill.
+        // This wait needs no cancellation of its own, because Ctrl-C ends the whole drill.
         let cancelled = Box::pin(std::future::pending());
         let options = WaitOptions { cancelled, ..with_progress("copied", Duration::MAX) };
         let names = &self.topics.literals;
@@ -232,22 +234,23 @@ impl<'a> Rehearsal<'a> {
 
     async fn fail_over(&mut self) -> Result<String> {
         let began = Instant::now();
-        let writable = Arc::new(OnceLock::new());
-        // The time is taken here: the stop itself returns later, after watching its source.
-        let noted = Arc::clone(&writable);
+        let writable_after_ms = Arc::new(OnceLock::new());
+        // The callback measures the time, because `stop::run` goes on to watch the source after
+        // the partitions have become writable.
+        let measurement = Arc::clone(&writable_after_ms);
         let on_progress = Box::new(move |status: WaitStatus| {
             if status.is_over {
-                noted.get_or_init(|| millis(began.elapsed()));
+                measurement.get_or_init(|| millis(began.elapsed()));
             }
         });
         let options = WaitOptions { on_progress, ..WaitOptions::silent(Duration::MAX) };
         let stopped = stop::run(&self.copy, &self.request(), options).await?;
         fail_if_any(wording::outcome::failure_lines(&stopped.outcome, NAME))?;
-        let took = *writable.get().context("No topic was stopped.")?;
-        self.report.failover_ms = Some(took);
+        let failover_ms = *writable_after_ms.get().context("No topic was stopped.")?;
+        self.report.failover_ms = Some(failover_ms);
         // Delete the mirror, so that the users of a kept cluster cannot use its login.
         self.copy.delete(NAME).await?;
-        Ok(format!("Every partition of the copy was writable after {}.", span(took)))
+        Ok(format!("Every partition of the copy was writable after {}.", span(failover_ms)))
     }
 
     async fn compare_groups(&mut self) -> Result<String> {
@@ -260,9 +263,9 @@ impl<'a> Rehearsal<'a> {
                 "This login sees no group with offsets in these topics.".into()
             }
             0 => format!("{all} would resume as on the standby."),
-            later => format!(
-                "{all} would resume. In the drill's copy, {later} of them would skip the records \
-                 before --from, which the standby has."
+            skipping => format!(
+                "{all} would resume. In the drill's copy, {skipping} of them would skip the \
+                 records before --from, which the standby has."
             ),
         };
         self.report.groups = groups;

@@ -13,20 +13,21 @@ pub struct Report {
     pub mirror: String,
     pub started_at: String,
     pub version: &'static str,
-    /// Bootstrap servers.
+    /// The standby's bootstrap servers.
     pub standby: String,
     pub source: String,
     pub from: String,
     /// How far the standby was behind the real source when the drill began.
     pub recovery_point: Protection,
     pub check: Readiness,
-    /// From the stop until every partition of the temporary cluster was writable.
+    /// The time from stopping the mirror until every partition of the temporary cluster was
+    /// writable.
     pub failover_ms: Option<u64>,
     pub steps: Vec<Step>,
     pub topics: Vec<TopicResult>,
     pub groups: Vec<GroupResult>,
     pub not_proven: Vec<String>,
-    /// The temporary cluster, if it stays up.
+    /// The bootstrap address of the temporary cluster, if it stays up after the drill.
     pub bootstrap: Option<String>,
 }
 
@@ -52,18 +53,20 @@ pub struct TopicResult {
 pub struct GroupResult {
     pub group: String,
     pub partitions: usize,
-    /// The offsets that it has yet to read.
+    /// The number of offsets that the group has yet to read.
     pub lag: i64,
-    /// The offsets that it skips, because the drill's copy begins later.
+    /// The number of offsets that the group skips, because the drill's copy begins after them.
     pub skipped: i64,
 }
 
 impl Report {
     pub fn verdict(&self) -> &'static str {
-        match (self.passed, self.check.is_ready) {
-            (true, _) => "The drill passed",
-            (false, true) => "The drill failed",
-            (false, false) => "The drill failed: the standby is not ready",
+        if self.passed {
+            "The drill passed"
+        } else if self.check.is_ready {
+            "The drill failed"
+        } else {
+            "The drill failed: the standby is not ready"
         }
     }
 }
@@ -93,7 +96,7 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     lines
 }
 
-/// A duration for people.
+/// Formats a duration in milliseconds, seconds, minutes or hours, depending on its length.
 pub fn span(ms: u64) -> String {
     match ms {
         ..1_000 => format!("{ms} ms"),

@@ -12,14 +12,14 @@ use crate::Result;
 use crate::admin::group::GroupListing;
 use crate::admin::group::commits::Commits;
 
-/// Groups whose offsets are requested at a time.
+/// The maximum number of groups whose offsets are requested concurrently.
 const GROUPS_IN_FLIGHT: usize = 32;
 
-/// The summary of a stop must not wait long for a group's coordinator.
+/// Time limit for reading all groups, so that a slow coordinator does not delay a stop's summary.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Adds the groups that have yet to cross the gaps of these rows. If the groups cannot be read,
-/// the rows stay as they are.
+/// Adds to each row with gaps the groups whose committed offsets are not past those gaps yet. If
+/// the groups cannot be read, the rows are left unchanged.
 pub async fn add_groups(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
     if rows.iter().all(|row| row.gaps.is_none()) {
         return;

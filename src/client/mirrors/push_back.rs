@@ -1,5 +1,6 @@
-//! Produces what was written here since a stop to a source that cannot mirror, and moves the
-//! groups there. A push-back is a client of both clusters, and deletes nothing in either.
+//! Fails back to a source that cannot mirror. A push-back produces to the source the records that
+//! were written to the destination since the mirror stopped, and then moves the groups to the
+//! source. It is a client of both clusters, and deletes nothing in either.
 //!
 //! 1. Take over the checkpoints of earlier runs (`store`).
 //! 2. Compare the clusters, and find the reasons to refuse the run (`plan`).
@@ -8,7 +9,8 @@
 //!    `steps` plans the writes of each partition, and `writer` executes them.
 //! 5. Commit the groups' translated offsets at the source (`group_moves`).
 //!
-//! Steps 4 and 5 move positions, so both refuse while a topic would stay behind (`unmirrored`).
+//! Steps 4 and 5 move the positions of applications, so both are refused if a topic would stay
+//! behind on the destination (`unmirrored`).
 //! A dry run makes the same plans, and reports them instead of executing them.
 
 mod activity;
@@ -78,7 +80,7 @@ use crate::admin::configs::{MIRROR, Resource};
 use crate::admin::offsets::{OffsetSpec, topic_names};
 use crate::admin::{Admin, TIMEOUT};
 
-/// Kafka's default `transaction.timeout.ms`, and time for its coordinator to act on it.
+/// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
 
 /// One run of a push-back. It may be dropped at any point, and a later run continues its work.
@@ -87,6 +89,7 @@ pub struct PushBack<'a> {
     events: Events<'a>,
     admin: &'a MirrorAdmin,
     store: Store<'a>,
+    /// A client of the destination cluster.
     here: Admin,
     source: Admin,
     /// The selected topics, including those that an earlier run has finished.
@@ -98,9 +101,10 @@ pub struct PushBack<'a> {
     /// The stopped partitions of the mirror that are neither selected nor finished, each with the
     /// end of its log at the failover.
     unselected: BTreeMap<TopicPartition, i64>,
-    /// For each topic here, whether it is in any mirror.
+    /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
+    /// Whether the mirror has a bootstrap port that leads clients to the destination.
     port_leads_here: bool,
     records_exported: u64,
     warnings: Vec<Warning>,
@@ -282,12 +286,13 @@ impl<'a> PushBack<'a> {
         if let Some(refusal) = self.compare_offsets(&mut groups).await? {
             return Ok(Ending::Refused(vec![refusal]));
         }
-        // This check follows the read of the offsets, so it covers all writes that precede them.
+        // Check only after reading the offsets, so that the check covers every write that was made
+        // before these offsets were committed.
         Box::pin(self.check_nothing_stays_behind()).await?;
-        // This also fails if the run has been fenced, and so must not move groups.
+        // Saving fails if another run has fenced this one. A fenced run must not move groups.
         self.save_intent_to_move().await?;
         let moved = Box::pin(self.move_groups(&mut groups)).await;
-        // The report names the groups that were moved before a failure.
+        // Keep the groups even after a failure, so that the report names those that were moved.
         self.groups = groups;
         moved?;
         self.save_moved_offsets().await?;

@@ -1,11 +1,12 @@
-//! Finds the groups that a start sets back.
+//! Finds the groups whose offsets are rewound when a mirror starts to copy a topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::admin::TopicPreview;
 use super::note::Note;
 
-/// Notes on the groups that the start of these topics sets back.
+/// Returns a note with the total distance by which starting these topics rewinds each group, and
+/// a note with the errors of the previews that could not determine it. Empty notes are left out.
 pub fn notes<'a>(previews: impl IntoIterator<Item = &'a TopicPreview>) -> Vec<Note> {
     let mut distances: BTreeMap<String, i64> = BTreeMap::new();
     let mut errors = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Finds the patterns of a start that match no topic, and the topics that may have been meant.
+//! Finds the patterns in a start request that match no topic, and suggests similar topics.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,19 @@ use super::min_isr::TIMEOUT_MS;
 use super::request::{TopicRequest, TopicSelector};
 use crate::Result;
 
-/// A pattern that matches no topic of a start.
+/// A pattern that matches none of the topics in the response to a start request.
 pub struct UnmatchedPattern {
     pub pattern: String,
     /// The source's topics that may have been meant.
     pub similar_topics: BTreeSet<String>,
-    /// Whether the pattern does match topics of the source, which are all excluded.
+    /// Whether the pattern does match topics at the source, but all of those are excluded.
     pub matches_excluded_topics: bool,
 }
 
-/// The patterns of `request` that match none of the `topics` in its response. `.*` cannot be
-/// mistyped, and other brokers than Heliograph's look for topics only later.
+/// Returns the patterns of `request` that match none of the `topics` in its response.
+///
+/// The pattern `.*` is never reported, because it cannot be a typo. Nothing is reported if the
+/// cluster is not Heliograph, because other brokers resolve patterns only after they respond.
 pub async fn find(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,

@@ -8,8 +8,9 @@ use super::{READ_DEADLINE, Topic};
 use crate::{Error, Result, check};
 
 impl Topic {
-    /// Appends `count` abort markers of a producer in epoch 0. The request is sent once, since it
-    /// is not idempotent. Kafka merges the results, so success is certain only for one marker.
+    /// Appends `count` abort markers for a producer, with producer epoch 0. The request is not
+    /// retried, because it is not idempotent. Kafka merges the results of all markers, so a
+    /// successful response is conclusive only if `count` is 1.
     pub async fn write_aborts(
         &self,
         partition: i32,
@@ -24,7 +25,7 @@ impl Topic {
         error_codes(response.try_into()?).try_for_each(|code| check("", code, None))
     }
 
-    /// Whether the cluster accepts markers from this user. The test writes nothing, because it
+    /// Whether the cluster accepts markers from this user. The probe writes nothing, because it
     /// names a partition that does not exist.
     pub async fn may_write_markers(&self) -> Result<bool> {
         let request = WriteTxnMarkersRequest { markers: vec![self.abort_marker(i32::MAX)] };

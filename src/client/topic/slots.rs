@@ -27,8 +27,11 @@ impl ReadSlot {
 
     /// Takes a free slot without waiting, and returns whether the slot is now held.
     pub fn try_acquire(&self) -> bool {
-        let free = || Arc::clone(&self.pool).try_acquire_owned();
-        self.permit.initialized() || free().is_ok_and(|permit| self.permit.set(permit).is_ok())
+        if self.permit.initialized() {
+            return true;
+        }
+        let Ok(permit) = Arc::clone(&self.pool).try_acquire_owned() else { return false };
+        self.permit.set(permit).is_ok()
     }
 
     /// Waits until the slot is held.

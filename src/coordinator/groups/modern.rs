@@ -44,7 +44,7 @@ pub(super) trait Protocol: Debug + Default {
         None
     }
 
-    /// How long a member may take to revoke, in the kinds where it has to.
+    /// How long a member may take to revoke partitions, in the kinds of group that revoke them.
     fn rebalance_timeout_ms(_profile: &Self::Profile) -> i32 {
         0
     }
@@ -59,7 +59,7 @@ pub(super) trait Protocol: Debug + Default {
         None
     }
 
-    /// Called after the epoch was raised for the removal.
+    /// Called after a member was removed and the group epoch was raised.
     fn on_member_removed(group: &mut ModernGroup<Self>);
 
     /// The records that only this kind has.
@@ -77,7 +77,8 @@ pub(super) trait Protocol: Debug + Default {
         value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord>;
 
-    /// Only needed for a record that is deleted while its member or group stays.
+    /// Replays a tombstone. Only records that can be deleted while their member or group remains
+    /// need this.
     fn replay_tombstone(&mut self, _key: &Key) {}
 }
 
@@ -101,12 +102,12 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) epoch: i32,
     /// A hash of the subscribed topics that exist, as of `epoch`.
     pub(super) metadata_hash: i64,
-    /// The metadata version that the hash was last compared with, if no subscription changed
-    /// since.
+    /// The metadata version at which the hash was last checked. `None` forces the next check, for
+    /// example after a subscription has changed.
     pub(super) hashed_version: Option<i64>,
     /// The epoch that the members' targets were computed for.
     pub(super) assignment_epoch: i32,
-    /// When they were computed; 0 if never.
+    /// When the members' targets were computed; 0 if never.
     pub(super) assigned_at: TimestampMs,
     pub(super) protocol: P,
     pub(super) duties: BTreeMap<String, Duty>,
@@ -189,7 +190,9 @@ impl<P: Protocol> ModernGroup<P> {
             self.changed.insert(Key::Profile(id.to_owned()));
         }
         self.release_instance_id(id, &old);
-        self.static_members.extend(instance_id.map(|instance_id| (instance_id, id.to_owned())));
+        if let Some(instance_id) = instance_id {
+            self.static_members.insert(instance_id, id.to_owned());
+        }
     }
 
     fn release_instance_id(&mut self, id: &str, profile: &P::Profile) {
@@ -212,7 +215,9 @@ impl<P: Protocol> ModernGroup<P> {
         if self.entry(id).progress == progress {
             return;
         }
-        progress.held().for_each(|held| *self.holders.entry(held.clone()).or_default() += 1);
+        for partition in progress.held() {
+            *self.holders.entry(partition.clone()).or_default() += 1;
+        }
         let old = std::mem::replace(&mut self.entry(id).progress, progress);
         self.release(&old);
         self.changed.insert(Key::Progress(id.to_owned()));
@@ -254,7 +259,8 @@ impl<P: Protocol> ModernGroup<P> {
         std::mem::replace(&mut self.metadata_hash, hash) != hash
     }
 
-    /// Changes in quick succession share one assignment (KIP-1263).
+    /// Whether the target assignment is outdated and the assignment interval has passed. The
+    /// interval lets changes in quick succession share one assignment (KIP-1263).
     pub(super) fn is_assignment_due(&self, cx: &Context<'_>) -> bool {
         self.epoch != self.assignment_epoch
             && (self.assigned_at.0 == 0

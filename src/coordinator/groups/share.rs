@@ -164,7 +164,7 @@ impl Groups {
         let progress = &group.members()[id].progress;
         response.member_epoch = progress.epoch;
         response.heartbeat_interval_ms = group.timing(cx).heartbeat_interval_ms;
-        // A client repeats its subscription after any error.
+        // A client repeats its subscription after any error, so send it the assignment again.
         response.assignment = (needs_assignment || names.is_some()).then(|| {
             let topics = by_topic(progress.assigned.keys());
             let topics =
@@ -210,9 +210,9 @@ impl ShareGroup {
         self.identify(cx, sender, Some(&owned))?;
         let known = self.members().get(id).map(|member| &member.profile.subscribed_topic_names);
         self.check_room(cx, known.is_none())?;
-        let has_other_topics = known != Some(&profile.subscribed_topic_names);
+        let subscription_changed = known != Some(&profile.subscribed_topic_names);
         self.set_profile(id, profile);
-        self.refresh(cx, has_other_topics);
+        self.refresh(cx, subscription_changed);
 
         let member = &self.members()[id];
         let before = member.progress.clone();
@@ -239,8 +239,8 @@ impl ShareGroup {
         existing(cx, names)
     }
 
-    /// Raises the epoch if the target `is_outdated` or the partitions have changed, and computes
-    /// the target if it is due.
+    /// Raises the group epoch if `is_outdated` is set or the partitions have changed. Then
+    /// computes the target assignment if that is due.
     fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
         if self.must_check_topics(cx) || is_outdated {
             let topics = self.topics(cx);
@@ -274,9 +274,8 @@ impl ShareGroup {
         let mut targets = vec![Partitions::new(); members.len()];
         for (subscribers, partitions) in pools {
             let previous = Vec::from_iter(subscribers.iter().map(|index| &members[*index].target));
-            for (index, assigned) in
-                subscribers.iter().zip(assignor::assign(&partitions, &previous))
-            {
+            let assignments = assignor::assign(&partitions, &previous);
+            for (index, assigned) in subscribers.iter().zip(assignments) {
                 targets[*index].extend(assigned);
             }
         }

@@ -1,8 +1,9 @@
 //! Streams groups (KIP-1071), in which the coordinator assigns the tasks of a Kafka Streams
 //! topology.
 //!
-//! A task is active on at most one member, and runs at most once in a process, whose members share
-//! a state directory. As in Kafka 4.4, a topology cannot change, and there are no warm-up tasks.
+//! A task is active on at most one member. It also runs at most once in each process, in any role,
+//! because the members of a process share a state directory. As in Kafka 4.4, a topology cannot
+//! change, and there are no warm-up tasks.
 
 mod assignor;
 mod describe;
@@ -61,8 +62,8 @@ struct ReportedOffsets {
 /// The partitions that each member's endpoint serves to interactive queries.
 #[derive(Debug)]
 struct Endpoints {
-    /// Members only echo this number. It is a hash of the list, so that it means the same to the
-    /// next coordinator.
+    /// A hash of `list`, which members send back without interpreting it. Unlike a counter, a hash
+    /// stays valid when another coordinator takes over.
     epoch: i32,
     list: Vec<EndpointToPartitions>,
 }
@@ -182,7 +183,7 @@ impl Protocol for Streams {
 }
 
 impl StreamsGroup {
-    /// The topics that its members read; none if it has no members.
+    /// The topics that the group's members read. The set is empty if the group has no members.
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&String> {
         let mut topics = BTreeSet::new();
         if !self.is_empty() {
@@ -198,13 +199,15 @@ impl StreamsGroup {
         cx: &Context<'_>,
         partitions: impl Iterator<Item = Partition>,
     ) -> impl Iterator<Item = Task> {
-        // Most commits need no task, so this is built on first use.
+        // Maps each topic to the subtopology that reads it. Most commits never consume this
+        // iterator, so the map is built on first use.
         let mut readers: Option<BTreeMap<&String, &String>> = None;
         partitions.map(move |(topic_id, partition)| {
             let readers =
                 readers.get_or_insert_with(|| topology::readers(&self.protocol.topology));
-            match cx.metadata.topic_name(topic_id).and_then(|name| readers.get(&name).copied()) {
-                Some(reader) => Role::Active.task(reader, partition),
+            let topic_name = cx.metadata.topic_name(topic_id);
+            match topic_name.and_then(|name| readers.get(&name).copied()) {
+                Some(subtopology) => Role::Active.task(subtopology, partition),
                 None => Role::Active.task("", -1),
             }
         })
@@ -217,7 +220,8 @@ impl StreamsGroup {
         self.protocol.task_offsets = offsets;
     }
 
-    /// Raises the epoch if the target `is_outdated`, or topics or settings have changed.
+    /// Raises the group epoch if the topics or the settings have changed, or if the caller already
+    /// knows that the target assignment `is_outdated`.
     fn refresh(&mut self, cx: &Context<'_>, settings: &StreamsSettings, mut is_outdated: bool) {
         let is_first_check = self.hashed_version.is_none();
         if self.must_check_topics(cx) {
@@ -236,7 +240,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Computes the target for the group epoch, or returns which setting delays that.
+    /// Computes the target assignment for the group epoch, unless it is up to date. If a setting
+    /// delays the computation, returns the name of that setting.
     fn assign_if_due(
         &mut self,
         cx: &Context<'_>,
@@ -262,14 +267,16 @@ impl StreamsGroup {
             &Vec::from_iter(candidates),
             settings.standby_replicas,
         );
-        for (id, target) in Vec::from_iter(self.members().keys().cloned()).iter().zip(targets) {
+        let member_ids = Vec::from_iter(self.members().keys().cloned());
+        for (id, target) in member_ids.iter().zip(targets) {
             self.set_target(id, target);
         }
         self.on_assigned(cx.now);
         None
     }
 
-    /// Moves a member towards its target. `owned` has the tasks that it reports, if it does.
+    /// Moves a member towards its target assignment. `owned` has the tasks that the member reports
+    /// as its own, or is `None` if the heartbeat leaves them out.
     fn reconcile(&mut self, cx: &mut Context<'_>, id: &str, owned: Option<&Tasks>) {
         let member = &self.members()[id];
         if member.progress.has_reached(self.assignment_epoch) {
@@ -283,8 +290,8 @@ impl StreamsGroup {
             }
         }
         let is_taken = |task: &Task| {
-            (task.role == Role::Active && self.is_held(task))
-                || in_process.contains(&task.to_active())
+            let is_already_active = task.role == Role::Active && self.is_held(task);
+            is_already_active || in_process.contains(&task.to_active())
         };
         if let Some(next) =
             member.progress.advance(self.assignment_epoch, &member.target, owned, is_taken)

@@ -50,7 +50,7 @@ impl Delivery {
 #[derive(Clone, Debug)]
 pub(super) struct Deliveries {
     /// The runs by their first offset. Each lasts until the next one begins. The last run has no
-    /// end, so this is never empty.
+    /// end, so the map is never empty.
     runs: BTreeMap<i64, Delivery>,
 }
 
@@ -74,13 +74,15 @@ impl Deliveries {
         *self.runs.keys().next().expect("there is always a last run")
     }
 
-    /// The runs, as far as they lie within `offsets`.
+    /// The runs that overlap `offsets`, each clipped to that range.
     pub(super) fn runs(
         &self,
         offsets: Range<i64>,
     ) -> impl Iterator<Item = (Range<i64>, &Delivery)> {
         let Range { start, end } = offsets;
-        let from = self.runs.range(..=start).next_back().map_or(start, |(first, _)| *first);
+        let run_at_start = self.runs.range(..=start).next_back();
+        let from = run_at_start.map_or(start, |(first, _)| *first);
+        // Each run ends where the next one begins.
         let ends = self.runs.range(from..).skip(1).map(|(first, _)| *first).chain([i64::MAX]);
         let runs = self.runs.range(from..).zip(ends);
         runs.map(move |((first, delivery), next)| (start.max(*first)..end.min(next), delivery))
@@ -145,7 +147,7 @@ impl Deliveries {
         self.runs.insert(end, Delivery::default());
     }
 
-    /// The state to store. A delivery in progress does not count yet.
+    /// The state to store. A locked record is stored as available, without its current delivery.
     pub(super) fn state(&self, state_epoch: i32, leader_epoch: i32) -> ShareState {
         let mut batches = Vec::new();
         let mut complete = 0;

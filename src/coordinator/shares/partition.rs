@@ -55,7 +55,7 @@ pub struct LogBatch {
     pub is_deliverable: bool,
 }
 
-/// What has become of deliveries since the partition was loaded.
+/// The outcomes of deliveries since the partition was loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareTotals {
     /// Records that a member has processed.
@@ -96,7 +96,7 @@ struct AvailableRun {
     delivery_count: i16,
 }
 
-/// The state machine. `now` is always monotonic time.
+/// The state machine of a share partition. Its methods take monotonic time as `now`.
 #[derive(Debug)]
 pub struct SharePartition {
     /// For metrics.
@@ -105,7 +105,7 @@ pub struct SharePartition {
     /// What the coordinator is known to have.
     stored: ShareState,
     limits: ShareLimits,
-    /// When a lock that is taken now ends.
+    /// The expiry time of a lock that is taken now.
     lock_end: TimestampMs,
 }
 
@@ -192,7 +192,8 @@ impl SharePartition {
         self.deliveries.start().saturating_add(self.limits.window)
     }
 
-    /// Locks records for a member. `batches` were read from [`SharePartition::next_offset`] on.
+    /// Locks records for a member. `batches` must have been read from the log, starting at
+    /// [`SharePartition::next_offset`].
     pub fn acquire(
         &mut self,
         member: &Arc<str>,
@@ -254,6 +255,9 @@ impl SharePartition {
         }
     }
 
+    /// Limits the size of a delivery for records that were already delivered `count` times.
+    /// Returns `None` if no limit applies yet.
+    ///
     /// Records that keep failing are delivered in ever smaller parts, and alone the last time, so
     /// that a record that crashes consumers does not use up the deliveries of its neighbours.
     fn reduced_size(&self, batch_size: i64, count: i16) -> Option<i64> {
@@ -269,7 +273,8 @@ impl SharePartition {
     /// Applies all of a member's acknowledgements, or none.
     ///
     /// # Errors
-    /// INVALID_REQUEST if they are malformed; INVALID_RECORD_STATE unless it holds every record.
+    /// INVALID_REQUEST if the batches are malformed, and INVALID_RECORD_STATE if the member does
+    /// not hold every record in them.
     pub fn acknowledge(
         &mut self,
         member: &Arc<str>,

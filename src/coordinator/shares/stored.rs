@@ -1,11 +1,11 @@
-//! What a coordinator keeps of one share partition, and its records, in Kafka's format: a snapshot
-//! and the updates that follow it.
+//! The state that a coordinator keeps for one share partition, and the log records that store it.
+//! The records have Kafka's format: a snapshot, followed by updates.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
 use protocol::offset_origin::OffsetOrigin;
 
@@ -44,8 +44,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// The state that replaces `previous` when the start offset is set. A negative `state_epoch`
-    /// stands for the next one.
+    /// Builds the state that replaces `previous` when the start offset is set. If `state_epoch` is
+    /// negative, the previous state epoch is raised by one.
     fn reset(
         key: &ShareKey,
         previous: Option<&Stored>,
@@ -62,7 +62,7 @@ impl Stored {
         }
         let start_offset = if start_offset == START_AT_BEGINNING { 0 } else { start_offset };
         let leader_epoch = match mirrored.and_then(|mirrored| mirrored.leader_epoch(key.id())) {
-            Some(epoch) if start_offset >= 0 => epoch.0,
+            Some(LeaderEpoch(epoch)) if start_offset >= 0 => epoch,
             Some(_) | None => NO_EPOCH,
         };
         Ok(Stored {
@@ -97,21 +97,24 @@ impl Stored {
         ShareState { origin: self.origin, ..state }
     }
 
-    /// Forgets the records that a mirror has discarded, because others take their offsets. This
-    /// needs no record: until the next snapshot, any coordinator comes to the same result.
+    /// Drops the delivery state of the records that a mirror has truncated, because new records
+    /// will reuse their offsets. Nothing has to be appended now: until the next snapshot stores
+    /// the change, any coordinator derives the same state from the metadata.
     pub(super) fn follow_truncations(
         &mut self,
         key: &ShareKey,
         mirrored: &dyn MirroredPartitions,
     ) {
-        let last = mirrored.last_truncation(key.id());
-        if let Some((offset, _)) = mirrored.truncation_after(key.id(), self.truncation) {
+        let last_truncation = mirrored.last_truncation(key.id());
+        if let Some((Offset(truncated_to), _epoch)) =
+            mirrored.truncation_after(key.id(), self.truncation)
+        {
             let before = self.state();
-            self.deliveries.truncate(offset.0);
+            self.deliveries.truncate(truncated_to);
             if self.state() != before {
                 self.is_loaded = false;
             }
-            self.truncation = last;
+            self.truncation = last_truncation;
             self.request_snapshot();
         }
     }
@@ -144,7 +147,7 @@ impl Stored {
         Ok(loaded)
     }
 
-    /// Only the leader that has loaded the current state may write.
+    /// Refuses a write unless it comes from the leader that has loaded the current state.
     fn check_write(&self, change: &ShareState) -> Result<(), ErrorCode> {
         if change.leader_epoch < self.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);

@@ -1,4 +1,4 @@
-//! The rules of share partitions and of their coordinator, one by one.
+//! Tests the state machines of share partitions and of the share coordinator.
 
 use protocol::messages::share_fetch_request::AcknowledgementBatch;
 
@@ -69,9 +69,13 @@ fn acknowledgements_apply_together_and_only_for_the_holder() {
     let not_held = Err(ErrorCode::InvalidRecordState);
     assert_eq!(acknowledge(partition, "b", &[(0, 0, &[ACCEPT])]), not_held);
     assert_eq!(acknowledge(partition, "a", &[(0, 4, &[ACCEPT]), (5, 10, &[ACCEPT])]), not_held);
-    for malformed in
-        [(0, 2, &[ACCEPT, ACCEPT][..]), (1, 0, &[ACCEPT]), (0, 0, &[5]), (0, i64::MAX, &[ACCEPT])]
-    {
+    let malformed_batches: [(i64, i64, &[i8]); 4] = [
+        (0, 2, &[ACCEPT, ACCEPT]), // two types for three offsets
+        (1, 0, &[ACCEPT]),         // a reversed range
+        (0, 0, &[5]),              // an unknown type
+        (0, i64::MAX, &[ACCEPT]),  // a range whose end overflows
+    ];
+    for malformed in malformed_batches {
         assert_eq!(acknowledge(partition, "a", &[malformed]), Err(ErrorCode::InvalidRequest));
     }
     assert!(!partition.change().needs_write);
@@ -89,7 +93,7 @@ fn locks_expire_unless_they_are_renewed() {
 }
 
 #[test]
-fn failing_record_is_isolated_and_then_given_up() {
+fn failing_record_is_delivered_alone_and_archived_at_the_delivery_limit() {
     let partition = &mut new_partition();
     for expected in [(0, 9, 1), (0, 9, 2), (0, 9, 3), (0, 4, 4), (0, 0, 5), (1, 1, 5)] {
         assert_eq!(acquire(partition, "a", whole_batches(10)), [expected]);
@@ -200,10 +204,8 @@ fn state_survives_late_writes_snapshots_and_pruning_until_its_topic_is_deleted()
         assert_eq!(coordinator.reloaded_from(0), state);
     }
     // The second byte of a key is the record type: 0 for a snapshot, and 1 for an update.
-    assert_eq!(
-        Vec::from_iter(coordinator.log.iter().map(|record| record.key[1])),
-        [0, 0, 1, 1, 0, 1]
-    );
+    let record_types = Vec::from_iter(coordinator.log.iter().map(|record| record.key[1]));
+    assert_eq!(record_types, [0, 0, 1, 1, 0, 1]);
     assert!(coordinator.run(ShareStateCommand::Snapshot { log_records: 1 }).is_err());
     coordinator.run(ShareStateCommand::Snapshot { log_records: 6 }).unwrap();
     assert_eq!(coordinator.reloaded_from(5), state);

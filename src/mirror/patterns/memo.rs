@@ -24,7 +24,7 @@ pub struct Memo {
 /// The state of a call of [`Memo::run`].
 struct Run {
     memo: Memo,
-    /// Decides whether a step may be computed. It becomes `None` when it refuses one.
+    /// Decides from a step's cost whether it may be computed. Set to `None` after a refusal.
     admit: Option<Box<dyn FnMut(usize) -> bool>>,
 }
 
@@ -63,8 +63,12 @@ impl Drop for RunGuard {
 
 impl Run {
     fn admits(&mut self, cost: usize) -> bool {
-        self.admit.take_if(|admit| !admit(cost));
-        self.admit.is_some()
+        let Some(admit) = &mut self.admit else { return false };
+        let is_admitted = admit(cost);
+        if !is_admitted {
+            self.admit = None;
+        }
+        is_admitted
     }
 
     fn compile(&mut self, patterns: &[&str]) -> Option<Result<Regex, Error>> {
@@ -114,6 +118,7 @@ impl MemoSet {
 
     /// Returns `None` once the run has exceeded its limit.
     fn try_match(&self, run: &mut Run, name: &str) -> Option<bool> {
+        // Give up if an earlier step was refused.
         run.admit.as_ref()?;
         let key = (self.number, name.to_owned());
         if let Some(known) = run.memo.matches.get(&key) {

@@ -1,8 +1,9 @@
 //! Bounds the cost of translating a parsed pattern. The regex compiler has a size limit, but that
 //! applies only after the translation.
 //!
-//! For `(?i)`, the library would visit every Unicode character of every class. Java ignores only
-//! the case of ASCII letters, so the flag is removed here, and the other case is spelt out.
+//! For `(?i)`, the regex library would visit every Unicode character of every class. Java ignores
+//! only the case of ASCII letters, so this module removes the flag, and adds the other case of
+//! each ASCII letter to the pattern.
 
 use regex_syntax::ast::{
     Ast, ClassAsciiKind, ClassBracketed, ClassSet, ClassSetItem, ClassSetRange, ClassSetUnion,

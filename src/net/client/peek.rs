@@ -1,5 +1,6 @@
-//! Reads a little of many partitions with one Fetch. Separate fetches could be pipelined, but
-//! nothing would bound their memory: each returns at least one batch, however large that is.
+//! Reads a few records from each of many partitions with one Fetch. Separate fetches could be
+//! pipelined, but nothing would bound their memory: each returns at least one batch, however large
+//! that batch is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl Client {
     }
 }
 
-/// Builds the fetch. It can name a partition only once, so only the first position counts.
+/// Builds the Fetch request. A request can name a partition only once, so if several positions are
+/// in the same partition, only the first is fetched.
 fn request(positions: &[Position]) -> FetchRequest {
     let mut topics: BTreeMap<_, BTreeMap<i32, FetchPartition>> = BTreeMap::new();
     for Position { partition: id, topic_id, offset } in positions {
@@ -107,7 +109,7 @@ fn results(positions: &[Position], response: &FetchResponse) -> Vec<Option<Parti
         let is_complete = data.error_code != 0
             || *offset == data.high_watermark
             || batch::split(records.clone()).next().is_some_and(|first| first.is_ok());
-        // A slice would keep the whole response in memory.
+        // Copy the records, because a slice would keep the whole response in memory.
         (is_complete && records.len() <= usize::from(PEEK_BYTES)).then(|| PartitionData {
             records: Some(Bytes::copy_from_slice(&records)),
             ..data.clone()

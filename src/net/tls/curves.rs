@@ -1,5 +1,6 @@
-//! Adds what ring lacks to TLS, from RustCrypto's crates: the curve P-521, and signatures with
-//! SHA-512 on the other curves. This file only connects the libraries.
+//! Adds the TLS algorithms that the `ring` crate lacks: the curve P-521, and signatures with
+//! SHA-512 on the other curves. RustCrypto's crates implement them, and this file only adapts
+//! those crates to rustls.
 
 use std::sync::{Arc, LazyLock};
 
@@ -138,14 +139,15 @@ pub(super) fn signing_key(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>
         return Some(key);
     }
     // Java stores these keys without their public part, which ring requires.
-    let complete = if let Ok(key) = p256::SecretKey::from_der(der) {
+    let with_public_part = if let Ok(key) = p256::SecretKey::from_der(der) {
         key.to_sec1_der()
     } else if let Ok(key) = p384::SecretKey::from_der(der) {
         key.to_sec1_der()
     } else {
         return Some(Arc::new(P521Key(p521::SecretKey::from_der(der).ok()?.into())));
     };
-    ring.load_private_key(PrivateKeyDer::Sec1(complete.ok()?.to_vec().into())).ok()
+    let sec1_der = with_public_part.ok()?.to_vec();
+    ring.load_private_key(PrivateKeyDer::Sec1(sec1_der.into())).ok()
 }
 
 #[derive(Debug, Clone)]
@@ -185,7 +187,8 @@ impl SupportedKxGroup for P521Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         let mut bytes = [0; 66];
         SystemRandom::new().fill(&mut bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
-        // Keep 521 of the 528 bits. They are out of range with a probability of about 2^-262.
+        // Keep 521 of the 528 bits. The result is an invalid key with a probability of about
+        // 2^-262.
         bytes[0] &= 1;
         let secret =
             p521::SecretKey::from_slice(&bytes).map_err(|_| Error::FailedToGetRandomBytes)?;

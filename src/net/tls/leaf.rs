@@ -1,9 +1,10 @@
 //! Lets webpki check two kinds of leaf certificates that Java accepts but browsers do not: X.509
 //! version 1 certificates, and certificates with CA:TRUE.
 //!
-//! webpki gets a copy of version 3 without basic constraints, and checks its chain, dates, names
-//! and purposes as usual. The issuer's signature is verified over the original bytes, from which
-//! the copy is derived. Without basic constraints, a copy can never pass for an issuer.
+//! webpki gets a copy of the certificate that is rewritten to version 3 and has no basic
+//! constraints. It checks the copy's chain, dates, names and purposes as usual. The issuer's
+//! signature is verified over the original bytes, from which the copy is derived. Without basic
+//! constraints, a copy can never be accepted as an issuer.
 
 use pkcs8::der::asn1::AnyRef;
 use pkcs8::der::{Decode, Encode, Tagged};
@@ -35,7 +36,8 @@ struct SignedParts {
 }
 
 impl<'a> Leaf<'a> {
-    /// Rewrites a certificate of either kind. Other and malformed certificates stay unchanged.
+    /// Rewrites a certificate that has version 1 or CA:TRUE. Any other certificate, including a
+    /// malformed one, stays unchanged.
     pub(super) fn new(der: &'a [u8]) -> Leaf<'a> {
         Leaf::rewrite(der).unwrap_or(Leaf { der: der.into(), signed: None })
     }

@@ -1,5 +1,6 @@
 //! Decrypts PEM keys that use a scheme of PKCS#12, such as PBE-SHA1-3DES. The library that has
-//! those schemes reads only whole archives, so the key is put into one (RFC 7292, section 4).
+//! those schemes reads only whole PKCS#12 archives, so this module wraps the key in an archive
+//! (RFC 7292, section 4).
 
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
@@ -31,8 +32,8 @@ pub(super) fn decrypt(key: &[u8], password: &str) -> Result<Vec<u8>, Error> {
     let safe_contents = content_info(&key_bag)?;
     let auth_safe = content_info(&safe_contents)?;
     let archive = element(Tag::Sequence, &[ARCHIVE_VERSION.to_der()?, auth_safe].concat())?;
-    let opened = Pkcs12Archive::from_pkcs12(&archive, password)?.keys.pop();
-    opened.map(|bag| bag.key.as_der().to_vec()).ok_or(Error::InvalidParameters)
+    let key_entry = Pkcs12Archive::from_pkcs12(&archive, password)?.keys.pop();
+    key_entry.map(|bag| bag.key.as_der().to_vec()).ok_or(Error::InvalidParameters)
 }
 
 /// Encodes an unencrypted `ContentInfo` that holds a sequence of one entry.

@@ -36,7 +36,8 @@ impl Trust {
         Trust { trusted, authorities }
     }
 
-    /// Checks a peer's chain, but not its host name. Returns whether it has name constraints.
+    /// Checks a peer's certificate chain, but not its host name. Returns whether an issuer in the
+    /// chain has name constraints.
     pub(super) fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -57,7 +58,7 @@ impl Trust {
             .iter()
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
-        // webpki ignores the key usage of issuers.
+        // webpki ignores the key usage of issuers, so it gets only those that may sign.
         let signers = issuers.iter().filter(|der| parse(der).as_ref().is_some_and(is_authority));
         let signers: Vec<_> = signers.cloned().collect();
         let roots = &self.authorities.roots;
@@ -98,10 +99,10 @@ impl Trust {
         self.advice(end_entity, issuers).map_or(general, refusal)
     }
 
-    /// What to change about a refused chain, where webpki's error would not say.
+    /// Explains how to fix a refused chain, for the faults that webpki's error does not name.
     fn advice(&self, end_entity: &[u8], issuers: &[CertificateDer<'_>]) -> Option<String> {
         let sent = issuers.iter().filter_map(|der| parse(der));
-        // Nothing depends on the signature of a root.
+        // Leave out root certificates, because their own signatures are never checked.
         let chain: Vec<_> = parse(end_entity)
             .into_iter()
             .chain(sent)
@@ -150,7 +151,7 @@ fn is_root(certificate: &X509Certificate<'_>) -> bool {
     certificate.issuer().as_raw() == certificate.subject().as_raw()
 }
 
-/// What to do about the certificate's key, if that is too short.
+/// Returns advice if the certificate has an RSA key that is too short.
 pub(super) fn weak_key(certificate: &X509Certificate<'_>) -> Option<String> {
     let PublicKey::RSA(key) = certificate.public_key().parsed().ok()? else { return None };
     let bits = 8 * key.modulus.iter().skip_while(|byte| **byte == 0).count();
@@ -165,7 +166,8 @@ fn weak_signature(certificate: &X509Certificate<'_>) -> Option<String> {
     Some(about(certificate, &advice))
 }
 
-/// Why peers may refuse this certificate of our own chain, whoever has signed it.
+/// Checks a certificate of our own chain. Returns a reason for which peers may refuse it even if
+/// they trust its issuer.
 pub(super) fn flaw(der: &[u8]) -> Option<String> {
     let certificate = parse(der)?;
     let dates = certificate.validity();
@@ -174,11 +176,12 @@ pub(super) fn flaw(der: &[u8]) -> Option<String> {
         let to = dates.not_after;
         return Some(about(&certificate, &format!("is valid only from {from} to {to}: renew it")));
     }
-    weak_key(&certificate).or(weak_signature(&certificate).filter(|_| !is_root(&certificate)))
+    let signature_advice = if is_root(&certificate) { None } else { weak_signature(&certificate) };
+    weak_key(&certificate).or(signature_advice)
 }
 
-/// Prefixes `text` with the certificate's subject. That is untrusted input, so it is truncated and
-/// escaped.
+/// Prefixes `text` with the certificate's subject. The subject is untrusted input, so it is
+/// truncated and escaped.
 fn about(certificate: &X509Certificate<'_>, text: &str) -> String {
     let subject: String = certificate.subject().to_string().chars().take(100).collect();
     format!("the certificate {subject:?} {text}")

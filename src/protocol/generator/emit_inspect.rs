@@ -3,7 +3,7 @@
 use crate::emit::{field_name, line, snake, structs};
 use crate::schema::{Api, Message};
 
-/// The implementations as Rust source.
+/// Returns the Rust source that implements `Inspect` for every message, `Request` and `Response`.
 pub fn inspect(messages: &[Message], apis: &[Api<'_>]) -> String {
     let mut out = String::new();
     let mut emit = |name: &str, body: String| {

@@ -9,9 +9,9 @@ use protocol::ids::Offset;
 
 use crate::error::Error;
 
-/// How many different batches are compared with one mirrored batch. Further ones count as new.
-/// Only two producers have a reason to send such a batch: the original one, and one that has the
-/// same id in this cluster.
+/// The maximum number of different client batches that are compared with one mirrored batch. Any
+/// further batch is assumed not to be a retry. Only two producers have a reason to send such a
+/// batch: the original producer, and a producer that has the same id in this cluster.
 const COMPARISONS_MAX: usize = 4;
 
 /// The cache of one log. It stays small, because only the last batches of mirrored producers are
@@ -41,7 +41,7 @@ impl Comparisons {
         }
         let checksum = match sent.header.timestamp_type() {
             TimestampType::CreateTime => sent.header.crc,
-            // Each attempt has another time in its header.
+            // The append time in the header differs for each attempt, so leave the header out.
             TimestampType::LogAppendTime => crc32c(&sent.bytes[HEADER_BYTES..]),
         };
         let results = self.results.entry(offset).or_default();
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copy_is_read_a_few_times_at_most_until_the_log_is_truncated() {
+    fn reads_of_a_mirrored_batch_are_cached_and_limited_until_a_truncation() {
         let mut comparisons = Comparisons::default();
         let reads = Cell::new(0);
         let mut is_retry = |truncations, value: u8, now| {

@@ -1,5 +1,5 @@
-//! What a log's directory held when its recovery began. Saves the system calls that would look for
-//! absent files.
+//! The files that were in a log's directory when recovery began. With this list, recovery makes no
+//! system calls for files that do not exist.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,14 @@ use crate::segment::SegmentFile;
 
 /// The files of a log's segments.
 pub(super) struct Listing {
-    /// Where the segments begin, in order.
+    /// The base offsets of the segments, in ascending order.
     pub(super) bases: Vec<Offset>,
     /// Indexes and snapshots; `None` once a repair may have added or removed some.
     pub(super) others: Option<BTreeSet<(Offset, SegmentFile)>>,
 }
 
 impl Listing {
-    /// False only if the index is known to be absent.
+    /// Returns false only if the index is known to be absent.
     pub(super) fn may_have(&self, base: Offset, index: SegmentFile) -> bool {
         self.others.as_ref().is_none_or(|others| others.contains(&(base, index)))
     }

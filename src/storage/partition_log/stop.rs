@@ -8,7 +8,8 @@ use crate::error::Error;
 use crate::log_sync::{sync_epochs, sync_indexes};
 
 impl PartitionLog {
-    /// Whether a clean stop has anything to do. A log without records can lose nothing.
+    /// Whether a clean stop has anything to write or sync. The leader epochs of a log that has
+    /// never had a record need no sync.
     pub(crate) fn is_unfinished(&self) -> bool {
         // An epoch without a batch need not be written, because the next start would drop it. The
         // exception is a log whose records have all been deleted.
@@ -59,7 +60,7 @@ impl PartitionLog {
         self.complete_epochs()
     }
 
-    /// Handles the result of the sync of all the log's files.
+    /// Finishes a clean stop after the log's files were synced. A failed sync closes the log.
     pub(crate) fn end_stop(&mut self, synced: Result<(), Error>) -> Result<(), Error> {
         self.or_close(synced)?;
         self.check_open()?;

@@ -33,8 +33,8 @@ impl BufferPool {
         BufferPool { free: Mutex::new(VecDeque::new()) }
     }
 
-    /// Passes a buffer of `size` bytes to `read`, which returns how many it has filled. The rest
-    /// may hold records of another log, and is not part of the result.
+    /// Passes a buffer of `size` bytes to `read`, which returns how many bytes it has filled. Only
+    /// those bytes are returned, because the rest may still hold records of another log.
     pub(super) fn fill<E>(
         &'static self,
         size: usize,
@@ -72,6 +72,7 @@ impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut free = self.pool.free.lock();
         free.push_front(std::mem::take(&mut self.buffer));
+        // Free the least recently used buffers that exceed the limit.
         let mut total = 0;
         free.retain(|buffer| {
             total += buffer.len();
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn buffer_is_reused_after_its_last_slice_and_shows_no_earlier_bytes() {
+    fn buffer_is_reused_once_all_slices_are_dropped_and_exposes_no_stale_bytes() {
         static POOL: BufferPool = BufferPool::new();
         let slice = fill(&POOL, BUFFER_BYTES_MIN, 1).bytes.slice(..2);
         assert_eq!(fill(&POOL, 2, 2).previous_byte, 0);

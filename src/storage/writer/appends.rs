@@ -1,9 +1,9 @@
-//! Stages appends and decides which thread writes them. The writer does so itself, except for the
-//! large appends of a mirror that is catching up, which go to the copy thread. Local writes and
-//! replication then wait neither for those megabytes, nor for the pauses that the kernel imposes
-//! on a thread that writes faster than the disk.
+//! Stages appends and decides which thread writes them. The writer thread writes most of them.
+//! The large appends of a mirror that is catching up go to the copy thread instead, so that they
+//! do not delay local writes and replication. They take long, and the kernel also throttles a
+//! thread that writes faster than the disk.
 //!
-//! Such an append stays staged until its write has ended. Code that needs it on disk calls
+//! A large append stays staged until its write has ended. Code that needs it on disk calls
 //! [`PartitionLog::flush`](crate::partition_log::PartitionLog::flush), as for any staged append.
 
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Writer {
         }
     }
 
-    /// Writes the staged appends that the copy thread does not have.
+    /// Writes the staged appends that were not handed to the copy thread.
     pub(super) fn write_dirty(&mut self) {
         for slot in std::mem::take(&mut self.dirty) {
             self.flush_log(slot);

@@ -1,4 +1,4 @@
-//! The records of `__share_group_state` as Kafka's JSON.
+//! Prints the records of `__share_group_state` in the JSON format of Kafka's tool.
 
 use bytes::Bytes;
 use coordinator::shares::StateBatch;
@@ -8,12 +8,13 @@ use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue}
 
 use super::json::{Decoded, Object, array, decode_with};
 
-/// Decodes a record. The keys of both types have the same layout.
+/// Decodes a record. Type 0 is a snapshot and type 1 an update; their keys have the same layout.
 pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
-    match record_form::split(key).0 {
+    let (record_type, _fields) = record_form::split(key);
+    match record_type {
         0 => decode_with(key, share_partition, value, snapshot),
         1 => decode_with(key, share_partition, value, update),
-        record_type => Err(UnreadableRecord::UnknownType { record_type }),
+        _ => Err(UnreadableRecord::UnknownType { record_type }),
     }
 }
 
@@ -25,25 +26,25 @@ fn share_partition(key: ShareSnapshotKey) -> Object {
 }
 
 fn snapshot(value: ShareSnapshotValue) -> Object {
-    let complete = value.delivery_complete_count;
+    let complete_count = value.delivery_complete_count;
     Object::new()
         .field("snapshotEpoch", value.snapshot_epoch)
         .field("stateEpoch", value.state_epoch)
         .field("leaderEpoch", value.leader_epoch)
         .field("startOffset", value.start_offset)
-        .field_if(complete != -1, "deliveryCompleteCount", complete)
+        .field_if(complete_count != -1, "deliveryCompleteCount", complete_count)
         .field("createTimestamp", value.create_timestamp)
         .field("writeTimestamp", value.write_timestamp)
         .json("stateBatches", batches(&value.state_batches))
 }
 
 fn update(value: ShareUpdateValue) -> Object {
-    let complete = value.delivery_complete_count;
+    let complete_count = value.delivery_complete_count;
     Object::new()
         .field("snapshotEpoch", value.snapshot_epoch)
         .field("leaderEpoch", value.leader_epoch)
         .field("startOffset", value.start_offset)
-        .field_if(complete != -1, "deliveryCompleteCount", complete)
+        .field_if(complete_count != -1, "deliveryCompleteCount", complete_count)
         .json(
             "stateBatches",
             batches(&state_batches!(value.state_batches => share_snapshot_value)),

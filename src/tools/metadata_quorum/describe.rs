@@ -31,7 +31,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Waits for a leader if the quorum has none.
+    /// Queries the quorum's state. If the quorum has no leader, waits for one.
     pub async fn read(admin: &Admin) -> Result<Quorum> {
         let attempt = || async {
             let topics = vec![describe_quorum_request::TopicData {
@@ -41,7 +41,8 @@ impl Quorum {
             let response: DescribeQuorumResponse =
                 admin.send(DescribeQuorumRequest { topics }).await?;
             check_code(response.error_code, response.error_message.as_deref())?;
-            let log = only(METADATA_TOPIC, only(METADATA_TOPIC, response.topics)?.partitions)?;
+            let topic = only(METADATA_TOPIC, response.topics)?;
+            let log = only(METADATA_TOPIC, topic.partitions)?;
             check_code(log.error_code, log.error_message.as_deref())?;
             Ok((log, response.nodes))
         };
@@ -57,19 +58,20 @@ impl Quorum {
     /// The output of `--status`.
     pub fn status(&self) -> String {
         let Quorum { log, leader, .. } = self;
-        let last =
+        let slowest =
             log.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(leader);
-        let lag_ms = match (leader.last_caught_up_timestamp, last.last_caught_up_timestamp) {
-            _ if last == leader => 0,
+        let lag_ms = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
+            _ if slowest == leader => 0,
+            // A negative timestamp means that the time is unknown.
             (..0, _) | (_, ..0) => -1,
-            (leader, last) => leader - last,
+            (leader_ms, slowest_ms) => leader_ms - slowest_ms,
         };
         let lines = [
             ("ClusterId:", self.cluster_id.clone()),
             ("LeaderId:", log.leader_id.to_string()),
             ("LeaderEpoch:", log.leader_epoch.to_string()),
             ("HighWatermark:", log.high_watermark.to_string()),
-            ("MaxFollowerLag:", self.lag(last).to_string()),
+            ("MaxFollowerLag:", self.lag(slowest).to_string()),
             ("MaxFollowerLagTimeMs:", lag_ms.to_string()),
             ("CurrentVoters:", self.json(&log.current_voters)),
             ("CurrentObservers:", self.json(&log.observers)),
@@ -99,12 +101,8 @@ impl Quorum {
         for (replicas, status) in
             [(&self.log.current_voters, "Follower"), (&self.log.observers, "Observer")]
         {
-            rows.extend(
-                replicas
-                    .iter()
-                    .filter(|replica| **replica != self.leader)
-                    .map(|replica| row(replica, status)),
-            );
+            let non_leaders = replicas.iter().filter(|replica| **replica != self.leader);
+            rows.extend(non_leaders.map(|replica| row(replica, status)));
         }
         let widths = widths(&rows);
         let mut text = String::new();
@@ -119,7 +117,7 @@ impl Quorum {
         self.leader.log_end_offset.saturating_sub(replica.log_end_offset)
     }
 
-    /// Written by hand, because scripts match Kafka's spacing.
+    /// Formats replicas as JSON. This is done by hand, because scripts depend on Kafka's spacing.
     fn json(&self, replicas: &[ReplicaState]) -> String {
         let object = |replica: &ReplicaState| {
             let mut fields = format!("\"id\": {}", replica.replica_id);
@@ -141,7 +139,7 @@ impl Quorum {
     }
 }
 
-/// A listener as settings write it.
+/// Formats a listener as it is written in settings: `NAME://HOST:PORT`.
 pub fn endpoint(name: &str, host: &str, port: u16) -> String {
     format!("{name}://{}", HostPort::new(host, port))
 }

@@ -1,5 +1,5 @@
-//! `--push-back`, and `--export` alone: connects to the source, runs the client's operation, and
-//! puts its progress and its result into words.
+//! Implements `--push-back`, and `--export` without a push-back. Connects to the source, runs the
+//! operation of the client library, and prints its progress and result.
 
 pub(super) mod command;
 mod json;
@@ -25,7 +25,7 @@ use super::printout::Printout;
 use super::source::source_client;
 use crate::progress::with_spinner;
 
-/// Pushes the topics back, or says what that would do.
+/// Pushes the topics back. A dry run only reports what the push-back would do.
 pub(super) async fn run(admin: &MirrorAdmin, command: &Command) -> Result<Printout> {
     let source = source_admin(command)?;
     let view = RefCell::new(View::new());

@@ -1,5 +1,6 @@
-//! `--recover`: makes FAILED partitions retry now. It sends a resume, which has that effect on a
-//! topic that is not paused. Unlike a start, a resume can never discard records.
+//! `--recover`: makes FAILED partitions retry now. It sends a resume request, because resuming a
+//! topic that is not paused retries its FAILED partitions. Unlike a start, a resume can never
+//! discard records.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use mirror::MirroringState::{Failed, Paused, Pausing};
 
 use super::printout::Printout;
 
-/// Retries the FAILED partitions of some topics, or of all.
+/// Retries the FAILED partitions of the selected topics, or of all topics if `topics` is `None`.
 pub(super) async fn run(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -24,15 +25,18 @@ pub(super) async fn run(
     let failures = wording::outcome::unmatched_filters(&unmatched);
     let mut printout = Printout { failures, ..Printout::default() };
     let rows_in = |state| description.rows.iter().filter(move |row| row.is(state));
-    let mut names = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
-    for row in rows_in(Paused).chain(rows_in(Pausing)).filter(|row| names.remove(&row.topic)) {
-        printout.failures.push(format!("Topic {} is paused: --resume retries it.", row.topic));
+    let mut failed_topics = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
+    // Leave out paused topics, because the resume request would also end their pause.
+    for row in rows_in(Paused).chain(rows_in(Pausing)) {
+        if failed_topics.remove(&row.topic) {
+            printout.failures.push(format!("Topic {} is paused: --resume retries it.", row.topic));
+        }
     }
-    if names.is_empty() {
+    if failed_topics.is_empty() {
         printout.output = format!("No partition to recover in mirror {mirror}\n");
         return Ok(printout);
     }
-    let outcomes = admin.resume(mirror, &Vec::from_iter(names)).await?;
+    let outcomes = admin.resume(mirror, &Vec::from_iter(failed_topics)).await?;
     printout.failures.extend(outcomes.iter().filter_map(TopicOutcome::failure_line));
     let names = succeeded(&outcomes);
     if !names.is_empty() {

@@ -10,7 +10,7 @@ use net::Client;
 
 use crate::properties::read_properties;
 
-/// The client for the source, as the mirror itself would connect to it.
+/// Builds a client that connects to the source with the same settings as the mirror would.
 pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
     let context = || config.display().to_string();
     let settings = MirrorConfig::from_settings(&read_properties(config)?).with_context(context)?;
@@ -19,7 +19,7 @@ pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
     Ok(ClientSettings { client_id, security: settings.security }.client(&servers.join(",")))
 }
 
-/// Says that the properties in `config` lead to the wrong cluster.
+/// The error message for a `config` file that points to a cluster other than the mirror's source.
 pub(super) fn other_cluster_text(other: &OtherCluster, config: &Path) -> String {
     let OtherCluster { mirror, found, expected } = other;
     let config = config.display();

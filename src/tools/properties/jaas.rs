@@ -20,7 +20,7 @@ pub fn complete(
     if missing.is_empty() {
         return Ok(());
     }
-    // Java also takes a URL, and a second equals sign for "only this file".
+    // Java also accepts a `file:` URL, and a leading `=`, which means "use only this file".
     let path = path.trim_start_matches('=').trim_start_matches("file:");
     let context = || format!("the JAAS file {path}");
     let text = super::read_text(Path::new(path))

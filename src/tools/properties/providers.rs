@@ -15,7 +15,7 @@ use mirror::patterns::PatternSet;
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
-/// A provider, with what it may read if that is limited.
+/// A provider, with the paths or variable names that it may read. `None` means no restriction.
 enum Provider {
     File(Option<Vec<String>>),
     Directory(Option<Vec<String>>),
@@ -26,7 +26,7 @@ enum Provider {
 ///
 /// # Errors
 /// A provider is not supported, or has no value for a placeholder. Kafka would keep the
-/// placeholder, which may then serve as a password.
+/// placeholder instead, and its literal text might then be used as a password.
 pub fn resolve(mut settings: Properties) -> Result<Properties> {
     let Some(names) = settings.remove(PROVIDERS) else { return Ok(settings) };
     let mut providers = BTreeMap::new();
@@ -88,7 +88,7 @@ impl Provider {
         Ok(provider)
     }
 
-    /// `place` is `path:key`, or a key alone.
+    /// Reads the value of a placeholder. `place` is `path:key`, or a key alone.
     fn read(&self, place: &str) -> Result<String> {
         let (path, key) = place.split_once(':').unwrap_or(("", place));
         match self {
@@ -112,12 +112,12 @@ impl Provider {
     }
 }
 
-/// The file's real path, if that is below an allowed one.
+/// Returns the file's canonical path. Fails if that is outside all of the `allowed` paths.
 fn allowed_path(file: &Path, allowed: Option<&[String]>) -> Result<PathBuf> {
     let real = file.canonicalize().with_context(|| format!("cannot read {}", file.display()))?;
-    let covers =
+    let contains_file =
         |path: &String| std::fs::canonicalize(path).is_ok_and(|root| real.starts_with(root));
-    let is_allowed = allowed.is_none_or(|paths| paths.iter().any(covers));
+    let is_allowed = allowed.is_none_or(|paths| paths.iter().any(contains_file));
     ensure!(is_allowed, "{} is outside of the provider's allowed.paths", file.display());
     Ok(real)
 }

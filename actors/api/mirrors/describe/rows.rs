@@ -7,9 +7,9 @@ use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use raft::{MirrorDesired, MirrorRole, MirrorStop};
 
-/// The row of a partition from its stored state, with the offsets that its leader has reported.
+/// Builds a partition's row from its stored state and the offsets that its leader has reported.
 pub(super) fn stored_row(
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     role: &MirrorRole,
     stored: Option<&Result<StoredState, ErrorCode>>,
     reported: Option<&DescribedMirrorPartition>,
@@ -25,20 +25,20 @@ pub(super) fn stored_row(
         fetching_ended: true,
     });
     match stored {
-        Some(Ok(stored)) => row_of(at.partition, role, stored.state, Some(stored), lag),
+        Some(Ok(stored)) => row_of(id.partition, role, stored.state, Some(stored), lag),
         Some(Err(code)) => {
-            let mut row = row_of(at.partition, role, MirroringState::Unknown, None, lag);
+            let mut row = row_of(id.partition, role, MirroringState::Unknown, None, lag);
             if row.state == MirroringState::Unknown.name() {
                 row.reason = Some(format!("its state cannot be read: {}", code.message()));
             }
             row
         }
-        None => row_of(at.partition, role, MirroringState::Unknown, None, lag),
+        None => row_of(id.partition, role, MirroringState::Unknown, None, lag),
     }
 }
 
-/// One partition's row. The controller's record of a stop overrides the coordinator: a partition
-/// is STOPPED once it takes writes, and no longer depends on `__mirror_state`.
+/// Builds one partition's row. The controller's record of a stop overrides the coordinator's
+/// state: a partition is STOPPED as soon as it accepts writes, whatever `__mirror_state` says.
 pub(super) fn row_of(
     index: PartitionIndex,
     role: &MirrorRole,
@@ -52,7 +52,7 @@ pub(super) fn row_of(
         }
         MirrorRole::Stopped { stop, .. } => Some(stop),
     };
-    let shown = match role {
+    let shown_state = match role {
         MirrorRole::Stopped { .. } => MirroringState::Stopped,
         MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. }
             if state == MirroringState::Stopped =>
@@ -76,7 +76,7 @@ pub(super) fn row_of(
         source_offset: lag.source_offset,
         destination_offset: lag.destination_offset,
         lag: lag.lag,
-        state: shown.name().to_owned(),
+        state: shown_state.name().to_owned(),
         last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch),
         // Stored states have several negative values for "not retried"; clients see only -1.
         attempt: stored.map_or(0, |row| row.attempt.max(-1)),
@@ -98,8 +98,8 @@ pub(super) fn row_of(
     }
 }
 
-/// The lag that the controller has recorded with a stop, if it was known then. A leader that has
-/// restarted since no longer knows it.
+/// Fills in the lag from the controller's record of the stop, because a leader that has restarted
+/// since the stop no longer knows the lag. Returns `lag` unchanged if the record lacks it too.
 fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
     if stop.source_end == Offset::NONE || stop.last_mirrored_offset == NEVER_COMPARED {
         return lag;

@@ -36,7 +36,7 @@ pub(super) enum Sizes {
     Estimate,
 }
 
-/// What a start copies.
+/// The offset ranges that a mirror will copy for the topics in a start request.
 #[derive(Debug)]
 pub(super) struct StartRanges {
     ranges: CopyRanges,
@@ -101,8 +101,8 @@ impl StartRanges {
         copy_starts(&self.ranges)
     }
 
-    /// Adds notes to the results of topics that start. An estimate also refuses the topics whose
-    /// first records cannot be copied.
+    /// Adds notes to the results of the topics that start. With [`Sizes::Estimate`], a topic whose
+    /// first records have an old format gets an error instead.
     pub(super) fn add_notes(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
             let ranges = self.ranges.get(&result.name).map(Vec::as_slice).unwrap_or_default();
@@ -139,7 +139,7 @@ impl StartRanges {
         notes
     }
 
-    /// Adds how much there is to copy to the previews of topics that would start.
+    /// Fills in the offsets and bytes to copy in the preview of each topic that would start.
     pub(super) fn add_sizes(&self, previews: &mut [StartPreview]) {
         for preview in previews.iter_mut().filter(|preview| preview.error_code == 0) {
             let Some(ranges) = self.ranges.get(&preview.name) else { continue };

@@ -1,4 +1,4 @@
-//! Completes the preview of a start with the groups whose offsets the start would lower.
+//! Adds to the preview of a mirror's start the groups whose offsets the start would rewind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::request::context::RequestContext;
 /// Time limit for reading the offsets on both clusters.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Why it is not known which groups a start would set back.
+/// Why the rewinds could not be predicted.
 #[derive(Debug, thiserror::Error)]
 enum PredictionError {
     #[error("{}", .0.message)]
@@ -29,8 +29,8 @@ enum PredictionError {
     Offsets(crate::mirrors::error::Error),
 }
 
-/// Adds the groups to `results`, which must have their truncations already. If the offsets cannot
-/// be read, the results say so, but do not fail.
+/// Adds the rewound groups to `results`, whose truncations must already be filled in. If the
+/// offsets cannot be read, this sets `rewinds_error` and leaves the error codes unchanged.
 pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
     let image = context.broker.host.image();
     let mut start = PlannedStart::default();
@@ -62,7 +62,8 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     for (topic_id, result) in affected {
         match &predicted {
             Ok(rewinds) => {
-                result.rewinds.extend(rewinds.get(&topic_id).into_iter().flatten().map(describe));
+                let groups = rewinds.get(&topic_id).into_iter().flatten();
+                result.rewinds.extend(groups.map(describe));
             }
             Err(error) => result.rewinds_error = Some(error.to_string()),
         }

@@ -1,5 +1,6 @@
-//! Reads the first batches that a start would copy. They show how large the records in tiered
-//! storage are, and whether there are records of an old format, which precede all newer ones.
+//! Samples the first batches that a mirror would copy if it started. A sample gives an estimate
+//! of the size of records in tiered storage. It also reveals records of an old format, because
+//! those precede all newer records.
 
 use std::time::Duration;
 
@@ -38,11 +39,11 @@ pub(super) async fn add(
     partitions: &[SourcePartition],
     ranges: &mut [CopyRange],
 ) {
-    let until = Instant::now() + DEADLINE;
+    let ends_at = Instant::now() + DEADLINE;
     let non_empty = partitions.iter().zip(ranges).filter(|(_, range)| range.start < range.end);
     let mut non_empty = Vec::from_iter(non_empty);
     for round in non_empty.chunks_mut(REQUESTS_MAX) {
-        let time_left = until.saturating_duration_since(Instant::now());
+        let time_left = ends_at.saturating_duration_since(Instant::now());
         if time_left.is_zero() {
             return;
         }

@@ -18,8 +18,8 @@ use crate::process::internal_client::best_broker;
 const AGEING_PAUSE: Duration = Duration::from_millis(2);
 
 impl Controls {
-    /// Cleans the topic `only`, or else all topics but the internal ones. Returns the names of the
-    /// partitions that were cleaned.
+    /// Cleans the topic that `only` names. Without a name, cleans all topics except the internal
+    /// ones. Returns the names of the partitions that were cleaned.
     pub async fn clean(
         &self,
         kind: CleaningKind,
@@ -57,7 +57,11 @@ impl Controls {
                 cleaned.push(format!("{name}-{partition}"));
             }
         }
-        let Some(name) = only.filter(|_| cleaned.is_empty()) else { return Ok(cleaned) };
+        let Some(name) = only else { return Ok(cleaned) };
+        if !cleaned.is_empty() {
+            return Ok(cleaned);
+        }
+        // A topic was named, but nothing was cleaned.
         Err(ErrorKind::NoMatch.because(match (image.topics.by_name(name), kind) {
             (None, _) => format!("there is no topic '{name}'"),
             (_, CleaningKind::Retention) => format!("'{name}' needs cleanup.policy=delete"),
@@ -73,8 +77,8 @@ impl Controls {
     ) -> Result<(), Error> {
         let (end, isr) = retry(|| async move {
             let partition = self.partition(id)?;
-            let leader =
-                self.node(partition.leader.ok_or_else(|| not_yet("it has no leader"))?)?;
+            let leader_id = partition.leader.ok_or_else(|| not_yet("it has no leader"))?;
+            let leader = self.node(leader_id)?;
             let view = leader.partitions.get(&id).and_then(|replica| replica.shared().view());
             let end = view.ok_or_else(|| not_yet("it is offline"))?.log_end();
             Ok((end, partition.isr.clone()))

@@ -22,11 +22,15 @@ const ONGOING: &str = "Ongoing";
 const UNFINISHED: [&str; 3] = [ONGOING, "PrepareAbort", "PrepareCommit"];
 
 impl Controls {
-    /// Expires the offsets of one group or of all, and returns the groups that are affected.
+    /// Expires the offsets of `group`, or of all groups if it is `None`. Returns the affected
+    /// groups.
     pub async fn expire_offsets(&self, group: Option<String>) -> Result<Vec<String>, Error> {
         let command = GroupCommand::ExpireOffsets { group_id: group.clone() };
         let expired = self.remove_from_groups(&command).await?;
-        let Some(group) = group.filter(|_| expired.is_empty()) else { return Ok(expired) };
+        if !expired.is_empty() {
+            return Ok(expired);
+        }
+        let Some(group) = group else { return Ok(expired) };
         let why = format!("group '{group}' has no offsets, or its consumers must be closed first");
         Err(ErrorKind::NoMatch.because(why))
     }
@@ -61,12 +65,16 @@ impl Controls {
         Ok(paths("group", removed.into_iter().flatten()))
     }
 
-    /// Aborts one open transaction or all, waits for their markers, and returns them.
+    /// Aborts the open transaction with the id `only`, or all of them if it is `None`. Waits until
+    /// the markers are written, and returns the aborted transactions.
     pub async fn expire_transactions(&self, only: Option<&str>) -> Result<Vec<String>, Error> {
         let shards = self.shards(ShardKind::Transaction)?.into_iter();
         let aborted = try_join_all(shards.map(|shard| self.abort_in_shard(shard, only))).await?;
         let aborted = paths("transaction", aborted.into_iter().flatten());
-        let Some(id) = only.filter(|_| aborted.is_empty()) else { return Ok(aborted) };
+        if !aborted.is_empty() {
+            return Ok(aborted);
+        }
+        let Some(id) = only else { return Ok(aborted) };
         let why = format!("'{id}' has no open transaction; one opens when a record is sent");
         Err(ErrorKind::NoMatch.because(why))
     }
@@ -90,8 +98,8 @@ impl Controls {
         Ok(listed.into_iter().map(|transaction| transaction.transactional_id).collect())
     }
 
-    /// Ends the current transaction of `id`. It is recognized by its start time, so that a busy
-    /// producer's next transaction is not aborted too.
+    /// Ends the current transaction of `id`. The transaction is identified by its start time, so
+    /// that a busy producer's next transaction is not aborted too.
     async fn finish_transaction(&self, shard: PartitionIndex, id: &str) -> Result<(), Error> {
         let start_time = move || async move {
             let command = TransactionCommand::Describe { transactional_id: id.to_owned() };
@@ -130,7 +138,7 @@ impl Controls {
     }
 }
 
-/// Sorted entries of a report, such as `group/billing`.
+/// Formats names as sorted entries of a report, such as `group/billing`.
 pub(super) fn paths(
     kind: &str,
     names: impl Iterator<Item = impl std::fmt::Display>,

@@ -88,8 +88,9 @@ impl Controls {
         self.move_leader(kind.topic(), partition.map_or(0, |index| index.0), node).await
     }
 
-    /// Makes a node the leader of a partition, and returns its path once it serves requests. It
-    /// also becomes the preferred leader, or the controller would soon move the leadership back.
+    /// Makes a node the leader of a partition, and returns the node's path once it serves
+    /// requests. The node also becomes the preferred leader, because otherwise the controller
+    /// would soon move the leadership back.
     pub async fn move_leader(
         &self,
         topic: &str,
@@ -100,15 +101,17 @@ impl Controls {
         let [node] = resolve::in_process(&self.cluster, node).await?[..] else {
             return Err(ErrorKind::Invalid.because(format!("'{node}' is not a single node")));
         };
-        let down = |why| ErrorKind::Failed.because(format!("{why}: start or thaw it first"));
-        self.node(node).map_err(down)?;
+        let not_running =
+            |why| ErrorKind::Failed.because(format!("{why}: start or thaw it first"));
+        self.node(node).map_err(not_running)?;
         let image = self.image()?;
         let partition = PartitionIndex(index);
         let found =
             image.topics.by_name(topic).filter(|topic| topic.partitions.contains_key(&partition));
         let unknown =
             || ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"));
-        let id = TopicIdPartition { topic_id: found.ok_or_else(unknown)?.id, partition };
+        let topic_id = found.ok_or_else(unknown)?.id;
+        let id = TopicIdPartition { topic_id, partition };
         retry(|| self.prefer(topic, id, node)).await?;
         let is_moved = |image: &MetadataImage| {
             image.topics.partition(id).is_some_and(|state| {
@@ -136,7 +139,8 @@ impl Controls {
         Ok(vec![format!("node/{node}")])
     }
 
-    /// Makes the node the first replica. If it has no replica yet, it replaces the leader's.
+    /// Makes the node the partition's first replica, and so its preferred leader. If the node is
+    /// not a replica yet, it replaces the current leader in the list of replicas.
     async fn prefer(&self, topic: &str, id: TopicIdPartition, node: NodeId) -> Result<(), Error> {
         let partition = self.partition(id)?;
         let mut replicas: Vec<i32> =

@@ -31,11 +31,14 @@ impl Controls {
     /// Resets the cluster. Returns the topics, groups, transactions and mirrors that it removed.
     pub async fn reset(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
         let _lock = self.command_lock.lock().await;
-        // Skip the wait for recovery if nothing was broken: it takes a heartbeat of each node.
+        // Waiting for recovery takes a heartbeat from each node, so a timeout of zero skips the
+        // wait if nothing was broken.
         let is_intact = !self.cluster.expects_failures()
             && self.running().len() == self.cluster.node_ids().len();
-        chaos.undo_all(is_intact.then_some(0)).await?;
-        // A group that has only offsets disappears with its topics, so it is listed first.
+        let recovery_timeout_ms = if is_intact { Some(0) } else { None };
+        chaos.undo_all(recovery_timeout_ms).await?;
+        // List the groups before the topics are deleted, because a group that has only offsets
+        // disappears with its topics.
         let (transactions, groups) =
             tokio::try_join!(self.expire_transactions(None), self.list_groups())?;
         let image = self.image()?;

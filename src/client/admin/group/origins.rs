@@ -1,5 +1,5 @@
 //! Reads whether a group's offsets were committed by clients or copied by a mirror. Only
-//! Heliograph knows that.
+//! Heliograph brokers report this; Kafka does not.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{Result, only};
 pub type Origins = BTreeMap<TopicPartition, OffsetOrigin>;
 
 impl Group {
-    /// The origins of all its committed offsets, or of a share group's start offsets.
+    /// Reads the origins of the group's committed offsets, or of a share group's start offsets.
     pub async fn origins(&self) -> Result<Origins> {
         if self.is_share {
             return self.admin.retry(|| self.origins_of_start_offsets()).await;
@@ -31,8 +31,8 @@ impl Group {
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
         let ids = Vec::from_iter(group.topics.iter().map(|topic| TopicId(topic.topic_id)));
-        let named = self.admin.topics_by_id(&ids).await?;
-        let names = BTreeMap::from_iter(named.into_iter().map(|topic| (topic.id, topic.name)));
+        let topics = self.admin.topics_by_id(&ids).await?;
+        let names = BTreeMap::from_iter(topics.into_iter().map(|topic| (topic.id, topic.name)));
         let mut origins = Origins::new();
         for topic in &group.topics {
             let Some(name) = names.get(&TopicId(topic.topic_id)) else { continue };

@@ -62,8 +62,9 @@ impl Group {
             AlterShareGroupOffsetsRequest { group_id: self.id.clone(), topics: topics.collect() };
         let response: AlterShareGroupOffsetsResponse = self.call(request).await?;
         self.check(response.error_code, response.error_message.as_deref())?;
-        let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
-        results
-            .try_for_each(|result| self.check(result.error_code, result.error_message.as_deref()))
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            self.check(partition.error_code, partition.error_message.as_deref())?;
+        }
+        Ok(())
     }
 }

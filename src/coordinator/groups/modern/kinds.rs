@@ -23,7 +23,7 @@ pub enum GroupKind {
 }
 
 impl GroupKind {
-    /// Both the group type and the protocol type in ListGroups.
+    /// The name that ListGroups reports, both as the group type and as the protocol type.
     pub(in crate::groups) fn name(self) -> &'static str {
         match self {
             GroupKind::Consumer => "consumer",
@@ -138,9 +138,11 @@ impl Groups {
         Refusal(ErrorCode::GroupIdNotFound, message)
     }
 
-    /// Refuses a heartbeat for a group that does not exist. Clients give up after
-    /// [`Groups::not_found`], so a member is told to rejoin instead if it `has_moved` here from a
-    /// mirror's source, or if it may have been evicted.
+    /// Refuses a heartbeat for a group that does not exist.
+    ///
+    /// Clients give up on GROUP_ID_NOT_FOUND. So a member gets UNKNOWN_MEMBER_ID, which makes it
+    /// rejoin, if it `has_moved` to this cluster from a mirror's source, or if its group may have
+    /// been deleted while it was a member.
     pub(in crate::groups) fn refuse_unknown_group(
         &self,
         cx: &Context<'_>,
@@ -148,7 +150,9 @@ impl Groups {
         Sender { group_id, id, epoch, .. }: Sender<'_>,
         has_moved: bool,
     ) -> Refusal {
-        if (epoch != JOIN_EPOCH && self.has_evicted) || (epoch > JOIN_EPOCH && has_moved) {
+        let may_be_evicted = epoch != JOIN_EPOCH && self.has_evicted;
+        let was_member_at_source = epoch > JOIN_EPOCH && has_moved;
+        if may_be_evicted || was_member_at_source {
             let message = format!("Member {id} must join group {group_id} in this cluster.");
             return Refusal(ErrorCode::UnknownMemberId, message);
         }

@@ -1,11 +1,11 @@
-//! A member, and how it moves towards its target assignment. What is said of partitions here also
-//! holds for the tasks of a streams group.
+//! A group member, and how it is reconciled with its target assignment. In a streams group, tasks
+//! take the place of the partitions that the comments in this file mention.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-/// A topic's id and a partition of it.
+/// A topic id and a partition index.
 pub(in crate::groups) type Partition = (Uuid, i32);
 
 pub(in crate::groups) type Partitions = BTreeSet<Partition>;
@@ -65,7 +65,7 @@ impl MemberState {
         }
     }
 
-    /// A member in an unknown state is reconciled again.
+    /// An unknown code becomes `Unreleased`, so that the member is reconciled again.
     pub(in crate::groups) fn from_code(code: i8) -> MemberState {
         match code {
             0 => MemberState::Stable,
@@ -89,7 +89,7 @@ pub(in crate::groups) fn by_topic<'a>(
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for &(topic_id, index) in partitions {
         match topics.last_mut() {
-            Some((last, indexes)) if *last == topic_id => indexes.push(index),
+            Some((last_topic_id, indexes)) if *last_topic_id == topic_id => indexes.push(index),
             Some(_) | None => topics.push((topic_id, vec![index])),
         }
     }
@@ -131,9 +131,9 @@ impl<T: Clone + Ord> Progress<T> {
         }
     }
 
-    /// The next step towards `target`, the assignment of `target_epoch`. `owned` has the
-    /// partitions that the member reports, if it reports any. `None` while a revocation is
-    /// outstanding.
+    /// Computes the next step towards `target`, which is the assignment of `target_epoch`. `owned`
+    /// holds the partitions that the member reports; without a report, the member is assumed to
+    /// still own all of its partitions. Returns `None` while a revocation is outstanding.
     pub(in crate::groups) fn advance(
         &self,
         target_epoch: i32,

@@ -149,8 +149,9 @@ pub(super) fn encode(
     group_id: &str,
     keys: &BTreeSet<(GroupKind, Key)>,
 ) -> Vec<CoordinatorRecord> {
-    let (last, rest): (Vec<_>, _) = keys.iter().partition(|(_, key)| *key == Key::AssignmentEpoch);
-    let records = rest.into_iter().chain(last).map(|(kind, key)| {
+    let (epoch_keys, other_keys): (Vec<_>, _) =
+        keys.iter().partition(|(_, key)| *key == Key::AssignmentEpoch);
+    let records = other_keys.into_iter().chain(epoch_keys).map(|(kind, key)| {
         let value = match groups.modern(group_id) {
             Some(group) if group.kind() == *kind => group.value(key),
             None if *key == Key::Classic => groups.classic.get(group_id).and_then(classic_value),
@@ -238,7 +239,7 @@ impl Groups {
                     group.take_member(id);
                 }
                 group.protocol.replay_tombstone(&key);
-                // Otherwise a long log would leave a key for every member that it ever had.
+                // Otherwise `changed` would keep the keys of every member in the log's history.
                 group.changed.clear();
             }
             (None, None) => {}
@@ -246,7 +247,8 @@ impl Groups {
         Ok(true)
     }
 
-    /// Adds a group in place of any other with its id, whose records the next append deletes.
+    /// Adds a group. If another group has the same id, it is replaced, and the next append deletes
+    /// its records.
     pub(in crate::groups) fn insert<P: Protocol>(&mut self, group: ModernGroup<P>) {
         self.remove_modern(&group.id);
         if self.classic.remove(&group.id).is_some() {

@@ -44,14 +44,15 @@ pub(in crate::groups) fn invalid_if(condition: bool, message: &str) -> Result<()
 }
 
 impl<P: Protocol> ModernGroup<P> {
-    /// The existing member whose place a request takes. A static member is found by its instance
-    /// id, and any other by its member id.
+    /// Finds the existing member that the sender of a request is, or would replace. A static
+    /// member is found by its instance id, and any other by its member id.
     pub(in crate::groups) fn predecessor(
         &self,
         id: &str,
         instance_id: Option<&str>,
     ) -> Option<&MemberOf<P>> {
-        self.members().get(self.static_member(instance_id).map_or(id, String::as_str))
+        let member_id = self.static_member(instance_id).map_or(id, String::as_str);
+        self.members().get(member_id)
     }
 
     /// Refuses a new member if the group is full.
@@ -103,7 +104,8 @@ impl<P: Protocol> ModernGroup<P> {
         Err(Refusal(ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// A static member that joins takes the place of the one that left with its instance id.
+    /// Lets a joining static member replace the previous member with the same instance id. Fails
+    /// if that member has not left.
     fn take_over(
         &mut self,
         cx: &mut Context<'_>,
@@ -112,10 +114,10 @@ impl<P: Protocol> ModernGroup<P> {
     ) -> Result<(), Refusal> {
         let Some(old_id) = self.static_member(instance_id).cloned() else { return Ok(()) };
         let old = &self.members()[&old_id];
-        // A classic member does not announce that it leaves.
-        if old.progress.epoch == AWAY_EPOCH
-            || P::classic_session_timeout_ms(&old.profile).is_some()
-        {
+        let has_left = old.progress.epoch == AWAY_EPOCH;
+        // A classic member does not announce that it leaves, so it can always be replaced.
+        let is_classic = P::classic_session_timeout_ms(&old.profile).is_some();
+        if has_left || is_classic {
             self.replace_member(cx, &old_id, id);
         } else if old_id != id {
             let message = format!("Member {old_id} has this instance id, and has not left.");
@@ -124,7 +126,8 @@ impl<P: Protocol> ModernGroup<P> {
         Ok(())
     }
 
-    /// Stores a member's next step towards its target.
+    /// Stores a member's progress towards its target assignment. Starts the rebalance timeout if
+    /// the member must revoke partitions and is not a classic member, and cancels it otherwise.
     pub(in crate::groups) fn step(
         &mut self,
         cx: &mut Context<'_>,
@@ -150,7 +153,8 @@ impl<P: Protocol> ModernGroup<P> {
         let progress = &self.members[id].progress;
         let has_changed = !before.assigned.keys().eq(progress.assigned.keys());
         if epoch != JOIN_EPOCH && progress.epoch != before.epoch {
-            // The member may miss several responses in a row.
+            // Keep accepting the epoch that the member has sent, because the member may miss
+            // several responses in a row.
             self.set_progress(id, Progress { previous_epoch: epoch, ..progress.clone() });
         }
         self.touch(cx, id);
@@ -209,8 +213,8 @@ impl<P: Protocol> ModernGroup<P> {
         P::on_member_removed(self);
     }
 
-    /// Removes one of several members. [`Protocol::on_member_removed`] visits all that remain, so
-    /// the caller calls it only once, after the last.
+    /// Removes a member without calling [`Protocol::on_member_removed`]. That hook visits every
+    /// remaining member, so a caller that removes several members calls it once, at the end.
     pub(in crate::groups) fn detach_member(&mut self, cx: &mut Context<'_>, id: &str) {
         self.cancel_timers(cx, id);
         self.take_member(id);
@@ -263,15 +267,15 @@ impl<P: Protocol> ModernGroup<P> {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.touch(cx, &id);
             let member = &self.members[&id];
-            if member.progress.state == MemberState::Unrevoked
-                && P::classic_session_timeout_ms(&member.profile).is_none()
-            {
+            let is_classic = P::classic_session_timeout_ms(&member.profile).is_some();
+            if member.progress.state == MemberState::Unrevoked && !is_classic {
                 self.set_duty(cx, &id, Some(Duty::Revoke));
             }
         }
     }
 
-    /// A commit from an earlier epoch is valid for partitions that the member has held since then.
+    /// Checks the member and the epoch in an offset commit. A commit with an earlier epoch is
+    /// valid if the member has held all of the commit's partitions since that epoch.
     pub(in crate::groups) fn check_commit(
         &self,
         committer: &Committer<'_>,
@@ -284,7 +288,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
         let has_epochs = is_transactional || committer.api_version >= MEMBER_EPOCH_VERSION;
-        if P::classic_session_timeout_ms(&member.profile).is_none() && !has_epochs {
+        let is_classic = P::classic_session_timeout_ms(&member.profile).is_some();
+        if !is_classic && !has_epochs {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let progress = &member.progress;
@@ -312,6 +317,7 @@ impl<P: Protocol> ModernGroup<P> {
     }
 }
 
+/// The error code for a request with the wrong epoch, in the protocol that the member speaks.
 fn stale_code<P: Protocol>(member: &MemberOf<P>) -> ErrorCode {
     match P::classic_session_timeout_ms(&member.profile) {
         Some(_) => ErrorCode::IllegalGeneration,

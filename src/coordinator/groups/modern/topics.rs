@@ -41,8 +41,9 @@ pub(in crate::groups) fn hash_bytes(bytes: &[u8]) -> i64 {
     bytes.iter().fold(OFFSET_BASIS, step).cast_signed()
 }
 
-/// Whether a member may have joined at a mirror's source: it owns or subscribes to a partition
-/// that has been mirrored, or its group has an offset in one.
+/// Whether a member may have joined its group on a mirror's source cluster. That is assumed if it
+/// owns or subscribes to a partition that has been mirrored, or if its group has committed an
+/// offset for such a partition.
 pub(in crate::groups) fn follows_a_mirror(
     cx: &Context<'_>,
     group_id: &str,
@@ -50,9 +51,9 @@ pub(in crate::groups) fn follows_a_mirror(
     owned: BTreeSet<Partition>,
 ) -> bool {
     let committed = cx.offsets.of(group_id).map(|((_, index), offset)| (offset.topic_id, *index));
-    // The first partition stands for a whole subscribed topic.
-    let subscribed =
-        names.iter().filter_map(|name| cx.metadata.topic(name)).map(|(topic_id, _)| (topic_id, 0));
+    // For a subscribed topic, only partition 0 is checked.
+    let subscribed_topics = names.iter().filter_map(|name| cx.metadata.topic(name));
+    let subscribed = subscribed_topics.map(|(topic_id, _)| (topic_id, 0));
     committed.chain(subscribed).chain(owned).any(|(topic_id, index)| {
         cx.mirrored.last_mirrored(partition_id(topic_id, index), cx.now) != TimestampMs::NONE
     })

@@ -1,5 +1,6 @@
-//! The assignor of share groups. Every partition gets the same number of members: the lowest with
-//! which no member is idle. Members keep their partitions as far as the balance allows.
+//! The assignor of share groups. Every partition gets the same number of members, which is the
+//! smallest number that leaves no member idle. Members keep their partitions as far as the balance
+//! allows.
 
 use crate::groups::modern::member::{Partition, Partitions};
 

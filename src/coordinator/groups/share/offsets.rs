@@ -24,7 +24,9 @@ impl ShareGroup {
         self.raise_epoch();
         let mut topics = Vec::new();
         for topic in request.topics {
-            let Some((id, size)) = cx.metadata.topic(&topic.topic_name) else { continue };
+            let Some((id, partition_count)) = cx.metadata.topic(&topic.topic_name) else {
+                continue;
+            };
             let starts: Vec<_> = topic
                 .partitions
                 .iter()
@@ -32,7 +34,7 @@ impl ShareGroup {
                     partition: requested.partition_index,
                     offset: requested.start_offset,
                 })
-                .filter(|start| (0..size).contains(&start.partition))
+                .filter(|start| (0..partition_count).contains(&start.partition))
                 .collect();
             // A member that joins meanwhile must not get records from the old offsets.
             if let Some(known) = self.protocol.topics.get_mut(&id) {
@@ -62,12 +64,12 @@ impl ShareGroup {
     /// The partitions that may have a start offset.
     pub(super) fn partitions(&self) -> GroupResponse {
         let topics = self.protocol.topics.values().filter(|topic| !topic.is_deleting);
-        GroupResponse::SharePartitions(Vec::from_iter(topics.map(|topic| {
-            requested::DescribeShareGroupOffsetsRequestTopic {
+        let request_topics =
+            topics.map(|topic| requested::DescribeShareGroupOffsetsRequestTopic {
                 topic_name: topic.name.clone(),
                 partitions: topic.initialized.union(&topic.initializing).copied().collect(),
-            }
-        })))
+            });
+        GroupResponse::SharePartitions(Vec::from_iter(request_topics))
     }
 
     fn check_empty(&self) -> Result<(), Refusal> {

@@ -1,4 +1,4 @@
-//! Encodes and replays the records of a share group whose layout differs from other groups'.
+//! Encodes and replays the group records that have a special layout for share groups.
 
 use std::collections::BTreeSet;
 

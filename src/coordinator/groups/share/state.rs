@@ -20,7 +20,7 @@ use crate::groups::modern::records::Key;
 use crate::groups::{Context, Groups};
 use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 
-/// How long a call without a report counts as being in progress.
+/// A call whose outcome has not been reported after this long may be repeated.
 const CALL_TIMEOUT_MS: i32 = 30_000;
 
 /// What a group knows about its state in one topic.
@@ -125,8 +125,8 @@ impl ShareGroup {
         name: String,
         starts: &[PartitionStart],
     ) -> InitializeStateData {
-        let new = TopicState { name, added_at: Some(cx.now), ..TopicState::default() };
-        let topic = self.protocol.topics.entry(topic_id).or_insert(new);
+        let new_topic = TopicState { name, added_at: Some(cx.now), ..TopicState::default() };
+        let topic = self.protocol.topics.entry(topic_id).or_insert(new_topic);
         topic.is_deleting = false;
         topic.call = Some(Call { group_epoch: self.epoch, started_at: cx.now });
         if topic.is_new() {
@@ -212,7 +212,8 @@ impl ShareGroup {
 }
 
 impl Groups {
-    /// Forgets deleted topics, so that one that returns under the same id is initialized again.
+    /// Forgets deleted topics, so that a topic that is recreated with the same id is initialized
+    /// again. A topic that was added to a group after `until` is kept.
     pub(in crate::groups) fn forget_share_state(
         &mut self,
         cx: &mut Context<'_>,

@@ -13,7 +13,7 @@ pub(super) const NAME: &str = "sticky";
 pub(super) struct Candidate<'a> {
     pub process: &'a String,
     pub previous: &'a Tasks,
-    /// The tasks whose state it has reported, whether or not it runs them.
+    /// The tasks for which the member has reported local state, whether or not it runs them.
     pub local_state: &'a [TaskOffset],
 }
 
@@ -52,7 +52,7 @@ struct Process {
     by_load: BTreeSet<(usize, MemberIndex)>,
 }
 
-/// The member of a process that has the fewest tasks. The lowest rank gets the next task.
+/// Ranks a process by its least loaded member. The member with the lowest rank gets the next task.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     load: usize,
@@ -95,11 +95,11 @@ impl Plan {
     }
 
     /// Raises the quota for `count` more tasks.
-    fn make_room(&mut self, count: usize) {
+    fn raise_quota(&mut self, count: usize) {
         let total = count + self.members.iter().map(|member| member.load).sum::<usize>();
         self.quota = total / self.members.len();
-        let above = self.members.iter().filter(|member| member.load > self.quota).count();
-        self.spare = (total % self.members.len()).saturating_sub(above);
+        let above_quota = self.members.iter().filter(|member| member.load > self.quota).count();
+        self.spare = (total % self.members.len()).saturating_sub(above_quota);
     }
 
     fn has_room(&self, member: MemberIndex) -> bool {
@@ -112,14 +112,14 @@ impl Plan {
         members.iter().any(|other| self.members[*other].process == self.members[member].process)
     }
 
-    /// Adds members to each task until it has one, or `copies` if it is stateful.
+    /// Chooses members until each stateless task has one, and each stateful task has `copies`.
     fn fill(&mut self, tasks: &[TaskSpec], placements: &mut [Placement], copies: usize) {
         let by_subtopology: Vec<_> = (0..tasks.len()).collect();
         let mut by_partition = by_subtopology.clone();
         by_partition.sort_unstable_by_key(|&index| (tasks[index].task.partition, index));
-        // Each member should get a part of every subtopology. Members keep old tasks until they
-        // are full, so those are visited by partition. The remaining tasks are dealt out in turn,
-        // so they are visited by subtopology.
+        // Each member should get a part of every subtopology. A member keeps its previous tasks
+        // until it reaches its quota, so the first two passes go in order of partition. The last
+        // pass assigns the remaining tasks round-robin, so it goes in order of subtopology.
         for (preference, order) in [
             (Preference::WasActive, &by_partition),
             (Preference::HasState, &by_partition),
@@ -168,15 +168,16 @@ impl Plan {
             .find(|member| self.has_room(*member) && !self.runs_in_process(&task.chosen, *member))
     }
 
-    /// Of the members that may run the task, one with the fewest tasks; if possible, one in a
-    /// process that has the task's state.
+    /// Chooses the least loaded member that may run the task. Among equally loaded members, it
+    /// prefers one whose process has the task's state.
     fn least_loaded(&self, task: &Placement) -> Option<MemberIndex> {
         let is_allowed = |rank: &Rank| !self.runs_in_process(&task.chosen, rank.member);
         let lowest = self.ranks.iter().copied().find(is_allowed)?;
         let with_state = task.was_active.iter().chain(&task.has_state);
-        let near = with_state.map(|member| self.rank_in_process_of(*member));
-        let near = near.filter(|rank| rank.load == lowest.load && is_allowed(rank));
-        Some(near.min().unwrap_or(lowest).member)
+        let ranks_with_state = with_state.map(|member| self.rank_in_process_of(*member));
+        let preferred =
+            ranks_with_state.filter(|rank| rank.load == lowest.load && is_allowed(rank));
+        Some(preferred.min().unwrap_or(lowest).member)
     }
 }
 
@@ -190,13 +191,13 @@ pub(super) fn assign(
     let mut plan = Plan::new(candidates);
     let mut placements = previous_placements(tasks, candidates);
     // First, place the active tasks.
-    plan.make_room(tasks.len());
+    plan.raise_quota(tasks.len());
     plan.fill(tasks, &mut placements, 1);
 
     // Then add the standbys, each of which needs a process of its own.
     let standbys = standbys.min(plan.processes.len() - 1);
     let stateful = tasks.iter().filter(|spec| spec.is_stateful).count();
-    plan.make_room(stateful * standbys);
+    plan.raise_quota(stateful * standbys);
     plan.fill(tasks, &mut placements, 1 + standbys);
 
     let mut targets = vec![Tasks::new(); candidates.len()];
@@ -212,19 +213,21 @@ pub(super) fn assign(
 /// Finds for each task the members that have run it or have its state.
 fn previous_placements(tasks: &[TaskSpec], candidates: &[Candidate<'_>]) -> Vec<Placement> {
     let mut positions = BTreeMap::new();
-    positions.extend(tasks.iter().map(|spec| spec.task.clone()).zip(0_usize..));
-    let find = |id: &str, partition| positions.get(&Role::Active.task(id, partition)).copied();
+    for (index, spec) in tasks.iter().enumerate() {
+        positions.insert(spec.task.clone(), index);
+    }
+    let index_of = |id: &str, partition| positions.get(&Role::Active.task(id, partition)).copied();
     let mut placements = vec![Placement::default(); tasks.len()];
     for (member, candidate) in candidates.iter().enumerate() {
         for task in candidate.previous {
-            match (find(&task.subtopology, task.partition), task.role) {
+            match (index_of(&task.subtopology, task.partition), task.role) {
                 (Some(index), Role::Active) => placements[index].was_active.push(member),
                 (Some(index), Role::Standby) => placements[index].has_state.insert(0, member),
                 (None, _) => {}
             }
         }
         for reported in candidate.local_state {
-            if let Some(index) = find(&reported.subtopology_id, reported.partition) {
+            if let Some(index) = index_of(&reported.subtopology_id, reported.partition) {
                 placements[index].has_state.push(member);
             }
         }

@@ -32,17 +32,14 @@ impl GroupMachine {
             let Refusal(code, message) = groups.not_found(&cx, GroupKind::Streams, group_id);
             return GroupResponse::Refused(code, message);
         };
+        let members = group.members().iter().map(|(id, member)| group.describe_member(id, member));
         GroupResponse::DescribeStreamsGroup(Box::new(DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: group.state_name().to_owned(),
             group_epoch: group.epoch,
             assignment_epoch: group.assignment_epoch,
             topology: Some(describe_topology(&cx, &group.protocol.topology)),
-            members: group
-                .members()
-                .iter()
-                .map(|(id, member)| group.describe_member(id, member))
-                .collect(),
+            members: members.collect(),
             assignor_name: Some(assignor::NAME.to_owned()),
             ..DescribedGroup::default()
         }))
@@ -50,7 +47,8 @@ impl GroupMachine {
 }
 
 fn describe_topology(cx: &Context<'_>, topology: &topology::Topology) -> Topology {
-    let sizes = Layout::of(topology, &existing(cx, topology::required_topics(topology))).sizes;
+    let existing_topics = existing(cx, topology::required_topics(topology));
+    let sizes = Layout::of(topology, &existing_topics).sizes;
     let describe_topic = |topic: stored::TopicInfo| {
         let configs = topic
             .topic_configs

@@ -21,7 +21,7 @@ use crate::groups::modern::{GroupKind, Refusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups, StreamsHeartbeat};
 use crate::machine::{Effects, RequestId};
 
-/// The first version whose clients know the status for missing tags.
+/// The first version in which clients understand the status MISSING_CLIENT_TAGS.
 const CLIENT_TAGS_VERSION: i16 = 1;
 
 /// How many of a member's task offsets are kept.
@@ -39,7 +39,7 @@ impl StreamsHeartbeat {
         }
     }
 
-    /// Checks what does not depend on the group.
+    /// Runs the checks of the request that do not depend on the group's state.
     fn validate(&self) -> Result<(), Refusal> {
         self.sender().validate()?;
         let request = &self.request;
@@ -78,8 +78,9 @@ impl StreamsHeartbeat {
         let tags = request.client_tags.clone().map(|tags| {
             tags.into_iter().map(|tag| KeyValue { key: tag.key, value: tag.value }).collect()
         });
-        // Only a member that joins sends a topology, and it does not inherit an endpoint.
-        let old_endpoint = if topology.is_some() { None } else { old.user_endpoint };
+        // Only a joining member sends a topology. It does not inherit its predecessor's endpoint.
+        let is_join = topology.is_some();
+        let old_endpoint = if is_join { None } else { old.user_endpoint };
         Profile {
             instance_id: request.instance_id.clone().or(old.instance_id),
             rack_id: request.rack_id.clone().or(old.rack_id),
@@ -96,7 +97,7 @@ impl StreamsHeartbeat {
         }
     }
 
-    /// The tasks that the sender reports as its own. A warm-up task is a standby.
+    /// The tasks that the sender reports as its own. A warm-up task counts as a standby.
     fn owned(&self, topology: &Topology) -> Result<Option<Tasks>, Refusal> {
         let Request { active_tasks, standby_tasks, warmup_tasks, .. } = &self.request;
         let mut tasks = Tasks::new();
@@ -220,19 +221,20 @@ impl StreamsGroup {
         let partitions_by_user_endpoint = needs_endpoints.then(|| endpoints.list.clone());
         let member = &self.members()[id];
         let assigned = || member.progress.assigned.keys();
-        // A member that reports other tasks may have missed a response. Unless it has to revoke
-        // some, it can wait for the assignment that is about to follow.
+        // A member that reports other tasks than it was assigned may have missed a response, so
+        // its assignment is sent again. That can wait if a new target assignment is only being
+        // delayed, and the member has no tasks to revoke.
         let can_wait = delay.is_some() && member.progress.revoking.is_empty();
         let reports_other_tasks = owned.is_some_and(|owned| !assigned().eq(&owned));
         let needs_assignment = needs_assignment
             || member.progress.epoch != before.epoch
             || (reports_other_tasks && !can_wait);
-        let list = |role: Role| {
+        let assigned_in_role = |role: Role| {
             role.list(assigned())
                 .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
                 .collect()
         };
-        let tags = if heartbeat.api_version < CLIENT_TAGS_VERSION {
+        let required_tags = if heartbeat.api_version < CLIENT_TAGS_VERSION {
             &[]
         } else {
             &settings.rack_aware_tags[..]
@@ -243,9 +245,9 @@ impl StreamsGroup {
             heartbeat_interval_ms: self.timing(cx).heartbeat_interval_ms,
             task_offset_interval_ms: settings.task_offset_interval_ms,
             acceptable_recovery_lag: settings.acceptable_recovery_lag,
-            status: Some(self.status(&member.profile, delay, tags)),
-            active_tasks: needs_assignment.then(|| list(Role::Active)),
-            standby_tasks: needs_assignment.then(|| list(Role::Standby)),
+            status: Some(self.status(&member.profile, delay, required_tags)),
+            active_tasks: needs_assignment.then(|| assigned_in_role(Role::Active)),
+            standby_tasks: needs_assignment.then(|| assigned_in_role(Role::Standby)),
             warmup_tasks: needs_assignment.then(Vec::new),
             endpoint_information_epoch,
             partitions_by_user_endpoint,
@@ -271,7 +273,8 @@ impl StreamsGroup {
         has_new_process
     }
 
-    /// Remembers the task offsets in a heartbeat, which show where the state of tasks is.
+    /// Remembers the task offsets in a heartbeat. They show the assignor which members have local
+    /// state for a task.
     fn note_offsets(&mut self, request: &Request) {
         if request.member_epoch == JOIN_EPOCH {
             self.drop_stale_reports();

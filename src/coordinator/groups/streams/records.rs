@@ -1,4 +1,4 @@
-//! Encodes and replays the records of a streams group whose layout differs from other groups'.
+//! Encodes and replays the group records that have a special layout for streams groups.
 
 use bytes::Bytes;
 use protocol::messages::streams_group_current_member_assignment_value::TaskIds;
@@ -129,7 +129,8 @@ fn decode_tasks(active: &[TaskIds], standby: &[TaskIds], member_epoch: i32) -> H
         for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
             let tasks = partitions.iter().map(|index| role.task(subtopology_id, *index));
             let stored_epochs = assignment_epochs.iter().flatten().copied();
-            held.extend(tasks.zip(stored_epochs.chain(std::iter::repeat(member_epoch.max(0)))));
+            let epochs = stored_epochs.chain(std::iter::repeat(member_epoch.max(0)));
+            held.extend(tasks.zip(epochs));
         }
     }
     held

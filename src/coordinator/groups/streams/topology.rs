@@ -24,13 +24,13 @@ const ID_BYTES_MAX: usize = 64;
 /// The limit for the partitions of all inputs together, which heartbeat responses have to list.
 const INPUT_PARTITIONS_MAX: i64 = 100_000;
 
-/// How many topics a status names. It only counts the others.
+/// The maximum number of topics that a status message names. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
 /// The number of partitions of each topic.
 type Sizes = BTreeMap<String, i32>;
 
-/// What is wrong with a subtopology. Each text continues "Subtopology ID".
+/// What is wrong with a subtopology. Each message is printed after the words "Subtopology ID".
 #[derive(Debug, thiserror::Error)]
 enum SubtopologyFault {
     #[error("is listed twice")]
@@ -96,8 +96,8 @@ fn source_topics(topology: &Topology) -> impl Iterator<Item = &String> {
 
 pub(super) fn required_topics(topology: &Topology) -> BTreeSet<&String> {
     let mut names = BTreeSet::new();
-    names
-        .extend(source_topics(topology).chain(internal_topics(topology).map(|topic| &topic.name)));
+    names.extend(source_topics(topology));
+    names.extend(internal_topics(topology).map(|topic| &topic.name));
     names
 }
 
@@ -111,8 +111,10 @@ pub(super) fn readers(topology: &Topology) -> BTreeMap<&String, &String> {
 }
 
 pub(super) fn find<'a>(topology: &'a Topology, id: &str) -> Option<&'a Subtopology> {
-    let all = &topology.subtopologies;
-    all.get(all.binary_search_by_key(&id, |subtopology| &subtopology.subtopology_id).ok()?)
+    let sorted = &topology.subtopologies;
+    let index =
+        sorted.binary_search_by_key(&id, |subtopology| &subtopology.subtopology_id).ok()?;
+    sorted.get(index)
 }
 
 /// Validates the topology of a joining member, and converts it to the stored form, in which the
@@ -139,7 +141,7 @@ pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
     }
     let topology = Topology { epoch: sent.epoch, subtopologies: all.into_values().collect() };
     check_size(&topology)?;
-    // With any size for the source topics, exactly the reachable topics get a size.
+    // A topic gets a size only if it is reachable, so any size will do for the source topics.
     let sizes = propagate(&topology, |_| 1);
     if let Some(name) =
         topology.subtopologies.iter().flat_map(inputs).find(|name| !sizes.contains_key(*name))
@@ -228,11 +230,13 @@ fn task_count(subtopology: &Subtopology, sizes: &Sizes) -> i32 {
     inputs(subtopology).filter_map(|name| sizes.get(name)).max().map_or(0, |size| *size)
 }
 
-/// Unless its size is fixed, a repartition topic has a partition for each task that writes to it.
+/// Derives the sizes of repartition topics from those of the source topics. Unless its size is
+/// fixed, a repartition topic has a partition for each task that writes to it.
 ///
-/// Of several writers, the first counts: Kafka goes through the subtopologies in rounds until it
-/// learns no new size. This keeps that order, but visits each subtopology only once, at its first
-/// turn after the size of an input is known.
+/// If several subtopologies write to a topic, the one that is visited first decides its size.
+/// Kafka visits all subtopologies in rounds until it learns no new size. This function keeps that
+/// order, but visits each subtopology only once: at its first turn after the size of one of its
+/// inputs is known.
 fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes {
     let mut sizes = Sizes::new();
     sizes.extend(source_topics(topology).map(|name| (name.clone(), source_size(name))));
@@ -245,7 +249,9 @@ fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes
         if task_count(reader, &sizes) > 0 {
             turns.insert((0, position));
         } else {
-            inputs(reader).for_each(|name| readers.entry(name).or_default().push(position));
+            for name in inputs(reader) {
+                readers.entry(name).or_default().push(position);
+            }
         }
     }
     let mut visited = BTreeSet::new();
@@ -271,7 +277,7 @@ fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes
 pub(super) struct Layout {
     /// Empty if a source topic is missing, or the sizes contradict each other.
     pub sizes: Sizes,
-    /// Why there are no tasks.
+    /// The reason why the group cannot have tasks, if there is one.
     pub fault: Option<Status>,
     /// The internal topics that have to be created.
     pub missing: Vec<CreatableTopic>,
@@ -353,7 +359,8 @@ fn required_sizes(topology: &Topology, topics: &Topics<'_>) -> Result<Sizes, Par
     Ok(sizes)
 }
 
-/// Gives topics that are joined the same size: that of the fixed ones, or else of the largest.
+/// Gives all topics of a copartition group the same size. A topic with a fixed size decides it; if
+/// there is none, the largest topic does.
 fn copartition(subtopology: &Subtopology, sizes: &mut Sizes) -> Result<(), PartitioningError> {
     for group in &subtopology.copartition_groups {
         let Some(topics) = copartitioned(subtopology, group) else { continue };

@@ -1,4 +1,4 @@
-//! Fetches of offsets that a mirror has yet to replace after a push-back.
+//! Tests OffsetFetch for offsets that a mirror has not yet replaced after a push-back.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_fetch_request::{
@@ -12,9 +12,9 @@ use crate::groups::{GroupCommand, GroupResponse};
 
 /// A mirror that has yet to replace the offsets in partition 0 of every topic.
 #[derive(Debug)]
-struct OwingMirror;
+struct MirrorWithPendingOffsets;
 
-impl MirroredPartitions for OwingMirror {
+impl MirroredPartitions for MirrorWithPendingOffsets {
     fn last_truncation(&self, _: TopicIdPartition) -> i32 {
         0
     }
@@ -37,14 +37,14 @@ impl MirroredPartitions for OwingMirror {
 }
 
 #[test]
-fn fetch_waits_only_for_the_partitions_that_it_names() {
+fn offset_fetch_waits_only_if_it_names_a_partition_with_a_pending_offset() {
     let mut shard = Shard::new(&[("t", 2)]);
     for partition in [0, 1] {
         assert_eq!(shard.commit("", -1, partition).code(), 0);
     }
-    shard.machine.mirrored = Box::new(OwingMirror);
-    let mut waits = |named: Option<Vec<i32>>| {
-        let topics = named.map(|partition_indexes| {
+    shard.machine.mirrored = Box::new(MirrorWithPendingOffsets);
+    let mut waits = |partitions: Option<Vec<i32>>| {
+        let topics = partitions.map(|partition_indexes| {
             vec![OffsetFetchRequestTopics {
                 name: "t".to_owned(),
                 topic_id: topic_id("t"),

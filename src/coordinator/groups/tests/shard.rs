@@ -41,7 +41,9 @@ impl Shard {
             Box::new(cluster.clone()),
         );
         let mut shard = Shard { machine, cluster, now: 1, log: Vec::new() };
-        topics.iter().for_each(|(name, size)| shard.set_topic(name, *size));
+        for (name, partition_count) in topics {
+            shard.set_topic(name, *partition_count);
+        }
         shard
     }
 

@@ -45,11 +45,11 @@ fn confirm(shard: &mut Shard, call: Option<Call>, partitions: &[i32]) {
 #[test]
 fn partitions_are_assigned_only_once_their_state_is_initialized() {
     let mut shard = Shard::new(&[("t", 2)]);
-    let lost = join(&mut shard).call;
+    let unconfirmed = join(&mut shard).call;
     assert_eq!(join(&mut shard), Joined { assigned: vec![], call: None });
     shard.now += 30_000;
-    assert_eq!(join(&mut shard).call, lost);
-    confirm(&mut shard, lost, &[1]);
+    assert_eq!(join(&mut shard).call, unconfirmed);
+    confirm(&mut shard, unconfirmed, &[1]);
     shard.reload();
     let Joined { assigned, call } = join(&mut shard);
     assert_eq!(assigned, [1]);
@@ -66,7 +66,7 @@ fn partitions_are_assigned_only_once_their_state_is_initialized() {
 }
 
 #[test]
-fn only_partitions_of_a_new_topic_start_by_the_setting() {
+fn auto_offset_reset_applies_to_a_new_topic_but_not_to_added_partitions() {
     let starts = |call: &Option<Call>| {
         let partitions = &call.as_ref().unwrap().topics[0].partitions;
         Vec::from_iter(partitions.iter().map(|data| (data.partition, data.start_offset)))

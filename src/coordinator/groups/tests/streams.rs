@@ -18,16 +18,16 @@ use crate::groups::*;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 
-fn internal(name: &str) -> Vec<TopicInfo> {
+fn internal_topic(name: &str) -> Vec<TopicInfo> {
     vec![TopicInfo { name: name.into(), ..TopicInfo::default() }]
 }
 
 /// A stateful subtopology that reads the topic `t`, and has the changelog `log`.
-fn counter() -> Subtopology {
+fn stateful_subtopology() -> Subtopology {
     Subtopology {
         subtopology_id: "0".into(),
         source_topics: vec!["t".into()],
-        state_changelog_topics: internal("log"),
+        state_changelog_topics: internal_topic("log"),
         ..Subtopology::default()
     }
 }
@@ -40,7 +40,8 @@ fn send(shard: &mut Shard, request: Request) -> GroupResponse {
     })))
 }
 
-/// A member that runs what it is assigned at once. Its id begins with the letter of its process.
+/// A simulated member that accepts every assignment immediately. The first letter of its member id
+/// is its process id.
 struct Member {
     request: Request,
     active: Vec<i32>,
@@ -54,7 +55,7 @@ impl Member {
             member_id: id.into(),
             process_id: Some(id[..1].into()),
             rebalance_timeout_ms: 1_000,
-            topology: Some(Topology { epoch: 0, subtopologies: vec![counter()] }),
+            topology: Some(Topology { epoch: 0, subtopologies: vec![stateful_subtopology()] }),
             active_tasks: Some(Vec::new()),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),
@@ -111,25 +112,29 @@ fn settle(shard: &mut Shard, members: &mut [Member]) {
 }
 
 #[test]
-fn inputs_must_be_distinct_and_their_partitions_are_limited() {
+fn topology_with_duplicate_source_topics_or_too_many_partitions_is_refused() {
     let mut shard = Shard::new(&[("t", 40_000), ("u", 40_000), ("v", 40_000)]);
-    let reading = |names: [&str; 3]| {
-        let subtopologies =
-            vec![Subtopology { source_topics: names.map(String::from).into(), ..counter() }];
+    let member_reading = |names: [&str; 3]| {
+        let subtopologies = vec![Subtopology {
+            source_topics: names.map(String::from).into(),
+            ..stateful_subtopology()
+        }];
         let mut member = Member::new("a");
         member.request.topology = Some(Topology { epoch: 0, subtopologies });
         member
     };
-    let repeated = send(&mut shard, reading(["t", "u", "t"]).request);
+    let repeated = send(&mut shard, member_reading(["t", "u", "t"]).request);
     assert_eq!(code(&repeated), ErrorCode::StreamsInvalidTopology);
-    let status = reading(["t", "u", "v"]).heartbeat(&mut shard).status.unwrap();
+    let status = member_reading(["t", "u", "v"]).heartbeat(&mut shard).status.unwrap();
     assert!(status[0].status_detail.contains("reads 120000 partitions"), "{status:?}");
 }
 
 #[test]
-fn internal_topics_get_their_sizes_from_sources_and_joins() {
-    let writer =
-        Subtopology { repartition_sink_topics: vec!["joined".into(), "free".into()], ..counter() };
+fn internal_topic_partition_counts_follow_source_topics_and_copartitioning() {
+    let writer = Subtopology {
+        repartition_sink_topics: vec!["joined".into(), "free".into()],
+        ..stateful_subtopology()
+    };
     let join = CopartitionGroup {
         source_topics: vec![0, 1],
         repartition_source_topics: vec![0],
@@ -138,18 +143,18 @@ fn internal_topics_get_their_sizes_from_sources_and_joins() {
     let reader = Subtopology {
         subtopology_id: "1".into(),
         source_topics: vec!["u".into(), "v".into()],
-        repartition_source_topics: [internal("joined"), internal("free")].concat(),
-        state_changelog_topics: internal("store"),
+        repartition_source_topics: [internal_topic("joined"), internal_topic("free")].concat(),
+        state_changelog_topics: internal_topic("store"),
         copartition_groups: vec![join],
         ..Subtopology::default()
     };
-    let joining = |subtopologies| Request {
+    let join_request = |subtopologies| Request {
         topology: Some(Topology { epoch: 0, subtopologies }),
         ..Member::new("a").request
     };
     let mut shard = Shard::new(&[("t", 5)]);
     assert_eq!(
-        code(&send(&mut shard, joining(vec![reader.clone()]))),
+        code(&send(&mut shard, join_request(vec![reader.clone()]))),
         ErrorCode::StreamsInvalidTopology
     );
     assert_eq!(shard.log, []);
@@ -157,7 +162,7 @@ fn internal_topics_get_their_sizes_from_sources_and_joins() {
     // missing source topics, 2 wrong numbers of partitions, and 3 missing internal topics.
     let mut after = |name, size| {
         shard.set_topic(name, size);
-        let response = send(&mut shard, joining(vec![reader.clone(), writer.clone()]));
+        let response = send(&mut shard, join_request(vec![reader.clone(), writer.clone()]));
         let GroupResponse::StreamsHeartbeat(response, missing) = response else {
             panic!("{response:?}")
         };
@@ -169,7 +174,10 @@ fn internal_topics_get_their_sizes_from_sources_and_joins() {
     assert_eq!(after("v", 3), "[2]");
     assert_eq!(after("u", 3), "[3] log:5 joined:3 free:5 store:5");
     assert_eq!(after("log", 4), "[2]");
-    assert_eq!(code(&send(&mut shard, joining(vec![counter()]))), ErrorCode::InvalidRequest);
+    assert_eq!(
+        code(&send(&mut shard, join_request(vec![stateful_subtopology()]))),
+        ErrorCode::InvalidRequest
+    );
 }
 
 #[test]
@@ -197,14 +205,14 @@ fn standby_takes_over_the_task_of_a_member_that_leaves() {
     settle(&mut shard, &mut members);
     let leaver = members.remove(0);
     let task = leaver.active[0];
-    let heir = members.iter().position(|member| member.standby.contains(&task)).unwrap();
+    let successor = members.iter().position(|member| member.standby.contains(&task)).unwrap();
     leaver.leave(&mut shard, LEAVE_EPOCH);
     settle(&mut shard, &mut members);
-    assert!(members[heir].active.contains(&task));
+    assert!(members[successor].active.contains(&task));
 }
 
 #[test]
-fn static_member_returns_to_its_tasks_without_a_new_epoch() {
+fn static_member_rejoins_with_its_tasks_and_its_epoch() {
     let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
     let [mut old, mut new] = ["a1", "a2"].map(Member::new);
     old.request.instance_id = Some("i".into());
@@ -218,25 +226,25 @@ fn static_member_returns_to_its_tasks_without_a_new_epoch() {
 }
 
 #[test]
-fn members_learn_of_delays_endpoints_and_a_shutdown() {
+fn heartbeat_reports_assignment_delay_endpoints_and_shutdown() {
     let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
     shard.cluster.streams.initial_rebalance_delay_ms = 3_000;
-    let [mut a, mut b] = ["a", "b"].map(Member::new);
-    a.request.user_endpoint = Some(Endpoint { host: "h".into(), port: 1 });
-    assert_eq!(status(&a.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
-    assert_eq!(status(&b.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
+    let [mut first, mut second] = ["a", "b"].map(Member::new);
+    first.request.user_endpoint = Some(Endpoint { host: "h".into(), port: 1 });
+    assert_eq!(status(&first.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
+    assert_eq!(status(&second.heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
     shard.now += 3_000;
-    a.heartbeat(&mut shard);
-    let endpoints = b.heartbeat(&mut shard).partitions_by_user_endpoint.unwrap();
-    assert_eq!(endpoints[0].active_partitions[0].partitions, a.active);
+    first.heartbeat(&mut shard);
+    let endpoints = second.heartbeat(&mut shard).partitions_by_user_endpoint.unwrap();
+    assert_eq!(endpoints[0].active_partitions[0].partitions, first.active);
     shard.reload();
-    assert_eq!(b.heartbeat(&mut shard).partitions_by_user_endpoint, None);
-    a.request.shutdown_application = true;
-    a.leave(&mut shard, LEAVE_EPOCH);
-    let response = b.heartbeat(&mut shard);
+    assert_eq!(second.heartbeat(&mut shard).partitions_by_user_endpoint, None);
+    first.request.shutdown_application = true;
+    first.leave(&mut shard, LEAVE_EPOCH);
+    let response = second.heartbeat(&mut shard);
     assert_eq!(status(&response), [SHUTDOWN_APPLICATION]);
     assert_eq!(response.partitions_by_user_endpoint, Some(vec![]));
-    b.leave(&mut shard, LEAVE_EPOCH);
+    second.leave(&mut shard, LEAVE_EPOCH);
     assert_eq!(status(&Member::new("c").heartbeat(&mut shard)), [ASSIGNMENT_DELAYED]);
 }
 

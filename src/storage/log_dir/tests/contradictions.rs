@@ -40,7 +40,7 @@ struct Scenario {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum History {
     OnlyAppends,
-    /// Some batches took the place of others, which had this many records each.
+    /// Divergent batches with this many records each were appended, and then truncated.
     Truncated {
         records: u8,
     },
@@ -79,10 +79,11 @@ fn timestamp(number: usize) -> i64 {
     1_000 + 100 * i64::try_from(number).unwrap()
 }
 
-/// Every third batch aborts the two before it, or in a compacted log has the key of the one before
-/// it. The last batch is alone in its leader epoch.
+/// Builds the log's batches. Every third batch is a marker that aborts the two batches before it.
+/// In a compacted log, every third batch instead repeats the key of the previous batch. The last
+/// batch is alone in its leader epoch.
 fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
-    let mut next = 0;
+    let mut next_offset = 0;
     let build = |number: usize| {
         let producer_id = ProducerId(i64::try_from(number / 3).unwrap());
         let producer_epoch = ProducerEpoch(0);
@@ -108,15 +109,15 @@ fn batches(Scenario { has_gaps, history, .. }: Scenario) -> Vec<Bytes> {
                 .build(),
         };
         if has_gaps && [3, 4, 6, 7, 11, 12, 13].contains(&number) {
-            next += 5;
+            next_offset += 5;
         }
         let epoch = if number == BATCHES - 1 { 9 } else { i32::try_from(number / 4 * 2).unwrap() };
         let header = BatchHeader {
-            base_offset: Offset(next),
+            base_offset: Offset(next_offset),
             leader_epoch: LeaderEpoch(epoch),
             ..BatchHeader::parse(&bytes).unwrap()
         };
-        next = header.next_offset().0;
+        next_offset = header.next_offset().0;
         Bytes::from([&header.to_bytes()[..], &bytes[batch::HEADER_BYTES..]].concat())
     };
     (0..BATCHES).map(build).collect()
@@ -135,7 +136,7 @@ fn results(lease: &Lease, end: Offset) -> Vec<Lookup> {
     let mut add = |description: &str, result| {
         results.push(Lookup { description: description.to_owned(), result })
     };
-    // Backwards, so that no read profits from the checks of the one before it.
+    // Read backwards, so that a read cannot rely on the checks that the previous read has made.
     for offset in (view.log_start().0..end.0).rev() {
         let read = view.read(Offset(offset), 1, ReadUpTo::LogEnd, true, mode);
         let header = read.map(|read| format!("{:?}", BatchHeader::parse(&read.bytes)));
@@ -160,7 +161,7 @@ struct Original {
     scenario: Scenario,
     batches: Vec<Bytes>,
     files: Files,
-    /// The files at earlier times.
+    /// Copies of the files from earlier points in the log's history.
     older: Vec<Files>,
     start: Offset,
     end: Offset,
@@ -172,7 +173,8 @@ impl Scenario {
         bench.lease_with(LogConfig { segment_bytes: self.segment_bytes, ..small() })
     }
 
-    /// Appends batches of another leader and truncates them. Returns the files in between.
+    /// Appends three batches of another leader, and then truncates them. Returns a copy of the
+    /// files after each append.
     fn diverge(self, bench: &mut Bench, records: u8) -> Vec<Files> {
         let mut older = Vec::new();
         let lease = self.lease(bench);
@@ -259,7 +261,8 @@ enum Failure {
 }
 
 impl Original {
-    /// Starts the log with other content in one file, compares its results, and repairs it.
+    /// Starts the log with `content` in the file at `path`, compares the log's results with the
+    /// original ones, and repairs the log.
     fn start_with(&self, path: &Path, content: &[u8]) -> Result<Noticed, Failure> {
         let memory = MemoryDisk::new();
         let disk = Disk::Memory(memory.clone());
@@ -347,7 +350,7 @@ impl Original {
         let mut bits = Vec::new();
         let mut position = 0;
         for batch in batch::split(Bytes::from(bytes.clone())).map(Result::unwrap) {
-            // Nobody reads a deleted batch.
+            // Batches below the log start are never read, so damage to them is not noticed.
             if batch.header.next_offset() > self.start {
                 bits.extend(position * 8..(position + UNPROTECTED_BYTES) * 8);
             }
@@ -362,10 +365,10 @@ impl Original {
         self.start_with(path, &bytes)
     }
 
-    /// Whether an older copy of a file can give other results unnoticed. Nothing ties a snapshot
-    /// or a segment to the history that a truncation removed, and no batch says where in a gap a
-    /// leader epoch began.
-    fn is_beyond_checks(&self, path: &Path) -> bool {
+    /// Whether an older copy of this file can change the results without being detected. The log
+    /// cannot tell that a snapshot or a segment predates a truncation, and no batch records where
+    /// in a gap a leader epoch began.
+    fn is_undetectable(&self, path: &Path) -> bool {
         let is_epochs = path.ends_with(LEADER_EPOCH_FILE);
         match self.scenario.history {
             History::OnlyAppends => false,
@@ -456,7 +459,7 @@ fn older_copy_of_a_file_changes_no_result_silently() {
             let is_clean = scenario.stop == Stop::Clean;
             if (is_unknowable && !is_clean)
                 || original.files.get(path) == Some(bytes)
-                || original.is_beyond_checks(path)
+                || original.is_undetectable(path)
             {
                 continue;
             }
@@ -479,7 +482,7 @@ fn older_copy_of_a_file_changes_no_result_silently() {
 }
 
 #[test]
-fn real_gaps_are_not_taken_for_damage() {
+fn real_offset_gaps_are_not_reported_as_damage() {
     for scenario in scenarios_with_histories() {
         let original = scenario.write();
         let path = original.last_segment();
@@ -506,6 +509,7 @@ fn synced_batch_behind_a_gap_survives_a_power_cut() {
 
 #[test]
 fn truncation_into_a_gap_ends_the_log_at_its_last_batch() {
+    // The log has no records from offset 6 to 19, and its next batch covers 20 and 21.
     for to in [6, 7, 19, 20, 21] {
         let bench = Bench::new();
         let lease = bench.lease_with(LogConfig { index_interval_bytes: 1, ..Default::default() });

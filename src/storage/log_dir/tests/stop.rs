@@ -20,7 +20,7 @@ fn many_changed_logs() -> Bench {
     bench
 }
 
-fn assert_whole(bench: &Bench) {
+fn assert_no_record_is_lost(bench: &Bench) {
     assert!(!bench.dir.lost_records());
     for lease in leases(bench) {
         assert_eq!(read(&lease, 0).unwrap().bytes, batch_at(0, 3, 7));
@@ -35,7 +35,7 @@ fn many_logs_share_one_sync_and_survive_a_power_cut() {
     bench.stop_and_cut_power();
     assert!(bench.disk.syncs() - syncs < 20, "{} syncs", bench.disk.syncs() - syncs);
     assert!(bench.dir.previous_broker_epoch().is_some());
-    assert_whole(&bench);
+    assert_no_record_is_lost(&bench);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn failed_joint_sync_makes_the_next_start_write_the_records_again() {
     bench.dir = open(&bench.disk);
     assert_eq!(bench.dir.previous_broker_epoch(), None);
     bench.stop_and_cut_power();
-    assert_whole(&bench);
+    assert_no_record_is_lost(&bench);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn new_leader_epoch_of_an_idle_log_is_written_only_with_its_first_batch() {
 }
 
 #[test]
-fn segment_gets_index_files_once_it_has_outgrown_one_read() {
+fn index_files_are_written_only_for_a_segment_larger_than_one_read() {
     let mut bench = Bench::new();
     for (time, count, is_indexed) in [(10, 1, false), (20, 1, false), (30, 200, true)] {
         let lease = bench.lease_with(LogConfig::default());

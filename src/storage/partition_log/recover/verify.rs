@@ -1,9 +1,12 @@
 //! Decides during a recovery whether a log's files agree with each other. Never changes a file.
 //!
-//! A batch's checksum covers neither its base offset, its length nor its leader epoch. But a new
-//! epoch reaches the epochs file before its first batch is written, and a gap reaches the
-//! segment's summary first, and both are synced with the batch. So a batch that contradicts them
-//! is damaged, or was not yet durable when the power was cut. Either way the log ends before it.
+//! A batch's checksum covers neither its base offset, its length nor its leader epoch, so other
+//! files have to confirm the offset and the epoch. A new epoch is written to the epochs file
+//! before the epoch's first batch. A gap in the offsets is written to the segment's summary before
+//! the batch that follows the gap. Both files are synced with the batch.
+//!
+//! A batch that contradicts these files is therefore damaged, or was not yet durable when the
+//! power was cut. Either way, the log ends before that batch.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -89,7 +92,7 @@ impl Walk<'_> {
             Some(Some(summary)) if self.belongs_to(summary, segment)? => {
                 RecordedGaps::In(*summary)
             }
-            // A sync of a batch behind a gap would have left a summary with gaps.
+            // If a batch after a gap had been synced, the summary would record that gap.
             Some(Some(summary)) if self.may_lack_end && !summary.extent.may_have_gaps() => {
                 RecordedGaps::None
             }
@@ -98,7 +101,7 @@ impl Walk<'_> {
     }
 
     /// Whether the segment has the last batch that the summary describes. If not, a write or a
-    /// truncation was interrupted, or one of the two files is an older copy.
+    /// truncation was interrupted, or either the segment or the summary is an outdated copy.
     fn belongs_to(&self, summary: &Summary, segment: &Segment) -> Result<bool, Error> {
         let Some(last) = summary.extent.last_batch else { return Ok(true) };
         let mut bytes = [0; batch::HEADER_BYTES];
@@ -122,15 +125,19 @@ impl Walk<'_> {
         let summary = self.summary(segment.base);
         let indexes = Indexes::load(self.files, self.dir, segment.base, u64::MAX, summary)?;
         Ok(match summary {
-            // The indexes decide which of the two files is the older copy.
+            // If the indexes match the summary but the segment ends elsewhere, then the segment is
+            // the outdated file.
             Some(Summary { extent, indexes: checksums }) => {
-                (checksums.is_some() && indexes.is_some() && !extent.ends_like(&found))
-                    .then(|| summary::contradiction(segment))
+                let indexes_confirm_summary = checksums.is_some() && indexes.is_some();
+                let is_damaged = indexes_confirm_summary && !extent.ends_like(&found);
+                is_damaged.then(|| summary::contradiction(segment))
             }
-            // A sync of the sealed segment would have left its summary and its indexes.
+            // If the sealed segment had been synced, it would have a summary and indexes.
             None => {
                 let may_be_unsynced = self.may_lack_end && self.known_end < Some(end);
-                (may_be_unsynced && indexes.is_none() && found.next_offset < end)
+                let ends_with_gap = found.next_offset < end;
+                let is_damaged = may_be_unsynced && indexes.is_none() && ends_with_gap;
+                is_damaged
                     .then(|| segment.damaged(format!("nothing confirms the gap before {end}")))
             }
         })
@@ -140,13 +147,13 @@ impl Walk<'_> {
     /// be replaced.
     ///
     /// # Errors
-    /// [`Error::CorruptBatch`] if the summary records these batches at other offsets. It does not
-    /// show which batch has moved, so none of them can be kept.
+    /// [`Error::CorruptBatch`] if the summary records these batches at other offsets. The summary
+    /// does not show which batch has a wrong offset, so none of them can be kept.
     pub(super) fn check_summary(
         &self,
         checked: &ActiveSegment,
         gaps: RecordedGaps,
-        is_whole: bool,
+        all_batches_are_intact: bool,
     ) -> Result<bool, Error> {
         let segment = &checked.segment;
         if !self.summaries.contains_key(&segment.base) || segment.summary().is_some() {
@@ -155,7 +162,7 @@ impl Walk<'_> {
         if matches!(gaps, RecordedGaps::In(recorded) if recorded.extent.bytes <= checked.bytes()) {
             return Err(summary::contradiction(segment));
         }
-        if is_whole {
+        if all_batches_are_intact {
             tracing::warn!(
                 path = %SegmentFile::Summary.path(self.dir, segment.base).display(),
                 "rebuilding a summary that does not describe its segment; the batches are intact"
@@ -164,7 +171,7 @@ impl Walk<'_> {
         Ok(true)
     }
 
-    /// The next batch, if it is complete, undamaged and in its place.
+    /// Reads the next batch, and checks its offsets, its checksum and its leader epoch.
     pub(super) fn next_good(
         &mut self,
         scan: &mut Scan<'_>,
@@ -227,8 +234,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether the epochs file is an older copy: it ends before this batch's epoch, which the next
-    /// batch confirms.
+    /// Whether the epochs file is outdated. That is so if this batch has a newer epoch than the
+    /// file's last entry, and the next batch confirms that by having at least the same epoch.
     fn is_newer_than_epochs(
         &self,
         scan: &mut Scan<'_>,
@@ -264,7 +271,8 @@ impl Walk<'_> {
         gaps: RecordedGaps,
     ) -> Result<bool, Error> {
         let next_offset = found.header.next_offset();
-        // This comes first: after a power cut, stale bytes may follow the last synced batch.
+        // Check the summary before looking at the next batch: after a power cut, stale bytes may
+        // follow the last synced batch.
         let is_recorded_end = matches!(gaps, RecordedGaps::In(Summary { extent, .. })
             if extent.bytes == found.end() && extent.next_offset == next_offset);
         if found.header.base_offset == self.next_offset || is_recorded_end {
@@ -279,7 +287,8 @@ impl Walk<'_> {
             RecordedGaps::In(Summary { extent, .. }) if found.end() <= extent.bytes => {
                 !extent.may_have_gaps()
             }
-            // If a batch follows in order, it is the summary that is missing or an older copy.
+            // The gap is not recorded. If another batch follows in order, the gap is real, and the
+            // summary is missing or outdated.
             RecordedGaps::None | RecordedGaps::In(_) => {
                 next.is_none() && end == NO_END && self.known_end != Some(next_offset)
             }
@@ -297,14 +306,16 @@ impl Walk<'_> {
         if fits(&header) {
             return Ok(false);
         }
-        // A flipped bit in the length looks the same, but the batch is whole without that bit.
+        // A flipped bit in the length field also makes a batch seem to run past the file's end. In
+        // that case, clearing one bit of the length yields a batch with a valid checksum.
         for bit in 0..i32::BITS {
             let shorter =
                 BatchHeader { batch_length: header.batch_length & !(1 << bit), ..header };
             if BatchHeader::parse(&shorter.to_bytes()).is_ok() && fits(&shorter) {
                 let mut whole = vec![0; shorter.size_in_bytes()];
                 segment.read_at(self.files, position, &mut whole, ReadMode::MayBlock)?;
-                if (RecordBatch { header: shorter, bytes: whole.into() }).verify_crc().is_ok() {
+                let repaired = RecordBatch { header: shorter, bytes: whole.into() };
+                if repaired.verify_crc().is_ok() {
                     return Ok(false);
                 }
             }

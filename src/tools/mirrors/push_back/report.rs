@@ -70,7 +70,8 @@ fn summary(report: &Report, command: &Command) -> String {
     if report.partitions.is_empty() {
         return "An earlier run has pushed everything. Nothing was changed.\n".to_owned();
     }
-    let rows = report.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(topic_row);
+    let topics = report.partitions.chunk_by(|previous, next| previous.id.topic == next.id.topic);
+    let rows = topics.map(topic_row);
     let mut text = columns(HEADER, &Vec::from_iter(rows), &[0], terminal_width());
     if let Some(path) = &command.export
         && report.records_exported > 0
@@ -113,7 +114,8 @@ fn topic_row(partitions: &[PartitionReport]) -> [String; 6] {
     ]
 }
 
-/// The mapping includes finished topics, so that repeating the command shows it again.
+/// Lists the offset mapping of every partition. Finished topics are included, so that repeating
+/// the command shows their mapping again.
 fn mapping(report: &Report) -> Vec<(&TopicPartition, MappedRange)> {
     let mut ranges = Vec::new();
     for partition in report.finished.iter().chain(&report.partitions) {
