@@ -14,56 +14,86 @@ use tokio::time::{Instant, sleep_until};
 /// The longest lease that a request can get.
 const LEASE_MAX: Duration = Duration::from_secs(30);
 
-/// The leases of drains on this broker.
+/// The most runs that can lease one topic at a time. A further one replaces the oldest.
+const RUNS_MAX: usize = 8;
+
+/// The leases of drains on this broker. Each run of a drain has its own, so that the late request
+/// of a killed run cannot change the lease of the next one.
 #[derive(Debug, Default)]
 pub struct Drains {
-    leases: Mutex<BTreeMap<TopicId, DrainLease>>,
+    leases: Mutex<BTreeMap<TopicId, Vec<DrainLease>>>,
     changed: Notify,
+}
+
+/// What a request for a lease asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseTerms {
+    /// Identifies one run of a drain.
+    pub(crate) run_id: i64,
+    /// Orders the requests of that run.
+    pub(crate) sequence: i32,
+    /// Zero releases the lease.
+    pub(crate) duration: Duration,
+    /// Whether writes wait for the topic's stop, instead of being forwarded.
+    pub(crate) holds_writes: bool,
 }
 
 #[derive(Debug)]
 struct DrainLease {
+    terms: LeaseTerms,
     until: Instant,
     /// The mirror whose bootstrap port refuses connections during the drain.
     closed_port: Option<MirrorName>,
-    /// Whether writes wait for the topic's stop, instead of being forwarded.
-    holds_writes: bool,
 }
 
 impl Drains {
     /// Whether a drain of the topic is running now.
     pub fn is_draining(&self, topic: TopicId) -> bool {
-        self.closes_port(topic).is_some()
+        self.find(topic, |_| Some(())).is_some()
     }
 
-    /// Whether the topic's drain closes a bootstrap port; `None` if no drain is running.
-    pub(crate) fn closes_port(&self, topic: TopicId) -> Option<bool> {
-        let leases = self.leases.lock();
-        let running = leases.get(&topic).filter(|lease| lease.until > Instant::now());
-        running.map(|lease| lease.closed_port.is_some())
+    /// Whether a run's lease on the topic closes a bootstrap port; `None` if it has no lease.
+    pub(crate) fn closes_port(&self, topic: TopicId, run_id: i64) -> Option<bool> {
+        self.find(topic, |lease| {
+            (lease.terms.run_id == run_id).then_some(lease.closed_port.is_some())
+        })
     }
 
     /// Whether writes to the topic wait for its stop, instead of being forwarded.
     pub(crate) fn holds_writes(&self, topic: TopicId) -> bool {
-        let leases = self.leases.lock();
-        leases.get(&topic).is_some_and(|lease| lease.holds_writes && lease.until > Instant::now())
+        self.find(topic, |lease| lease.terms.holds_writes.then_some(())).is_some()
     }
 
-    /// Grants or renews the leases of topics. Each topic comes with the mirror whose bootstrap
-    /// port is to be closed, if any. A duration of zero releases the leases.
+    /// The first result of `select` among the topic's leases that have not expired.
+    fn find<T>(&self, topic: TopicId, select: impl Fn(&DrainLease) -> Option<T>) -> Option<T> {
+        let leases = self.leases.lock();
+        leases.get(&topic)?.iter().filter(|lease| lease.until > Instant::now()).find_map(select)
+    }
+
+    /// Grants, renews or releases a run's leases. Each topic comes with the mirror whose bootstrap
+    /// port is to be closed, if any.
     pub(crate) fn lease(
         &self,
         topics: impl IntoIterator<Item = (TopicId, Option<MirrorName>)>,
-        duration: Duration,
-        holds_writes: bool,
+        terms: LeaseTerms,
     ) {
         let mut leases = self.leases.lock();
         let now = Instant::now();
-        let until = now + duration.min(LEASE_MAX);
+        let until = now + terms.duration.min(LEASE_MAX);
         for (topic, closed_port) in topics {
-            leases.insert(topic, DrainLease { until, closed_port, holds_writes });
+            let runs = leases.entry(topic).or_default();
+            match runs.iter().position(|lease| lease.terms.run_id == terms.run_id) {
+                Some(own) if runs[own].terms.sequence > terms.sequence => continue,
+                Some(own) => drop(runs.remove(own)),
+                None if runs.len() == RUNS_MAX => drop(runs.remove(0)),
+                None => {}
+            }
+            runs.push(DrainLease { terms, until, closed_port });
         }
-        leases.retain(|_, lease| lease.until > now);
+        leases.retain(|_, runs| {
+            runs.retain(|lease| lease.until > now);
+            !runs.is_empty()
+        });
         self.changed.notify_waiters();
     }
 
@@ -102,7 +132,8 @@ impl Drains {
 
     fn closed_until(&self, mirror: &str) -> Option<Instant> {
         let leases = self.leases.lock();
-        let closing = leases.values().filter(|lease| lease.closed_port.as_deref() == Some(mirror));
+        let closing =
+            leases.values().flatten().filter(|lease| lease.closed_port.as_deref() == Some(mirror));
         closing.map(|lease| lease.until).max().filter(|until| *until > Instant::now())
     }
 }
@@ -113,6 +144,37 @@ mod tests {
 
     use super::*;
 
+    fn terms(run_id: i64, sequence: i32, duration: Duration) -> LeaseTerms {
+        LeaseTerms { run_id, sequence, duration, holds_writes: false }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_request_does_not_end_a_hold() {
+        let drains = Drains::default();
+        let topic = TopicId(Uuid::from_u128(1));
+        let lease = |terms| drains.lease([(topic, None)], terms);
+        lease(LeaseTerms { holds_writes: true, ..terms(2, 5, LEASE_MAX) });
+        lease(terms(1, 9, LEASE_MAX));
+        assert!(drains.holds_writes(topic), "after the renewal of a killed run");
+        lease(terms(1, 10, Duration::ZERO));
+        assert!(drains.holds_writes(topic), "after the release of a killed run");
+        lease(terms(2, 4, LEASE_MAX));
+        assert!(drains.holds_writes(topic), "after an older renewal of the same run");
+        lease(terms(2, 6, LEASE_MAX));
+        assert!(!drains.holds_writes(topic));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn topic_keeps_only_the_leases_of_the_latest_runs() {
+        let drains = Drains::default();
+        let topic = TopicId(Uuid::from_u128(1));
+        for run_id in 0..100 {
+            drains.lease([(topic, None)], terms(run_id, 0, LEASE_MAX));
+        }
+        assert_eq!(drains.leases.lock()[&topic].len(), RUNS_MAX);
+        assert_eq!(drains.closes_port(topic, 99), Some(false));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn leases_end_separately_when_released_or_not_renewed() {
         let drains = Drains::default();
@@ -121,9 +183,9 @@ mod tests {
         let draining = || topics.map(|topic| drains.is_draining(topic));
         let port = || Some(MirrorName::from("m"));
         let lease = Duration::from_secs(5);
-        drains.lease([(released, port()), (short, port())], lease, false);
-        drains.lease([(long, None)], Duration::MAX, false);
-        drains.lease([(released, port())], Duration::ZERO, false);
+        drains.lease([(released, port()), (short, port())], terms(1, 0, lease));
+        drains.lease([(long, None)], terms(1, 0, Duration::MAX));
+        drains.lease([(released, port())], terms(1, 1, Duration::ZERO));
         assert_eq!((draining(), drains.closed_until("other")), ([false, true, true], None));
         drains.wait_for("m", || drains.closed_until("m").is_none()).await;
         assert_eq!((draining(), began.elapsed()), ([false, false, true], lease));

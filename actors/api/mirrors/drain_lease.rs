@@ -11,6 +11,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 
 use crate::host::Host;
+use crate::host::drains::LeaseTerms;
 use crate::host::peers::Plane;
 use crate::request::context::RequestContext;
 
@@ -25,7 +26,8 @@ pub fn is_change(context: &RequestContext, request: &LeaseMirrorDrainRequest) ->
     let response = select_topics(&image, request);
     let requested = (request.lease_ms > 0).then_some(request.closes_port);
     let mut topics = response.topics.iter().filter_map(|topic| image.topics.by_name(&topic.name));
-    is_granted(&response) && topics.any(|topic| host.drains.closes_port(topic.id) != requested)
+    is_granted(&response)
+        && topics.any(|topic| host.drains.closes_port(topic.id, request.run_id) != requested)
 }
 
 /// The topics of a request, each with the result that its stop would have.
@@ -62,6 +64,8 @@ pub async fn everywhere(
         lease_ms: request.lease_ms,
         closes_port: request.closes_port,
         hold_writes: request.hold_writes,
+        run_id: request.run_id,
+        sequence: request.sequence,
         image_version: host.image_version().cast_signed(),
     };
     let brokers = Vec::from_iter(image.cluster.unfenced().map(|broker| broker.id));
@@ -88,7 +92,13 @@ pub async fn here(host: &Host, request: &ApplyDrainLeaseRequest) -> ApplyDrainLe
             let mirror = &topic.mirror.as_ref()?.mirror;
             Some((topic.id, request.closes_port.then(|| mirror.clone())))
         });
-        host.drains.lease(topics, duration, request.hold_writes);
+        let terms = LeaseTerms {
+            run_id: request.run_id,
+            sequence: request.sequence,
+            duration,
+            holds_writes: request.hold_writes,
+        };
+        host.drains.lease(topics, terms);
     }
     ApplyDrainLeaseResponse::default()
 }

@@ -17,14 +17,14 @@ use protocol::messages::{
     CheckMirrorSourceRequest, CheckMirrorSourceResponse, CopyMirrorOffsetsRequest,
     CopyMirrorOffsetsResponse, CountStopRemovalsRequest, CountStopRemovalsResponse,
     CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
-    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, LeaseMirrorDrainRequest,
-    LeaseMirrorDrainResponse, ListMirrorsRequest, ListMirrorsResponse, MetadataResponse,
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PreviewMirrorStartRequest,
-    PreviewMirrorStartResponse, PreviewMirrorStopResponse, ResumeMirrorTopicsRequest,
-    ResumeMirrorTopicsResponse, StartMirrorTopicsResponse, StartMirroringRequest,
-    StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringRequest, StopMirroringResponse,
-    create_mirror_request, pause_mirror_topics_request, resume_mirror_topics_request,
-    start_mirror_topics_request, stop_mirror_topics_request, stop_mirror_topics_response,
+    DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, ListMirrorsRequest,
+    ListMirrorsResponse, MetadataResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse,
+    PreviewMirrorStartRequest, PreviewMirrorStartResponse, PreviewMirrorStopResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsResponse,
+    StartMirroringRequest, StartMirroringResponse, StopMirrorTopicsResponse, StopMirroringRequest,
+    StopMirroringResponse, create_mirror_request, pause_mirror_topics_request,
+    resume_mirror_topics_request, start_mirror_topics_request, stop_mirror_topics_request,
+    stop_mirror_topics_response,
 };
 use tokio::time::Instant;
 
@@ -263,26 +263,6 @@ impl MirrorAdmin {
         Ok(topics.into_iter().map(stop_outcome).collect())
     }
 
-    /// Marks the topics as being drained for the next `lease_ms`. Stops nothing.
-    pub async fn lease_drain(
-        &self,
-        request: &TopicRequest<'_>,
-        lease_ms: i32,
-        hold_writes: bool,
-    ) -> Result<()> {
-        let StopMirroringRequest { mirror_name, topics, patterns, .. } = stop_request(request);
-        let closes_port = request.redirect_clients;
-        let request = LeaseMirrorDrainRequest {
-            mirror_name,
-            topics,
-            patterns,
-            lease_ms,
-            closes_port,
-            hold_writes,
-        };
-        self.send::<LeaseMirrorDrainResponse>(request.into()).await.map(|_| ())
-    }
-
     /// Counts what a stop of the topics removes here, or has removed.
     pub async fn check_stop(&self, mirror: &str, topics: &BTreeSet<&str>) -> Result<StopRemovals> {
         let topic_names = topics.iter().map(ToString::to_string).collect();
@@ -504,7 +484,7 @@ pub(super) fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest
     }
 }
 
-fn stop_request(request: &TopicRequest<'_>) -> StopMirroringRequest {
+pub(super) fn stop_request(request: &TopicRequest<'_>) -> StopMirroringRequest {
     let topic = |name: &String| stop_mirror_topics_request::StopMirrorTopic {
         topic_name: name.clone(),
         ..Default::default()

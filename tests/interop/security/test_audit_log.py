@@ -107,7 +107,7 @@ def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines)
 
     def lease(ms):
         topic = bytes(16) + compact_string("orders")
-        options = compact_array([]) + struct.pack(">i??", ms, False, False)
+        options = compact_array([]) + struct.pack(">i??qi", ms, False, False, 7, 0)
         return count_lines("LeaseMirrorDrain", wire.LEASE_MIRROR_DRAIN, topic, options)
 
     def push(version, phase):
