@@ -35,7 +35,7 @@ use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, TIMEOUT};
 use crate::{Error, Result, check, only};
 
-pub use self::reader::PartitionReader;
+pub use self::reader::{LogMark, PartitionReader};
 pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;
 
@@ -205,6 +205,17 @@ impl Topic {
         self.query_leader(partition, request.into(), result).await
     }
 
+    /// Whether the partition's log still continues from `mark`. After a power cut or an unclean
+    /// election it may end earlier, or have other records at the same offsets.
+    pub async fn has_kept(&self, partition: i32, mark: LogMark) -> Result<bool> {
+        let found = self.epoch_end(partition, mark.leader_epoch).await?;
+        Ok(match found {
+            Some((_, end)) => end >= mark.end,
+            // Retention deletes the epochs together with their records.
+            None => self.start(partition).await? >= mark.end,
+        })
+    }
+
     /// All batches of a partition below `end`. Fails if the log ends earlier.
     pub async fn read(&self, partition: i32, end: i64) -> Result<Vec<RecordBatch>> {
         let mut reader = PartitionReader::new(self, partition, 0..end, Isolation::Uncommitted);
@@ -256,15 +267,8 @@ impl Topic {
             bytes_max,
             partition_bytes_max: bytes_max,
         };
-        let result = |response: FetchResponse| {
-            if response.error_code != ErrorCode::None.code() {
-                return Some((response.error_code, PartitionData::default()));
-            }
-            let result = response.responses.into_iter().next()?.partitions.into_iter().next()?;
-            Some((result.error_code, result))
-        };
         let request = fetch::request(&[position], options);
-        self.query_leader(partition, request.into(), result).await
+        self.query_leader(partition, request.into(), fetch_result).await
     }
 
     /// Repeats a request until the partition's leader returns a result. `result` finds its code
@@ -318,6 +322,18 @@ impl Topic {
     }
 }
 
+/// The error code and the data of the only partition in a response. Returns `None` if the broker
+/// has withheld the records, which a reader must not mistake for a gap in the log.
+fn fetch_result(response: FetchResponse) -> Option<(i16, PartitionData)> {
+    if response.error_code != ErrorCode::None.code() {
+        return Some((response.error_code, PartitionData::default()));
+    }
+    let data = response.responses.into_iter().next()?.partitions.into_iter().next()?;
+    let is_empty = data.error_code == 0 && data.records.as_ref().is_none_or(Bytes::is_empty);
+    let is_withheld = is_empty && response.throttle_time_ms > 0;
+    (!is_withheld).then_some((data.error_code, data))
+}
+
 /// Deletes the topic if it exists.
 pub async fn delete(client: &Client, name: &str) -> Result<()> {
     let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_DEADLINE);
@@ -348,4 +364,24 @@ fn reworded(prefix: &str, error: Error) -> Error {
 /// The partitions that have a leader, each with it.
 fn leaders(topic: &TopicDescription) -> impl Iterator<Item = (i32, i32)> {
     topic.partitions.iter().filter_map(|partition| Some((partition.index, partition.leader?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::fetch_response::FetchableTopicResponse;
+
+    use super::*;
+
+    #[test]
+    fn empty_response_with_a_throttle_time_is_no_result() {
+        let has_result = |records: &'static [u8], throttle_time_ms| {
+            let data = PartitionData { records: Some(records.into()), ..Default::default() };
+            let topic = FetchableTopicResponse { partitions: vec![data], ..Default::default() };
+            let response =
+                FetchResponse { throttle_time_ms, responses: vec![topic], ..Default::default() };
+            fetch_result(response).is_some()
+        };
+        assert!(!has_result(b"", 1));
+        assert!(has_result(b"", 0) && has_result(b"batch", 1));
+    }
 }

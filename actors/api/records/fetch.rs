@@ -60,6 +60,8 @@ struct Reads {
     records_len: usize,
     urgent: usize,
     throttled: usize,
+    /// Whether no records were read, because the caller's account had no room for them.
+    lacks_room: bool,
     /// When the response is due at the latest, if a follower waits to learn of a commit.
     commit_deadline: Option<Instant>,
 }
@@ -176,7 +178,8 @@ pub(crate) async fn fetch_except(
         // Throttled partitions are read again although they did not move.
         due = if reads.throttled > 0 { session.lock().due() } else { session.lock().moved() };
     }
-    let throttle_time_ms = spend(reads.records_len);
+    // Without a throttle time, an empty response would say that the offsets have no records.
+    let throttle_time_ms = spend(reads.records_len).max(reads.lacks_room.into());
     FetchResponse { throttle_time_ms, ..respond(&context, follower, kind, session, reads) }
 }
 
@@ -447,6 +450,7 @@ async fn read_all(
     reads: &mut Reads,
 ) {
     let has_room = reads.records_len > 0 || wait_for_room(context, options, deadline).await;
+    reads.lacks_room = !has_room;
     let image = context.broker.host.image();
     let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;

@@ -17,6 +17,7 @@ use storage::{Follows, Lease, Serving, ServingRole};
 use super::read::{FetchStart, start_of};
 use super::*;
 use crate::partition::PartitionShared;
+use crate::request::listener_purpose::ListenerPurpose;
 use crate::test_nodes::{PATIENCE, TestNodes, at, stored};
 
 const OUT_OF_RANGE: i16 = 1;
@@ -77,6 +78,30 @@ async fn a_session_by_name_sees_a_topic_come_go_and_come_back() {
     }
     let mixed: FetchResponse = nodes.call(1, 13, full_in(session, 7, topic_id)).await;
     assert_eq!((mixed.error_code, mixed.session_id), (FETCH_SESSION_TOPIC_ID_ERROR, 0));
+}
+
+#[tokio::test]
+async fn response_without_room_for_its_records_has_a_throttle_time() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let topic_id = nodes.create("t", 1, &[1]);
+    nodes.wait_for(1, at(topic_id, 0)).await;
+    nodes.produce(1, at(topic_id, 0), -1, PATIENCE).await.unwrap();
+    let node = Arc::clone(nodes.node(1));
+    let address = [127, 0, 0, 1].into();
+    let mut context =
+        RequestContext::of_client(node, ListenerPurpose::InterBroker, "L".into(), address);
+    context.version = 12;
+    let mut unread = response_account(&context).grant();
+    unread.set(1 << 30);
+    let has_records = |response: &FetchResponse| {
+        let records = &response.responses[0].partitions[0].records;
+        records.as_ref().is_some_and(|records| !records.is_empty())
+    };
+    let withheld = fetch(context.clone(), full(topic_id, -1)).await;
+    assert!(!has_records(&withheld) && withheld.throttle_time_ms > 0, "{withheld:?}");
+    drop(unread);
+    let served = fetch(context, full(topic_id, -1)).await;
+    assert!(has_records(&served) && served.throttle_time_ms == 0, "{served:?}");
 }
 
 fn full_in(session_id: i32, session_epoch: i32, topic_id: TopicId) -> FetchRequest {
