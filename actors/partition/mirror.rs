@@ -203,7 +203,8 @@ impl MirrorRunner {
         incarnation: MirrorIncarnation,
         leader_epoch: LeaderEpoch,
     ) -> Option<Box<Self>> {
-        let Demands { mirror, desired, record } = Demands::of(&partition.host, role)?;
+        let Demands { mirror, desired, record } =
+            Demands::of(&partition.host, role, &partition.lease.view)?;
         Some(Box::new(MirrorRunner {
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
@@ -475,7 +476,9 @@ impl MirrorRunner {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });
         }
-        let Some(Demands { desired, record, .. }) = Demands::of(&self.host, role) else {
+        let Some(Demands { desired, record, .. }) =
+            Demands::of(&self.host, role, &self.lease.view)
+        else {
             return;
         };
         if (desired, record) != (self.desired, self.record) {
@@ -513,7 +516,7 @@ impl PartitionState {
         leader_epoch: LeaderEpoch,
     ) {
         if let Some(mut runner) = self.mirror.take() {
-            let same_mirror = Demands::of(&self.host, role)
+            let same_mirror = Demands::of(&self.host, role, &self.lease.view)
                 .is_some_and(|demands| demands.mirror == runner.mirror);
             if same_mirror && incarnation == runner.incarnation {
                 runner.on_role_changed(self, role, leader_epoch);

@@ -50,6 +50,9 @@ pub struct PushedRange {
     pub end: Offset,
     /// The offset after the last of these records at the source.
     pub source_end: Offset,
+    /// The newest leader epoch of these records here; `NONE` if no record was read. Records of a
+    /// later epoch have replaced lost ones, and were not pushed.
+    pub leader_epoch: LeaderEpoch,
     /// The source's leader epoch for the last pushed record; `NONE` if no record was pushed.
     pub source_epoch: LeaderEpoch,
 }

@@ -1,8 +1,10 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
+use mirror::push_back::PushedRange;
 use mirror::{ControllerRecord, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
+use storage::ReadView;
 
 use crate::host::Host;
 
@@ -15,7 +17,7 @@ pub(super) struct Demands {
 
 impl Demands {
     /// Returns `None` for an ordinary partition.
-    pub(super) fn of(host: &Host, role: &MirrorRole) -> Option<Demands> {
+    pub(super) fn of(host: &Host, role: &MirrorRole, log: &ReadView) -> Option<Demands> {
         match role {
             MirrorRole::Ordinary { .. } => None,
             MirrorRole::Mirroring { mirror, desired, adopted, keeps_local_records, last_stop } => {
@@ -31,7 +33,7 @@ impl Demands {
                     keeps_local_records: *keeps_local_records,
                     is_same_source: stop_after_mirroring.is_some()
                         && stop_with_same_source.is_some(),
-                    pushed: push_back.map(|push_back| push_back.pushed),
+                    pushed: push_back.map(|push_back| still_in_log(push_back.pushed, log)),
                     ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
@@ -47,6 +49,17 @@ impl Demands {
                 record: ControllerRecord { stopped: true, ..record_of(Some(stop)) },
             }),
         }
+    }
+}
+
+/// The part of a pushed range that the log still has. If the log has lost its tail since, the
+/// records that now have those offsets were never pushed.
+fn still_in_log(pushed: PushedRange, log: &ReadView) -> PushedRange {
+    let has_later_records =
+        pushed.leader_epoch != LeaderEpoch::NONE && log.last_epoch() > pushed.leader_epoch;
+    match log.end_offset_for_epoch(pushed.leader_epoch) {
+        Some((_, end)) if has_later_records => PushedRange { end: pushed.end.min(end), ..pushed },
+        Some(_) | None => pushed,
     }
 }
 

@@ -75,7 +75,7 @@ pub async fn preview(
     until: Instant,
 ) -> Result<Option<PreviewedTruncation>, Obstacle> {
     let PreviewedPartition { source, role, leader_epoch, view, blockage } = partition;
-    let Some(Demands { mirror, desired, record }) = Demands::of(host, &role) else {
+    let Some(Demands { mirror, desired, record }) = Demands::of(host, &role, &view) else {
         return Ok(None);
     };
     if blockage == Some(Blockage::Outdated) {

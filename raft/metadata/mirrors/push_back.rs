@@ -36,6 +36,7 @@ impl PushBack {
         let pushed = PushedRange {
             start: Offset(update.start_offset),
             end: Offset(update.end_offset),
+            leader_epoch: LeaderEpoch(update.leader_epoch),
             source_end: Offset(update.source_end_offset),
             source_epoch: LeaderEpoch(update.source_epoch),
         };

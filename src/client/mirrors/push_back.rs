@@ -286,6 +286,7 @@ impl<'a> PushBack<'a> {
         if let Some(refusal) = self.compare_offsets(&mut groups).await? {
             return Ok(Ending::Refused(vec![refusal]));
         }
+        Box::pin(self.check_logs_here(|_| true)).await?;
         // Check only after reading the offsets, so that the check covers every write that was made
         // before these offsets were committed.
         Box::pin(self.check_nothing_stays_behind()).await?;

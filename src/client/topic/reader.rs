@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use protocol::batch::RecordBatch;
 use protocol::messages::fetch_response::PartitionData;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{ReadSlot, Topic};
@@ -22,6 +23,13 @@ const EMPTY_RESPONSES: u32 = 3;
 /// How long to wait for records that are there but may not be read yet.
 const HELD_BACK_MAX: Duration = Duration::from_secs(60);
 
+/// The end of a batch, with the leader epoch in which it was written. See [`Topic::has_kept`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogMark {
+    pub leader_epoch: i32,
+    pub end: i64,
+}
+
 /// A position in a partition, and the batches fetched ahead of it.
 #[derive(Debug)]
 pub struct PartitionReader {
@@ -33,6 +41,7 @@ pub struct PartitionReader {
     slot: ReadSlot,
     ready: VecDeque<RecordBatch>,
     bytes_read: u64,
+    last_fetched: Option<LogMark>,
     empty_responses: u32,
     held_back_since: Option<Instant>,
 }
@@ -54,6 +63,7 @@ impl PartitionReader {
             slot: topic.read_slot(),
             ready: VecDeque::new(),
             bytes_read: 0,
+            last_fetched: None,
             empty_responses: 0,
             held_back_since: None,
         }
@@ -72,6 +82,11 @@ impl PartitionReader {
     /// Bytes of all batches fetched so far.
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read
+    }
+
+    /// The last batch of the range that was fetched so far, even if it is aborted or a marker.
+    pub fn last_fetched(&self) -> Option<LogMark> {
+        self.last_fetched
     }
 
     /// The next batch; `None` at the end of the range.
@@ -112,6 +127,10 @@ impl PartitionReader {
         (self.empty_responses, self.held_back_since) = (0, None);
         self.range.start = last.header.next_offset().0.max(next + 1);
         batches.retain(|batch| batch.header.base_offset.0 < end);
+        if let Some(RecordBatch { header, .. }) = batches.last() {
+            let end = header.next_offset().0;
+            self.last_fetched = Some(LogMark { leader_epoch: header.leader_epoch.0, end });
+        }
         self.ready = match self.isolation {
             Isolation::Uncommitted => batches.into(),
             Isolation::Committed => {

@@ -64,6 +64,7 @@ fn lead(bits: i8) -> MirrorEvent {
         pushed: (bits & 8 != 0).then_some(PushedRange {
             start: Offset(30),
             end: Offset(40),
+            leader_epoch: OWN_EPOCH,
             source_end: Offset(45),
             source_epoch: OWN_EPOCH,
         }),

@@ -111,7 +111,8 @@ def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines)
         return count_lines("LeaseMirrorDrain", wire.LEASE_MIRROR_DRAIN, topic, options)
 
     def push(version, phase):
-        update = struct.pack(">iibqqqi", 0, version, phase, 0, 0, 0, 0) + compact_string("") + TAGS
+        update = struct.pack(">iibqqiqi", 0, version, phase, 0, 0, 0, 0, 0)
+        update += compact_string("") + TAGS
         topic = compact_string("orders") + compact_array([update])
         return count_lines("UpdatePushBack", wire.UPDATE_PUSH_BACK, topic, b"")
 

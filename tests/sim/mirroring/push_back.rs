@@ -6,9 +6,10 @@ mod command;
 mod promises;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use client::mirrors::push_back::{Drain, Ending, Refusal, Report};
+use client::mirrors::push_back::{Drain, Ending, Error, Refusal, Report};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::wait::WaitOptions;
 use client::mirrors::{start, stop};
@@ -22,7 +23,7 @@ use self::command::Command;
 use super::clients::GROUPS;
 use super::operator::MIRROR;
 use super::pair::{self, Pair, restart_leader};
-use super::site::{Records, TOPIC, retry};
+use super::site::{Records, Site, TOPIC, retry};
 use super::tool::{FAULTS_MAX, QUIET_PERIOD};
 use super::workload::{Workload, group_offsets, settled_records};
 use crate::harness::simulation::{Crash, PATIENCE, Snapshot, check_seeds, seeds};
@@ -95,6 +96,18 @@ struct Story<'a> {
 }
 
 impl Story<'_> {
+    fn new(pair: &mut Pair) -> Story<'_> {
+        Story {
+            plan: Plan::choose(pair),
+            command: Command::new(pair),
+            mirrored: Workload::new(pair, 1),
+            on_standby: Workload::new(pair, 2),
+            only_at_source: Workload::new(pair, 3),
+            deleted: BTreeMap::new(),
+            pair,
+        }
+    }
+
     fn workloads(&self) -> [&Workload; 3] {
         [&self.mirrored, &self.on_standby, &self.only_at_source]
     }
@@ -172,18 +185,11 @@ impl Story<'_> {
             self.only_at_source.end_transaction(source).await;
         }
         if let Some(backup) = backup {
-            self.restore_source(&backup).await;
+            restore(&mut self.pair.source, &backup).await;
         }
         if failover != Failover::Planned {
             self.only_at_source.run(&self.pair.source, 2, Duration::ZERO).await.unwrap();
         }
-    }
-
-    async fn restore_source(&mut self, backup: &Snapshot) {
-        let cluster = &mut self.pair.source.cluster;
-        cluster.crash(&[backup.node], Crash::Kill).await;
-        cluster.restore(backup);
-        cluster.heal().await;
     }
 
     /// Lets applications work on the standby, while the source's retention may delete records.
@@ -272,6 +278,13 @@ impl Story<'_> {
     }
 }
 
+/// Takes a site of one node back to a backup of its logs.
+async fn restore(site: &mut Site, backup: &Snapshot) {
+    site.cluster.crash(&[backup.node], Crash::Kill).await;
+    site.cluster.restore(backup);
+    site.cluster.heal().await;
+}
+
 /// Returns at a random moment of a push-back, or when that is about to write its last offset. If
 /// that offset gets a filler, no later response shows that another writer has taken it.
 async fn wait_for_stray_write(pair: &Pair) {
@@ -285,15 +298,7 @@ async fn wait_for_stray_write(pair: &Pair) {
 }
 
 async fn story(pair: &mut Pair) {
-    let mut story = Story {
-        plan: Plan::choose(pair),
-        command: Command::new(pair),
-        mirrored: Workload::new(pair, 1),
-        on_standby: Workload::new(pair, 2),
-        only_at_source: Workload::new(pair, 3),
-        deleted: BTreeMap::new(),
-        pair,
-    };
+    let mut story = Story::new(pair);
     story.command.options.shifts_offsets = story.pair.below(6) == 0;
     Box::pin(story.start_mirror()).await;
     Box::pin(story.fail_over()).await;
@@ -327,6 +332,49 @@ fn push_back_moves_every_record_once_and_no_group_skips_one() {
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_push_backs() {
     check_seeds(seeds(2_000), run);
+}
+
+/// The standby loses pushed records, and applications write `rewritten` new batches in their place.
+async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
+    let mut story = Story::new(pair);
+    story.plan = Plan {
+        failover: Failover::Planned,
+        copies_from_end: false,
+        changelog: None,
+        has_stray_writer: false,
+    };
+    Box::pin(story.start_mirror()).await;
+    Box::pin(story.fail_over()).await;
+    let write = async |pair: &Pair, values: Range<u64>| {
+        for value in values {
+            let partition = TopicPartition::new(TOPIC, 0);
+            pair.standby.write(&partition, BatchBuilder::new(), &[value]).await.unwrap();
+        }
+    };
+    write(story.pair, 0..1).await;
+    let backup = story.pair.standby.cluster.snapshot(story.pair.standby.cluster.nodes()[0]);
+    write(story.pair, 1..4).await;
+    Box::pin(story.command.repeat(0)).await;
+    restore(&mut story.pair.standby, &backup).await;
+    write(story.pair, 4..4 + rewritten).await;
+
+    story.command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
+    let ending = Box::pin(story.command.run()).await.unwrap().ending;
+    let Ending::Failed(Error::InPartition { cause, .. }) = &ending else {
+        panic!("the loss was not noticed: {ending:?}");
+    };
+    assert!(matches!(**cause, Error::StandbyLostRecords), "{cause:?}");
+    story.pair.standby.cluster.to_source.heal();
+    let unsaved = story.pair.standby.preview_start().await.records_to_truncate;
+    assert_eq!(unsaved, rewritten.cast_signed(), "a start needs consent for the new records");
+}
+
+#[test]
+fn records_in_the_place_of_lost_ones_do_not_count_as_pushed() {
+    // The log ends below, at and above the offset up to which it was pushed.
+    for rewritten in [1, 3, 5] {
+        pair::run_with_kafka(1, async |pair| Box::pin(lose_pushed_records(pair, rewritten)).await);
+    }
 }
 
 #[test]

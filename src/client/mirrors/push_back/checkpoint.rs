@@ -13,6 +13,7 @@ use protocol::ids::Sequence;
 use serde::{Deserialize, Serialize};
 
 use super::known_offsets::KnownOffsets;
+use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
 const FILLERS_FREE: i64 = 10_000;
@@ -72,6 +73,10 @@ pub struct Checkpoint {
     pub start: i64,
     /// The first offset here that has not been pushed.
     pub next: i64,
+    /// How far the log here was read. It shows whether this cluster has lost records since.
+    pub read: Option<LogMark>,
+    /// The number of offsets that were deleted here before they could be pushed.
+    pub expired: i64,
     /// The number of records pushed.
     pub records: i64,
     /// The offset after the last pushed record here; `start` before the first.

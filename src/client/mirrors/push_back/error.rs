@@ -83,6 +83,11 @@ pub enum Error {
     UnknownEpoch(i32),
     #[error("the source has lost records since the push-back began. This cluster still has them")]
     SourceLostRecords,
+    #[error(
+        "this cluster has lost records since the push-back began, and their offsets may now hold \
+         other records"
+    )]
+    StandbyLostRecords,
     #[error("another writer has added {} at the source", plural(records, "record"))]
     ForeignWriter { records: u64 },
 

@@ -25,8 +25,6 @@ pub struct Totals {
     pub only_at_source: u64,
     /// Committed records whose commit marker the source has lost.
     pub stranded: u64,
-    /// Offsets that were deleted here before they could be pushed.
-    pub expired: i64,
 }
 
 /// A stopped partition on both clusters.
@@ -100,7 +98,7 @@ impl Partition {
     /// the result is 0, and the checkpoint notes that offsets shift.
     pub fn fillers_before(&mut self, offset: i64) -> i64 {
         let fillers = match self.topic.fillers {
-            Fillers::Always if self.totals.expired > 0 => Fillers::Limited,
+            Fillers::Always if self.checkpoint.expired > 0 => Fillers::Limited,
             fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
         };
         self.checkpoint.fillers_before(offset, fillers)

@@ -5,6 +5,7 @@ use super::error::{Error, Result};
 use super::event::Stage;
 use super::log_offsets::log_offsets;
 use super::meter::Meter;
+use super::partition::Partition;
 use super::writer::{Writer, reconcile};
 use super::{PushBack, steps};
 use crate::admin::offsets::{OffsetSpec, Offsets};
@@ -14,6 +15,7 @@ impl PushBack<'_> {
     /// Pushes what is committed now, and returns whether there was anything.
     pub(super) async fn push_all(&mut self) -> Result<bool> {
         let ends = self.committed_ends().await?;
+        self.check_logs_here(|partition| ends[&partition.id] < partition.checkpoint.next).await?;
         let backlog = self.backlog(&ends);
         if backlog > 0 {
             // Records can be positions too, as in Kafka Connect's topic of offsets.
@@ -64,6 +66,24 @@ impl PushBack<'_> {
             // If the writer is a run that has taken over, this fails and says so.
             store.save_one(partition).await?;
             reconcile(partition).await.map_err(|error| error.in_partition(&partition.id))
+        });
+        concurrently(checks).await?;
+        Ok(())
+    }
+
+    /// Fails if one of the `selected` partitions has lost records here that a run has read. Other
+    /// records may have their offsets now, and would never be pushed.
+    pub(super) async fn check_logs_here(
+        &self,
+        selected: impl Fn(&Partition) -> bool,
+    ) -> Result<()> {
+        let partitions = self.partitions.iter().filter(|partition| selected(partition));
+        let checks = partitions.map(async |partition| {
+            let Some(read) = partition.checkpoint.read else { return Ok(()) };
+            if partition.topic.here.has_kept(partition.index(), read).await? {
+                return Ok(());
+            }
+            Err(Error::StandbyLostRecords.in_partition(&partition.id))
         });
         concurrently(checks).await?;
         Ok(())

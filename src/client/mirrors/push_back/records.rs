@@ -9,8 +9,8 @@ use protocol::ids::{ProducerEpoch, ProducerId};
 use protocol::record::{Record, Records};
 
 use super::checkpoint::Checkpoint;
-use super::error::Result;
-use crate::topic::{Isolation, PartitionReader, ReadSlot, Topic};
+use super::error::{Error, Result};
+use crate::topic::{Isolation, LogMark, PartitionReader, ReadSlot, Topic};
 
 /// Limits of a chunk: its uncompressed bytes, and the gaps that its checkpoint has to list.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -44,7 +44,13 @@ impl LocalRecord {
 
 /// The committed records at some offsets, a bounded chunk at a time.
 pub struct Chunks {
+    topic: Topic,
+    partition: i32,
     reader: PartitionReader,
+    /// The furthest batch that was read, here or by an earlier reader.
+    furthest: Option<LogMark>,
+    /// The last fetched batch that was compared with `furthest`.
+    checked: Option<LogMark>,
     offsets: Range<i64>,
     batch: Option<OpenBatch>,
 }
@@ -58,7 +64,25 @@ struct OpenBatch {
 impl Chunks {
     pub fn new(topic: &Topic, partition: i32, offsets: Range<i64>) -> Chunks {
         let reader = PartitionReader::new(topic, partition, offsets.clone(), Isolation::Committed);
-        Chunks { reader, offsets, batch: None }
+        Chunks {
+            topic: topic.clone(),
+            partition,
+            reader,
+            furthest: None,
+            checked: None,
+            offsets,
+            batch: None,
+        }
+    }
+
+    /// Fails later if the log has lost what an earlier reader has read, up to `furthest`.
+    pub fn after(self, furthest: Option<LogMark>) -> Chunks {
+        Chunks { furthest, ..self }
+    }
+
+    /// The furthest batch that was read, here or by an earlier reader.
+    pub fn furthest(&self) -> Option<LogMark> {
+        self.furthest
     }
 
     /// Uses this slot instead of one of its own.
@@ -73,7 +97,9 @@ impl Chunks {
         let mut gaps = 0;
         while bytes < CHUNK_BYTES && gaps < CHUNK_GAPS {
             let Some(record) = self.next_in_batch()? else {
-                let Some(batch) = self.reader.next().await? else { break };
+                let batch = self.reader.next().await?;
+                self.check_continuity().await?;
+                let Some(batch) = batch else { break };
                 batch.verify_crc()?;
                 let records = batch.records()?;
                 self.batch = Some(OpenBatch { records, compression: batch.header.compression()? });
@@ -88,6 +114,24 @@ impl Chunks {
             }
         }
         Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    /// A log that has lost its tail continues in a new leader epoch, so only a change of the epoch
+    /// needs a request.
+    async fn check_continuity(&mut self) -> Result<()> {
+        let Some(fetched) = self.reader.last_fetched() else { return Ok(()) };
+        let is_checked = self.checked.replace(fetched) == Some(fetched);
+        if let Some(furthest) = self.furthest
+            && furthest.leader_epoch != fetched.leader_epoch
+            && !is_checked
+            && !self.topic.has_kept(self.partition, furthest).await?
+        {
+            return Err(Error::StandbyLostRecords);
+        }
+        if self.furthest.is_none_or(|furthest| furthest.end < fetched.end) {
+            self.furthest = Some(fetched);
+        }
+        Ok(())
     }
 
     fn next_in_batch(&mut self) -> Result<Option<LocalRecord>> {

@@ -83,6 +83,8 @@ pub struct PartitionReport {
     pub id: TopicPartition,
     pub phase: PushPhase,
     pub totals: Totals,
+    /// The offsets that were deleted here before any run could push them.
+    pub offsets_expired: i64,
     pub shift: Option<Shift>,
     /// Whether every position, including the log's end, means the same on both clusters.
     pub has_equal_offsets: bool,
@@ -104,6 +106,7 @@ impl PartitionReport {
             id: partition.id.clone(),
             phase: partition.phase,
             totals: partition.totals,
+            offsets_expired: checkpoint.expired,
             shift: checkpoint.shift,
             has_equal_offsets: checkpoint.has_equal_offsets(),
             end_offset: checkpoint.next,

@@ -53,11 +53,12 @@ impl Steps {
             slot.acquire().await;
         }
         let log_start = partition.topic.here.start(partition.index()).await?;
-        partition.totals.expired += partition.backlog(log_start);
+        partition.checkpoint.expired += partition.backlog(log_start);
         partition.checkpoint.next = partition.checkpoint.next.max(log_start);
         let offsets = partition.checkpoint.next..end;
-        let chunks =
-            Chunks::new(&partition.topic.here, partition.index(), offsets).with_slot(slot);
+        let chunks = Chunks::new(&partition.topic.here, partition.index(), offsets)
+            .with_slot(slot)
+            .after(partition.checkpoint.read);
         Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
     }
 
@@ -90,7 +91,9 @@ impl Steps {
     async fn read_chunk(&mut self, partition: &mut Partition) -> Result<Step<'static>> {
         // Free the previous chunk first, so that only one is in memory.
         self.chunk = Vec::new();
-        let Some(chunk) = self.chunks.next().await? else {
+        let chunk = self.chunks.next().await?;
+        partition.checkpoint.read = self.chunks.furthest();
+        let Some(chunk) = chunk else {
             self.state = State::AfterRecords;
             return Ok(Step::SkipTo(self.end));
         };

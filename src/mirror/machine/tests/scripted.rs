@@ -75,6 +75,7 @@ impl<'a> Words<'a> {
             pushed: self.has("pushed").then(|| crate::push_back::PushedRange {
                 start: self.offset("from"),
                 end: self.offset("to"),
+                leader_epoch: LeaderEpoch::NONE,
                 source_end: self.offset("source-end"),
                 source_epoch: LeaderEpoch::NONE,
             }),

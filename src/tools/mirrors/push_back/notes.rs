@@ -78,7 +78,7 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
              source's own records, and keeps those whose key was not written again.",
         );
     }
-    if totals.expired > 0 {
+    if partition.offsets_expired > 0 {
         remark("some offsets were deleted here before they were pushed.");
     }
     remarks

@@ -32,7 +32,9 @@ pub fn error_text(error: &Error, command: &Command) -> String {
             format!("topic {topic} (leave it out with --topics): {cause}")
         }
         Error::Fenced => "another run, or a --stop, has taken over".to_owned(),
-        Error::SourceLostRecords => format!("{error}; see 'heliograph guide push-back'"),
+        Error::SourceLostRecords | Error::StandbyLostRecords => {
+            format!("{error}; see 'heliograph guide push-back'")
+        }
         Error::ForeignWriter { .. } => {
             format!("{error}. Stop it, and run this again with --export and a new file")
         }
