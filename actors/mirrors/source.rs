@@ -341,8 +341,8 @@ pub async fn sample(
     };
     let response = FetchResponse::try_from(client.call(leader, request, deadline).await?)?;
     check_partition("Fetch", partition, response.error_code)?;
-    if response.responses.is_empty() && response.throttle_time_ms > 0 {
-        // A client above its quota gets no records (KIP-219), and has to retry.
+    if response.is_withheld() {
+        // The caller retries after this error.
         return Err(CallError::Source(SourceError::NotLeader));
     }
     let found = response

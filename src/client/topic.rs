@@ -210,9 +210,9 @@ impl Topic {
     pub async fn has_kept(&self, partition: i32, mark: LogMark) -> Result<bool> {
         let found = self.epoch_end(partition, mark.leader_epoch).await?;
         Ok(match found {
-            Some((_, end)) => end >= mark.end,
+            Some((epoch, end)) if epoch == mark.leader_epoch => end >= mark.end,
             // Retention deletes the epochs together with their records.
-            None => self.start(partition).await? >= mark.end,
+            Some(_) | None => self.start(partition).await? >= mark.end,
         })
     }
 
@@ -328,10 +328,11 @@ fn fetch_result(response: FetchResponse) -> Option<(i16, PartitionData)> {
     if response.error_code != ErrorCode::None.code() {
         return Some((response.error_code, PartitionData::default()));
     }
+    if response.is_withheld() {
+        return None;
+    }
     let data = response.responses.into_iter().next()?.partitions.into_iter().next()?;
-    let is_empty = data.error_code == 0 && data.records.as_ref().is_none_or(Bytes::is_empty);
-    let is_withheld = is_empty && response.throttle_time_ms > 0;
-    (!is_withheld).then_some((data.error_code, data))
+    Some((data.error_code, data))
 }
 
 /// Deletes the topic if it exists.

@@ -40,3 +40,16 @@ impl FindCoordinatorRequest {
         Self::for_key(GROUP_KEY_TYPE, group)
     }
 }
+
+impl crate::messages::FetchResponse {
+    /// Whether a broker has withheld the only partition's records, because of a quota (KIP-219) or
+    /// for lack of memory. The caller must retry: the offsets may well have records.
+    #[must_use]
+    pub fn is_withheld(&self) -> bool {
+        let mut partitions = self.responses.iter().flat_map(|topic| &topic.partitions);
+        self.throttle_time_ms > 0
+            && partitions.all(|data| {
+                data.error_code == 0 && data.records.as_ref().is_none_or(Bytes::is_empty)
+            })
+    }
+}

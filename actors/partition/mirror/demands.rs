@@ -55,12 +55,15 @@ impl Demands {
 /// The part of a pushed range that the log still has. If the log has lost its tail since, the
 /// records that now have those offsets were never pushed.
 fn still_in_log(pushed: PushedRange, log: &ReadView) -> PushedRange {
-    let has_later_records =
-        pushed.leader_epoch != LeaderEpoch::NONE && log.last_epoch() > pushed.leader_epoch;
-    match log.end_offset_for_epoch(pushed.leader_epoch) {
-        Some((_, end)) if has_later_records => PushedRange { end: pushed.end.min(end), ..pushed },
-        Some(_) | None => pushed,
+    if pushed.leader_epoch == LeaderEpoch::NONE || log.last_epoch() <= pushed.leader_epoch {
+        return pushed;
     }
+    let end = match log.end_offset_for_epoch(pushed.leader_epoch) {
+        Some((epoch, end)) if epoch == pushed.leader_epoch => pushed.end.min(end),
+        // The whole epoch is lost, so it is not known where the logs part.
+        Some(_) | None => pushed.start,
+    };
+    PushedRange { end, ..pushed }
 }
 
 /// Whether `stop` ended a copy from the cluster that is now the source of `mirror`.

@@ -183,6 +183,7 @@ impl<'a> PushBack<'a> {
         if let Some(topic) = left_behind.find(|topic| self.topic_names.contains(topic)) {
             return Err(SelectionError::AlsoLeftBehind { topic: topic.clone() }.into());
         }
+        Box::pin(self.check_logs_here(|_| true)).await?;
         self.warn_of_unmirrored_topics().await?;
         self.warn_of_expired_tombstones().await
     }

@@ -127,7 +127,9 @@ impl PartitionReader {
         (self.empty_responses, self.held_back_since) = (0, None);
         self.range.start = last.header.next_offset().0.max(next + 1);
         batches.retain(|batch| batch.header.base_offset.0 < end);
-        if let Some(RecordBatch { header, .. }) = batches.last() {
+        if let Some(RecordBatch { header, .. }) = batches.last()
+            && header.leader_epoch.0 >= 0
+        {
             let end = header.next_offset().0;
             self.last_fetched = Some(LogMark { leader_epoch: header.leader_epoch.0, end });
         }

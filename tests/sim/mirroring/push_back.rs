@@ -334,7 +334,7 @@ fn many_seeds_of_push_backs() {
     check_seeds(seeds(2_000), run);
 }
 
-/// The standby loses pushed records, and applications write `rewritten` new batches in their place.
+/// The standby loses pushed records, and applications write `rewritten` batches in their place.
 async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
     let mut story = Story::new(pair);
     story.plan = Plan {
@@ -359,9 +359,9 @@ async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
     write(story.pair, 4..4 + rewritten).await;
 
     story.command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
-    let ending = Box::pin(story.command.run()).await.unwrap().ending;
-    let Ending::Failed(Error::InPartition { cause, .. }) = &ending else {
-        panic!("the loss was not noticed: {ending:?}");
+    let result = Box::pin(story.command.run()).await;
+    let Err(Error::InPartition { cause, .. }) = &result else {
+        panic!("the loss was not noticed: {result:?}");
     };
     assert!(matches!(**cause, Error::StandbyLostRecords), "{cause:?}");
     story.pair.standby.cluster.to_source.heal();

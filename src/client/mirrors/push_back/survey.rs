@@ -9,7 +9,7 @@ use super::partition::Partition;
 use crate::mirrors::export::lost::LostRecords;
 use crate::mirrors::export::sink::{Discard, Sink};
 use crate::mirrors::export::tail::Tail;
-use crate::topic::{Isolation, PartitionReader};
+use crate::topic::{Isolation, LogMark, PartitionReader};
 
 /// What the source's log holds beyond a checkpoint.
 pub struct SourceScan {
@@ -26,6 +26,12 @@ pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
     let index = partition.index();
     let mut epoch = partition.last_mirrored_epoch;
     let mut end = partition.mirrored_end.min(source_end);
+    // This cluster may have lost mirrored records too, and have written others in their place.
+    if epoch >= 0
+        && let Some((_, our_end)) = topic.here.epoch_end(index, epoch).await?
+    {
+        end = end.min(our_end);
+    }
     while epoch >= 0 && end > 0 {
         let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
             // Retention deletes the epochs together with their records.
@@ -81,10 +87,8 @@ async fn has_verified_records(partition: &Partition) -> Result<bool> {
     let source = &partition.topic.source;
     let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
     let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
-    Ok(match source.epoch_end(partition.index(), source_epoch).await? {
-        Some((epoch, end)) if epoch == source_epoch => end >= source_end,
-        _ => source.start(partition.index()).await? >= source_end,
-    })
+    let mark = LogMark { leader_epoch: source_epoch, end: source_end };
+    Ok(source.has_kept(partition.index(), mark).await?)
 }
 
 /// Finds the last pushed record in the source's log, and fails if another one is in its place.
