@@ -119,5 +119,13 @@ pub fn limit_of_copy(log: &LogFacts, source: &SourceFacts) -> (CommonPrefix, Lea
 /// The first offset to discard. It may lie below the log start: the log then begins again there.
 #[must_use]
 pub fn point(limit: CommonPrefix, compared: CommonPrefix) -> Offset {
-    if limit.is_proven || compared.is_proven { limit.end.min(compared.end) } else { Offset::ZERO }
+    if !limit.is_proven && !compared.is_proven {
+        return Offset::ZERO;
+    }
+    let end = limit.end.min(compared.end);
+    // The source has lost records, and has deleted all that could show where the loss began. So it
+    // may never end a transaction that is open at `end`. Ending the log below the source's start
+    // makes the copy continue after a gap, which aborts such transactions.
+    let is_unverifiable = end < limit.end && end == compared.source_start && end > Offset::ZERO;
+    if is_unverifiable { Offset(end.0 - 1) } else { end }
 }

@@ -324,8 +324,9 @@ fn run(seed: u64) {
 fn push_back_moves_every_record_once_and_no_group_skips_one() {
     // These need a stored checkpoint (1), leave a topic behind (2), have three nodes (7, 8), end
     // with a marker (12), delete a group's next record (13), put a stray record in the place of
-    // the last filler (26), and have a group in front of a late copy (30).
-    check_seeds([1, 2, 7, 8, 12, 13, 26, 30], run);
+    // the last filler (26), and have a group in front of a late copy (30). In 1237, the source
+    // loses a commit marker, and deletes the records before it.
+    check_seeds([1, 2, 7, 8, 12, 13, 26, 30, 1237], run);
 }
 
 #[test]
