@@ -5,6 +5,7 @@
 pub(crate) mod admin;
 mod audit;
 pub mod authorization;
+mod batching;
 pub(crate) mod cluster;
 mod configs;
 pub(crate) mod groups;

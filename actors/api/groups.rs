@@ -28,7 +28,7 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
-use super::merging;
+use super::{batching, merging};
 use crate::coordinators::locate;
 use crate::request::context::RequestContext;
 
@@ -227,30 +227,30 @@ pub async fn describe(
     context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let group_ids = merging::names(request.groups);
-    let mut groups = Vec::with_capacity(group_ids.len());
-    for group_id in group_ids {
-        let command = GroupCommand::DescribeGroup {
-            group_id: group_id.clone(),
-            api_version: context.version,
-        };
-        let code = match call_coordinator(context, &group_id, command, CALL_DEADLINE).await {
-            Ok(GroupResponse::DescribeGroup(mut group)) => {
-                if request.include_authorized_operations && group.error_code == 0 {
-                    group.authorized_operations =
-                        context.access().authorized_operations(ResourceType::Group, &group_id);
-                }
-                groups.push(group);
-                continue;
-            }
-            Ok(_) => ErrorCode::UnknownServerError,
-            Err(code) => code,
-        };
-        groups.push(DescribedGroup {
-            error_code: code.code(),
-            group_id,
-            ..DescribedGroup::default()
-        });
-    }
+    let includes_rights = request.include_authorized_operations;
+    let group_ids = merging::names(request.groups).into_iter();
+    let calls = group_ids.map(|group_id| describe_one(context, group_id, includes_rights));
+    let groups = batching::call_all(calls).await;
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+}
+
+async fn describe_one(
+    context: &RequestContext,
+    group_id: String,
+    includes_rights: bool,
+) -> DescribedGroup {
+    let command =
+        GroupCommand::DescribeGroup { group_id: group_id.clone(), api_version: context.version };
+    let code = match call_coordinator(context, &group_id, command, CALL_DEADLINE).await {
+        Ok(GroupResponse::DescribeGroup(mut group)) => {
+            if includes_rights && group.error_code == 0 {
+                group.authorized_operations =
+                    context.access().authorized_operations(ResourceType::Group, &group_id);
+            }
+            return group;
+        }
+        Ok(_) => ErrorCode::UnknownServerError,
+        Err(code) => code,
+    };
+    DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
 }

@@ -2,7 +2,6 @@
 //! what may be deleted; missing topics and partitions are refused here.
 
 use coordinator::{GroupCommand, GroupResponse};
-use futures_util::{StreamExt, stream};
 use protocol::error_code::ErrorCode;
 use protocol::ids::PartitionIndex;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -14,9 +13,8 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::offsets::CONCURRENT_GROUPS_MAX;
 use super::{GroupError, call_coordinator, check_group_id, share};
-use crate::api::merging;
+use crate::api::{batching, merging};
 use crate::request::context::RequestContext;
 
 /// Handles a DeleteGroups request.
@@ -32,7 +30,7 @@ pub async fn delete_groups(
             ..DeletableGroupResult::default()
         }
     });
-    let results = stream::iter(groups).buffered(CONCURRENT_GROUPS_MAX).boxed().collect().await;
+    let results = batching::call_all(groups).await;
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 

@@ -8,7 +8,7 @@ use protocol::messages;
 use raft::acl::{Operation, ResourceType};
 
 use super::{CALL_DEADLINE, GroupError, call_for_member};
-use crate::api::merging;
+use crate::api::{batching, merging};
 use crate::request::context::RequestContext;
 
 /// Refuses a request for a kind of group that the broker's settings or a feature have disabled.
@@ -59,14 +59,13 @@ pub(super) trait Description {
 
 /// Describes each of the groups once. `extract` takes the description from the coordinator's
 /// response, and checks that the caller may see it.
-pub(super) async fn describe<D: Description>(
+pub(super) async fn describe<D: Description + Send>(
     context: &RequestContext,
     group_ids: Vec<String>,
     include_authorized_operations: bool,
     extract: fn(&RequestContext, GroupResponse) -> Result<D, GroupError>,
 ) -> Vec<D> {
-    let mut groups = Vec::new();
-    for group_id in merging::names(group_ids) {
+    let calls = merging::names(group_ids).into_iter().map(|group_id| async move {
         let mut group = request_description(context, D::KIND, &group_id)
             .await
             .and_then(|response| extract(context, response))
@@ -74,9 +73,9 @@ pub(super) async fn describe<D: Description>(
         if include_authorized_operations {
             group.add_authorized_operations(context);
         }
-        groups.push(group);
-    }
-    groups
+        group
+    });
+    batching::call_all(calls).await
 }
 
 async fn request_description(

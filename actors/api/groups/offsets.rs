@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
-use futures_util::stream::{self, StreamExt};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -30,13 +29,11 @@ use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
 use super::{CALL_DEADLINE, call_coordinator, is_from_mirror};
+use crate::api::batching;
 use crate::api::merging;
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::EARLIEST;
 use crate::request::context::RequestContext;
-
-/// Groups of one OffsetFetch that are looked up at a time. Each lookup takes kilobytes.
-pub(super) const CONCURRENT_GROUPS_MAX: usize = 1024;
 
 /// First version of both that names topics by id.
 const TOPIC_IDS_VERSION: i16 = 10;
@@ -163,8 +160,7 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     let includes_origins = request.include_origins;
     let groups = merging::groups(groups_of(request, context.version));
     let fetches = groups.map(|group| fetch_group(context, group, command));
-    let results = stream::iter(fetches).buffered(CONCURRENT_GROUPS_MAX).boxed();
-    let mut groups: Vec<OffsetFetchResponseGroup> = results.collect().await;
+    let mut groups: Vec<OffsetFetchResponseGroup> = batching::call_all(fetches).await;
     if !includes_origins {
         let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
         topics.flat_map(|topic| &mut topic.partitions).for_each(|offset| offset.origin.clear());

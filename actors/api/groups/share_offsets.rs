@@ -32,6 +32,7 @@ use uuid::Uuid;
 use super::modern::check_enabled;
 use super::share::{call, delete_state, initialize_state};
 use super::{GroupError, check_group_id, is_from_mirror};
+use crate::api::batching;
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::share_states;
@@ -76,14 +77,12 @@ pub async fn describe(
     context: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let mut groups = Vec::new();
+    let includes_origins = request.include_origins;
     let mut seen = BTreeSet::new();
-    for requested in request.groups {
-        if !seen.insert(requested.group_id.clone()) {
-            continue;
-        }
+    let mut requested_groups = request.groups;
+    requested_groups.retain(|requested| seen.insert(requested.group_id.clone()));
+    let calls = requested_groups.into_iter().map(|requested| async move {
         let mut group = Group { group_id: requested.group_id, ..Group::default() };
-        let includes_origins = request.include_origins;
         match describe_group(context, &group.group_id, requested.topics, includes_origins).await {
             Ok(topics) => group.topics = topics,
             Err(error) => {
@@ -91,8 +90,9 @@ pub async fn describe(
                 group.error_message = error.message;
             }
         }
-        groups.push(group);
-    }
+        group
+    });
+    let groups = batching::call_all(calls).await;
     DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
 }
 

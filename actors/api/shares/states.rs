@@ -3,17 +3,32 @@
 use std::sync::Arc;
 
 use coordinator::record_form::repeats_too_much;
-use coordinator::shares::{Operation, ShareKey, ShareState};
+use coordinator::shares::{Operation, ShareKey, ShareResult, ShareState};
 use coordinator::state_batches;
 use protocol::error_code::ErrorCode;
 use protocol::messages;
 
+use crate::api::batching;
 use crate::coordinators::{Shards, share_states};
+
+/// Runs the operations of one request, and returns their results in the same order.
+async fn run_all(
+    shards: &Shards,
+    group: &str,
+    operations: Vec<(ShareKey, Operation)>,
+) -> Vec<ShareResult> {
+    if repeats_too_much(group, operations.len()) {
+        return vec![Err(ErrorCode::InvalidGroupId); operations.len()];
+    }
+    let calls = operations.into_iter();
+    batching::call_all(
+        calls.map(|(key, operation)| share_states::call_here(shards, key, operation)),
+    )
+    .await
+}
 
 /// Defines a handler. The first closure turns a partition of the request into an operation. The
 /// second lists the fields of that partition's result, given the state after the operation.
-///
-/// Brokers send one partition per request, so a request with several is handled sequentially.
 macro_rules! handler {
     (
         $name:ident($request:ident) -> $response:ident,
@@ -22,23 +37,23 @@ macro_rules! handler {
     ) => {
         pub async fn $name(shards: &Shards, request: messages::$request) -> messages::$response {
             let group = Arc::<str>::from(request.group_id);
-            let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-            let is_too_large = repeats_too_much(&group, count);
+            let mut operations = Vec::new();
+            for topic in &request.topics {
+                for $requested in &topic.partitions {
+                    let (topic_id, partition) = (topic.topic_id, $requested.partition);
+                    let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
+                    operations.push((key, $operation));
+                }
+            }
+            let mut outcomes = run_all(shards, &group, operations).await.into_iter();
             let mut response = messages::$response::default();
             response.results.resize_with(request.topics.len(), Default::default);
             for (topic, results) in request.topics.iter().zip(&mut response.results) {
                 results.topic_id = topic.topic_id;
                 results.partitions.resize_with(topic.partitions.len(), Default::default);
-                for ($requested, result) in topic.partitions.iter().zip(&mut results.partitions) {
-                    let partition = $requested.partition;
-                    let topic_id = topic.topic_id;
-                    let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
-                    result.partition = partition;
-                    if is_too_large {
-                        result.error_code = ErrorCode::InvalidGroupId.code();
-                        continue;
-                    }
-                    match share_states::call_here(shards, key, $operation).await {
+                for (requested, result) in topic.partitions.iter().zip(&mut results.partitions) {
+                    result.partition = requested.partition;
+                    match outcomes.next().expect("each partition has an outcome") {
                         Ok($state) => { $(result.$field = $value;)* }
                         Err(code) => result.error_code = code.code(),
                     }

@@ -15,7 +15,7 @@ use raft::acl::Operation::Describe;
 use raft::acl::ResourceType::{Topic, TransactionalId};
 
 use super::{CALL_DEADLINE, call_coordinator};
-use crate::api::merging;
+use crate::api::{batching, merging};
 use crate::coordinators::locate;
 use crate::request::context::RequestContext;
 
@@ -24,17 +24,16 @@ pub async fn describe(
     context: &RequestContext,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let mut transaction_states = Vec::new();
-    for transactional_id in merging::names(request.transactional_ids) {
+    let ids = merging::names(request.transactional_ids).into_iter();
+    let calls = ids.map(|transactional_id| async move {
         let described = describe_one(context, &transactional_id).await;
-        transaction_states.push(described.unwrap_or_else(|code| {
-            describe_transactions_response::TransactionState {
-                transactional_id,
-                error_code: code.code(),
-                ..Default::default()
-            }
-        }));
-    }
+        described.unwrap_or_else(|code| describe_transactions_response::TransactionState {
+            transactional_id,
+            error_code: code.code(),
+            ..Default::default()
+        })
+    });
+    let transaction_states = batching::call_all(calls).await;
     DescribeTransactionsResponse { transaction_states, ..Default::default() }
 }
 
