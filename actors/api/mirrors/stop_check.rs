@@ -20,6 +20,7 @@ use raft::{MetadataImage, MirrorRole};
 use tokio::time::Instant;
 
 use super::describe;
+use crate::api::merging;
 use crate::host::leader_client;
 use crate::partition::mirror::removal::MirrorLog;
 use crate::request::broker::Broker;
@@ -39,7 +40,8 @@ pub async fn count(
     broker: &Broker,
     request: CountStopRemovalsRequest,
 ) -> CountStopRemovalsResponse {
-    let CountStopRemovalsRequest { mirror_name: mirror, topic_names: topics } = request;
+    let CountStopRemovalsRequest { mirror_name: mirror, topic_names } = request;
+    let topics = merging::names(topic_names);
     let count = ScanMirrorLogsRequest { mirror: mirror.clone(), topics, transactions: Vec::new() };
     let mut removals = query_leaders(broker, count).await;
     let transactions: Vec<_> = removals.partitions.iter().flat_map(sought).collect();
