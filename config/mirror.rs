@@ -192,10 +192,10 @@ pub fn forwards_writes(settings: &BTreeMap<String, String>) -> bool {
     settings.get(keys::MIRROR_WRITES).is_some_and(|raw| raw.trim() == "forward")
 }
 
-/// The settings that `standby.properties` sets.
-pub fn standby_keys() -> impl Iterator<Item = &'static str> {
+/// The keys and values in `standby.properties`.
+pub fn standby_settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = include_str!("samples/standby.properties").lines();
-    lines.filter(|line| !line.starts_with('#')).filter_map(|line| Some(line.split_once('=')?.0))
+    lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='))
 }
 
 /// `mirror.local.retention` in a mirror's validated settings.

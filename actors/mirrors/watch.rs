@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::protection::{Protection, ProtectionState};
+use mirror::protection::Protection;
 use mirror::push_back::PushPhase;
 use mirror::readiness::Readiness;
 use protocol::api::{Request, Response};
@@ -27,8 +27,8 @@ use crate::host::{Host, controller_client, leader_client};
 /// The pause between observations right after a change. It doubles up to the sync interval.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The number of sync intervals between two checks.
-const SYNCS_PER_CHECK: u32 = 10;
+/// The minimum interval between periodic checks, each of which connects to the source again.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// The timeout for queries of the source.
 const SOURCE_TIMEOUT_MS: i32 = 10_000;
@@ -64,14 +64,19 @@ pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
             continue;
         }
         let Some(protection) = watcher.observe().await else { continue };
-        let is_standby = protection.topics > 0 && protection.state != ProtectionState::FailedOver;
+        let is_standby = protection.topics > 0 && !protection.state.is_stopped();
         let is_due = is_standby && watcher.is_source_usable() && Instant::now() >= check_at;
         if is_due
             && watcher.check().await.is_some_and(|readiness| readiness.source_error.is_none())
         {
-            check_at = Instant::now() + interval * SYNCS_PER_CHECK;
+            check_at = Instant::now() + check_interval(&watcher.host);
         }
     }
+}
+
+/// How often a mirror is compared with its source while nothing changes here.
+pub fn check_interval(host: &Host) -> Duration {
+    host.config.mirror.metadata_refresh_interval.max(CHECK_INTERVAL_MIN)
 }
 
 /// Sends a mirror's status to the controller. A failure is only logged, because the next
@@ -108,10 +113,7 @@ impl Watcher {
         let described = response.mirrors.pop()?;
         let protection = Protection::from_wire(described.protection?)?;
         let ends = std::mem::take(&mut self.source_ends);
-        if protection.state == ProtectionState::FailedOver
-            && self.is_source_usable()
-            && !self.is_pushing_back()
-        {
+        if protection.state.is_stopped() && self.is_source_usable() && !self.is_pushing_back() {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
         let has_grown =

@@ -4,6 +4,9 @@
 use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
 use crate::schema::{Key, Valid};
 
+/// The setting in which a stop keeps the patterns that it removes.
+pub const STOPPED_PATTERNS: &str = "mirror.topics.stopped.patterns";
+
 /// The setting that gives clients one address for both clusters.
 pub const BOOTSTRAP_PORT: &str = "mirror.bootstrap.port";
 
@@ -213,6 +216,13 @@ pub(crate) const MIRROR: &[Key] = &[
          topics are started are added.",
     )
     .valid(Valid::Regex),
+    Key::new(
+        STOPPED_PATTERNS,
+        List,
+        Some(""),
+        "The patterns that stops have removed from mirror.topics.include, and that no start has \
+         added again. A failback restores them.",
+    ),
     Key::new(
         "security.protocol",
         String,

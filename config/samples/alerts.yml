@@ -6,23 +6,13 @@
 groups:
   - name: heliograph-mirrors
     rules:
-      - alert: MirrorNotProtected
-        expr: max by (job, mirror) (heliograph_mirror_state{state="not-protected"})
+      - alert: MirrorNotReady
+        expr: max by (job, mirror) (heliograph_mirror_state{state="not-ready"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Mirror {{ $labels.mirror }} is not protected"
-          description: "'heliograph kafka-mirrors --list' says since when, and why."
-
-      - alert: MirrorNotReady
-        expr: >-
-          max by (job, mirror) (heliograph_mirror_check_blockers) > 0
-          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "Mirror {{ $labels.mirror }} is not ready for a failover"
-          description: "'heliograph kafka-mirrors --check' says what applications would miss."
+          summary: "Mirror {{ $labels.mirror }} is NOT READY for a failover"
+          description: "'heliograph kafka-mirrors --check' says why, and what to do."
 
       - alert: MirrorSourceStillInUse
         expr: max by (job, mirror) (heliograph_mirror_source_in_use) > 0
@@ -35,7 +25,7 @@ groups:
       - alert: MirrorSourceDown
         expr: >-
           min by (job, mirror) (heliograph_mirror_source_up) == 0
-          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
+          unless on (job, mirror) heliograph_mirror_state{state=~"failed-over|failing-back"}
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -88,7 +78,7 @@ groups:
       - alert: MirrorSyncFailing
         expr: >-
           sum by (job, mirror, sync) (increase(heliograph_mirror_sync_errors_total[5m])) > 0
-          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
+          unless on (job, mirror) heliograph_mirror_state{state=~"failed-over|failing-back"}
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -2,35 +2,20 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: a short lapse of protection is no alert
+  - name: a mirror that is only briefly not ready is no alert
     interval: 1m
     input_series:
-      - series: 'heliograph_mirror_state{state="not-protected", job="dr", mirror="m"}'
+      - series: 'heliograph_mirror_state{state="not-ready", job="dr", mirror="m"}'
         values: 1x20
     alert_rule_test:
-      - {alertname: MirrorNotProtected, eval_time: 9m, exp_alerts: []}
-      - alertname: MirrorNotProtected
+      - {alertname: MirrorNotReady, eval_time: 9m, exp_alerts: []}
+      - alertname: MirrorNotReady
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
-              summary: "Mirror m is not protected"
-              description: "'heliograph kafka-mirrors --list' says since when, and why."
-
-  - name: a blocker alerts once it has outlasted several checks
-    interval: 1m
-    input_series:
-      - series: 'heliograph_mirror_check_blockers{job="dr", mirror="m"}'
-        values: 1x20
-    alert_rule_test:
-      - {alertname: MirrorNotReady, eval_time: 14m, exp_alerts: []}
-      - alertname: MirrorNotReady
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: dr, mirror: m}
-            exp_annotations:
-              summary: "Mirror m is not ready for a failover"
-              description: "'heliograph kafka-mirrors --check' says what applications would miss."
+              summary: "Mirror m is NOT READY for a failover"
+              description: "'heliograph kafka-mirrors --check' says why, and what to do."
 
   - name: a few late writes to the source are no alert
     interval: 1m

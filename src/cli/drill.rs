@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use clap::{Args, FromArgMatches};
 use config::StartPosition;
 use embedded::cluster::{Cluster, main_runtime};
 use embedded::directory::remove_at_once;
@@ -64,16 +65,16 @@ pub struct Arguments {
     /// Where to begin copying: earliest, latest, a duration such as 1h, or a time such as
     /// 2026-12-23T21:00:00Z. Compacted topics are copied whole
     #[arg(long, value_name = "POSITION", default_value_t)]
-    from: StartPosition,
+    pub(crate) from: StartPosition,
     /// Only say how much disk space the drill needs
     #[arg(long, conflicts_with_all = ["keep", "report", "json"])]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
     /// The HTML report; the JSON is saved beside it [default: drill-MIRROR-TIME.html]
     #[arg(long, value_name = "FILE")]
-    report: Option<PathBuf>,
+    pub(crate) report: Option<PathBuf>,
     /// Print the report as one line of JSON, and everything else on standard error
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
     /// MB per second to read from the standby [default: no limit]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -97,6 +98,18 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// The arguments for all topics of a mirror, with every option at its default.
+    pub(crate) fn of_all_topics(
+        bootstrap_server: String,
+        command_config: Option<PathBuf>,
+        mirror: String,
+    ) -> Arguments {
+        let command = Arguments::augment_args(clap::Command::new("drill"));
+        let required = command.get_matches_from(["drill", "--bootstrap-server=", "--mirror="]);
+        let defaults = Arguments::from_arg_matches(&required).expect("the defaults are valid");
+        Arguments { bootstrap_server, command_config, mirror, ..defaults }
+    }
+
     /// Prints a paragraph, on standard error if standard output is reserved for JSON.
     fn print(&self, text: &str) {
         let text = paragraph(text, terminal_width());

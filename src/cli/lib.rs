@@ -9,6 +9,7 @@ mod dev;
 mod drill;
 mod guide;
 mod server;
+mod standby;
 mod storage_tool;
 
 mod container;
@@ -23,6 +24,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Parser, Subcommand};
 use tools::{
     acls, api_versions, cluster_tool, configs, console_consumer, console_producer,
@@ -41,6 +43,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    Standby(standby::Arguments),
     Dev(dev::Arguments),
     Server(server::Arguments),
     Demo(demo::Arguments),
@@ -89,9 +92,14 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     #[cfg(feature = "failpoints")]
     let _scenario = fail::FailScenario::setup();
     let started = Instant::now();
-    match Arguments::try_parse_from(with_subcommand(arguments)) {
+    let arguments = with_subcommand(arguments);
+    match Arguments::try_parse_from(&arguments) {
         Ok(Arguments { command }) => dispatch(command, started),
         Err(error) => {
+            if let Some(hint) = hint(&error, &arguments) {
+                eprintln!("{hint}");
+                return ExitCode::FAILURE;
+            }
             // Help and version go to standard output, usage errors to standard error.
             let failed = error.use_stderr();
             let printed = error.print();
@@ -100,8 +108,24 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// Leads from a plausible guess, such as `failover` or `kafka-mirrors --status`, to `standby`.
+fn hint(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
+    let subcommand = arguments.get(1)?.to_str()?;
+    if subcommand != "kafka-mirrors" {
+        let hint = standby::hint(subcommand, &format!("command '{subcommand}'"));
+        return hint.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
+    }
+    let option = error.get(ContextKind::InvalidArg)?.to_string();
+    let guess =
+        option.strip_prefix("--").filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+    standby::hint(guess, &format!("option '{option}'"))
+}
+
 fn dispatch(command: Command, started: Instant) -> ExitCode {
     match command {
+        Command::Standby(arguments) => {
+            standby::run(&arguments).unwrap_or_else(|error| exit_code("standby", Err(error)))
+        }
         Command::Dev(arguments) => exit_code("dev", dev::run(&arguments, started)),
         Command::Server(arguments) => server::run(&arguments, started),
         Command::Demo(arguments) => exit_code("demo", demo::run(&arguments)),
@@ -186,12 +210,26 @@ mod tests {
     #[test]
     fn the_examples_fit_a_terminal_of_80_columns() {
         let command = <Arguments as clap::CommandFactory>::command();
-        for part in command.get_subcommands() {
-            let text = part.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let standby = command.find_subcommand("standby").unwrap();
+        for part in command.get_subcommands().chain(standby.get_subcommands()) {
+            let texts = part.get_after_help().into_iter().chain(part.get_after_long_help());
+            let text = Vec::from_iter(texts.map(ToString::to_string)).join("\n");
             assert!(text.contains("Examples:"), "{}", part.get_name());
             let wide: Vec<&str> = text.lines().filter(|line| line.chars().count() > 80).collect();
             assert_eq!(wide, [""; 0], "{}", part.get_name());
         }
+    }
+
+    #[test]
+    fn guesses_lead_to_the_standby_commands() {
+        let hint_for = |arguments: &[&str]| {
+            let arguments = named(arguments);
+            hint(&Arguments::try_parse_from(&arguments).err().unwrap(), &arguments)
+        };
+        assert!(hint_for(&["heliograph", "failover"]).unwrap().ends_with("standby failover"));
+        assert!(hint_for(&["kafka-mirrors", "--status"]).unwrap().ends_with("standby status"));
+        assert_eq!(hint_for(&["heliograph", "nonsense"]), None);
+        assert_eq!(hint_for(&["heliograph", "drill"]), None);
     }
 
     #[test]

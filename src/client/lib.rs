@@ -8,6 +8,7 @@ pub mod admin;
 pub mod member;
 pub mod mirrors;
 pub mod producer;
+pub mod standby;
 pub mod topic;
 
 mod error;

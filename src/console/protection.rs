@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use chaos::Error;
-use client::mirrors::check::{Cause, Protection, ProtectionState, Readiness, Severity};
+use client::mirrors::check::{Cause, Protection, Readiness, Severity, Verdict};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -16,20 +16,20 @@ use crate::{Console, Reply};
 
 #[derive(Serialize, ToSchema)]
 pub struct MirrorProtection {
-    /// `protected`, `not-protected` or `failed-over`.
+    /// The verdict: `ready`, `not-ready`, `failed-over` or `failing-back`.
     #[schema(value_type = String)]
-    state: ProtectionState,
-    /// The kind of reason, such as `source-down` or `paused`.
+    state: Verdict,
+    /// What is wrong with the copy itself, such as `source-down` or `paused`.
     #[schema(value_type = Option<String>)]
     cause: Option<Cause>,
     reason: Option<String>,
-    /// When the protection ended, or the mirror failed over.
+    /// When copying ended, or the mirror failed over.
     since_ms: Option<i64>,
     /// Nothing older than this is missing here.
     behind_ms: Option<i64>,
     /// Whether a disaster would lose no acknowledged record; null unless writes are forwarded.
     zero_recovery_point: Option<bool>,
-    /// The same as a sentence, while the mirror is protected.
+    /// The same as a sentence, while the mirror is copying.
     recovery_point: Option<String>,
 }
 
@@ -110,7 +110,7 @@ impl From<Readiness> for MirrorCheck {
             advice: finding.advice,
         });
         MirrorCheck {
-            ready: readiness.is_ready,
+            ready: readiness.verdict == Verdict::Ready,
             verdict,
             protection: readiness.protection.into(),
             checked_ms: readiness.checked_ms,

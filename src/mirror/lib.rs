@@ -119,6 +119,7 @@ pub mod protection;
 pub mod push_back;
 pub mod readiness;
 pub mod recovery_point;
+pub mod remedy;
 pub mod removal;
 pub mod retry;
 pub mod states;

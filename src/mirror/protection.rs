@@ -1,5 +1,5 @@
-//! The overall state of a mirror: protected, not protected since some time, or failed over.
-//! Brokers compute it here; the tool, the metrics and the console only show it.
+//! The state of a mirror's copy: whether it is being copied, since when it is not, and why.
+//! Brokers compute it here, and [`crate::readiness`] combines it with the findings of a check.
 //!
 //! All times are wall times in milliseconds.
 
@@ -9,7 +9,7 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorPartiti
 use serde::{Deserialize, Serialize};
 
 use crate::push_back::PushPhase;
-use crate::readiness::abbreviated;
+use crate::readiness::{Verdict, abbreviated};
 use crate::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
@@ -22,30 +22,6 @@ const IN_USE_FOR_MS: i64 = 600_000;
 /// How long a source must be silent to be reported. An unknown lag alone is not enough, because
 /// the lag is briefly unknown whenever fetching begins.
 const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
-
-/// Whether this cluster has a current copy of a mirror's topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ProtectionState {
-    /// Every partition has caught up once, and is being copied from a source that responds.
-    Protected,
-    /// At least one partition has not caught up yet, or is not being copied.
-    NotProtected,
-    /// All topics are stopped, and so writable here until a push-back ends that.
-    FailedOver,
-}
-
-impl ProtectionState {
-    /// Its name in metrics and in JSON.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            ProtectionState::Protected => "protected",
-            ProtectionState::NotProtected => "not-protected",
-            ProtectionState::FailedOver => "failed-over",
-        }
-    }
-}
 
 /// What is wrong with a mirror. Of several causes, the first is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -60,13 +36,13 @@ pub enum Cause {
     Paused,
     PartlyStopped,
     CatchingUp,
-    /// This cause and the next occur only in the state [`ProtectionState::FailedOver`].
+    /// This cause and the next occur only when all topics are stopped.
     SourceInUse,
     PushedBack,
 }
 
 impl Cause {
-    const fn phrase(self) -> &'static str {
+    pub(crate) const fn phrase(self) -> &'static str {
         match self {
             Cause::NoTopics => "it has no topics",
             Cause::Stopping => "a failover is in progress",
@@ -89,16 +65,19 @@ impl Cause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Protection {
-    pub state: ProtectionState,
+    /// [`assess`] judges only the copy. [`crate::readiness::Readiness::new`] adds the findings of
+    /// the check, and only its result is shown to users.
+    pub state: Verdict,
+    /// What is wrong with the copy itself.
     pub cause: Option<Cause>,
-    /// The cause as a phrase, with the topics that it concerns.
+    /// The cause as a phrase with the topics that it concerns, or else the first blocker.
     pub reason: Option<String>,
-    /// When the protection ended, or when the failover completed.
+    /// When copying ended, or when the failover completed.
     pub since_ms: Option<i64>,
     /// No missing record has been at the source for longer than this. `None` if the copy has never
     /// been complete.
     pub behind_ms: Option<i64>,
-    /// How many offsets the source is ahead of a protected mirror.
+    /// How many offsets the source is ahead, while all partitions are being copied.
     pub lag: Option<i64>,
     /// The number of topics, including paused and stopped ones.
     pub topics: usize,
@@ -110,7 +89,7 @@ pub struct Protection {
 impl Protection {
     /// A state without times or lag.
     fn untimed(
-        state: ProtectionState,
+        state: Verdict,
         cause: Option<Cause>,
         partitions: &[PartitionFacts<'_>],
     ) -> Protection {
@@ -127,11 +106,17 @@ impl Protection {
         }
     }
 
+    /// Whether every partition has caught up once, and is being copied from a live source.
+    #[must_use]
+    pub fn is_copying(&self) -> bool {
+        self.cause.is_none() && !self.state.is_stopped()
+    }
+
     /// Adds the recovery point of a mirror that forwards writes.
     #[must_use]
     pub fn with_forwarding(self, partitions: &[PartitionFacts<'_>]) -> Protection {
         let rows: Vec<_> = mirrored_rows(partitions).collect();
-        let forwarding = Forwarding::of(&rows, self.state == ProtectionState::Protected);
+        let forwarding = Forwarding::of(&rows, self.is_copying());
         Protection { forwarding: Some(forwarding), ..self }
     }
 }
@@ -155,15 +140,17 @@ impl Timeline {
             stored_ms.filter(|stored_ms| new_ms - stored_ms < RENEWAL_MS).or(Some(new_ms))
         };
         match seen.state {
-            ProtectionState::Protected => {
+            Verdict::NotReady if !seen.is_copying() => {
+                Timeline { lapsed_ms: seen.since_ms, ..self }
+            }
+            Verdict::Ready | Verdict::NotReady => {
                 let complete_ms = now_ms - seen.behind_ms.unwrap_or(0);
                 Timeline {
                     protected_ms: renewed(self.protected_ms, complete_ms),
                     ..Timeline::default()
                 }
             }
-            ProtectionState::NotProtected => Timeline { lapsed_ms: seen.since_ms, ..self },
-            ProtectionState::FailedOver => {
+            Verdict::FailedOver | Verdict::FailingBack => {
                 let before = self.source_written_ms;
                 let source_written_ms =
                     if has_source_grown { renewed(before, now_ms) } else { before };
@@ -190,7 +177,7 @@ impl PartitionFacts<'_> {
         self.row.state == state.name()
     }
 
-    fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.desired == DesiredState::Stopped && self.is_in_state(MirroringState::Stopped)
     }
 
@@ -199,7 +186,7 @@ impl PartitionFacts<'_> {
     }
 
     /// Why this partition is not protected; `None` if it is, or if it does not count.
-    fn cause(&self, is_source_down: bool) -> Option<Cause> {
+    pub(crate) fn cause(&self, is_source_down: bool) -> Option<Cause> {
         let row = self.row;
         let is_current = self.is_in_state(MirroringState::Mirroring) && row.lag >= 0;
         Some(match self.desired {
@@ -252,7 +239,7 @@ pub fn assess(
     now_ms: i64,
 ) -> Protection {
     if partitions.is_empty() {
-        return Protection::untimed(ProtectionState::NotProtected, Some(Cause::NoTopics), &[]);
+        return Protection::untimed(Verdict::NotReady, Some(Cause::NoTopics), &[]);
     }
     if partitions.iter().all(PartitionFacts::is_writable) {
         return failed_over(partitions, timeline, now_ms);
@@ -279,7 +266,7 @@ pub fn assess(
         reason: Some(reason),
         since_ms: Some(since_ms),
         behind_ms: has_copy.then_some(behind_ms),
-        ..Protection::untimed(ProtectionState::NotProtected, Some(cause), partitions)
+        ..Protection::untimed(Verdict::NotReady, Some(cause), partitions)
     }
 }
 
@@ -287,7 +274,7 @@ fn protected(partitions: &[PartitionFacts<'_>]) -> Protection {
     Protection {
         behind_ms: mirrored_rows(partitions).map(|row| row.lag_ms).max(),
         lag: Some(mirrored_rows(partitions).map(|row| row.lag).fold(0, i64::saturating_add)),
-        ..Protection::untimed(ProtectionState::Protected, None, partitions)
+        ..Protection::untimed(Verdict::Ready, None, partitions)
     }
 }
 
@@ -302,10 +289,11 @@ fn failed_over(partitions: &[PartitionFacts<'_>], timeline: Timeline, now_ms: i6
     } else {
         None
     };
-    Protection {
-        since_ms: stopped_ms,
-        ..Protection::untimed(ProtectionState::FailedOver, cause, partitions)
-    }
+    let has_push_back = partitions
+        .iter()
+        .any(|partition| PushPhase::from_code(partition.row.push_back_phase).is_some());
+    let state = if has_push_back { Verdict::FailingBack } else { Verdict::FailedOver };
+    Protection { since_ms: stopped_ms, ..Protection::untimed(state, cause, partitions) }
 }
 
 /// The cause's phrase, followed by the topics that have this cause.
@@ -378,7 +366,7 @@ mod tests {
         ] {
             let partitions = [facts(Active, &good), facts(desired, &other)];
             let found = assess(&partitions, None, Timeline::default(), NOW);
-            assert_eq!(found.state, ProtectionState::NotProtected);
+            assert_eq!(found.state, Verdict::NotReady);
             assert_eq!((found.cause, found.since_ms), (Some(cause), Some(since_ms)));
         }
         assert_eq!(assess(&[], None, Timeline::default(), NOW).cause, Some(Cause::NoTopics));
@@ -390,7 +378,7 @@ mod tests {
         let stopped = row("STOPPED");
         let excluded = PartitionFacts { is_excluded: true, ..facts(Stopped, &stopped) };
         let found = assess(&[facts(Active, &good), excluded], None, Timeline::default(), NOW);
-        assert_eq!(found.state, ProtectionState::Protected);
+        assert_eq!(found.state, Verdict::Ready);
         assert_eq!((found.behind_ms, found.lag), (Some(300), Some(2)));
     }
 
@@ -434,7 +422,7 @@ mod tests {
         let stopped = row("STOPPED");
         let at = |timeline, now| assess(&[facts(Stopped, &stopped)], Some("down"), timeline, now);
         let over = at(Timeline::default(), NOW);
-        assert_eq!(over.state, ProtectionState::FailedOver);
+        assert_eq!(over.state, Verdict::FailedOver);
         assert_eq!((over.cause, over.since_ms), (None, Some(50_000)));
         let written = Timeline::default().after(&over, true, NOW);
         assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
@@ -442,5 +430,27 @@ mod tests {
         let back = Row { push_back_phase: PushPhase::Finished.code(), ..row("STOPPED") };
         let found = assess(&[facts(Stopped, &back)], None, written, NOW);
         assert_eq!(found.cause, Some(Cause::PushedBack), "applications are meant to write there");
+    }
+
+    #[test]
+    fn push_back_of_one_partition_is_a_failback_until_the_next_start() {
+        let stopped = row("STOPPED");
+        for phase in [PushPhase::Writable, PushPhase::ReadOnly, PushPhase::Finished] {
+            let pushed = Row { push_back_phase: phase.code(), ..stopped.clone() };
+            let state = |desired| {
+                let partitions = [facts(desired, &pushed), facts(desired, &stopped)];
+                assess(&partitions, None, Timeline::default(), NOW).state
+            };
+            assert_eq!((state(Stopped), state(Active)), (Verdict::FailingBack, Verdict::NotReady));
+        }
+    }
+
+    #[test]
+    fn blocker_of_a_check_does_not_interrupt_the_timeline() {
+        let good = row("MIRRORING");
+        let copying = assess(&[facts(Active, &good)], None, Timeline::default(), NOW);
+        let blocked = Protection { state: Verdict::NotReady, ..copying.clone() };
+        let after = |seen: &Protection| Timeline::default().after(seen, false, NOW);
+        assert_eq!(after(&blocked), after(&copying));
     }
 }

@@ -1,12 +1,13 @@
 //! Whether applications could fail over now: the findings of a check, and its verdict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use protocol::messages::describe_mirror_details_response::MirrorSync;
 use serde::{Deserialize, Serialize};
 
-use crate::protection::{Cause, Protection, ProtectionState};
+use crate::protection::{Cause, PartitionFacts, Protection};
+use crate::remedy::Remedy;
 use crate::watermarks::OFFSETS_WAIT;
 
 /// How many names a finding keeps. The rest are only counted.
@@ -27,6 +28,59 @@ const BEHIND_MAX_MS: i64 = 300_000;
 
 /// A sync may fail this often while coordinators are loading.
 const SYNC_ERRORS_MAX: i64 = 5;
+
+/// A comparison whose findings have not changed is stored again only after this long.
+const COMPARISON_RENEWAL_MS: i64 = 300_000;
+
+/// A comparison is stale once this many checks in a row have failed to renew it.
+const MISSED_CHECKS_MAX: i64 = 4;
+
+/// Begins the reason of a partition that has failed with [`crate::SourceError::NotAuthorized`].
+const LACKS_RIGHT: &str = "the mirror's user lacks ";
+
+/// The one answer to "could we fail over now?", which every view shows. It never prevents a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// The copy is current, and the last check is recent and has found no blocker.
+    Ready,
+    /// Something blocks a failover.
+    NotReady,
+    /// All topics are stopped, and so writable here.
+    FailedOver,
+    /// A push-back has begun or finished, and the topics have not been started again.
+    FailingBack,
+}
+
+impl Verdict {
+    /// Its name in metrics and in JSON.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Verdict::Ready => "ready",
+            Verdict::NotReady => "not-ready",
+            Verdict::FailedOver => "failed-over",
+            Verdict::FailingBack => "failing-back",
+        }
+    }
+
+    /// Whether all topics are stopped.
+    #[must_use]
+    pub const fn is_stopped(self) -> bool {
+        matches!(self, Verdict::FailedOver | Verdict::FailingBack)
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Verdict::Ready => "READY",
+            Verdict::NotReady => "NOT READY",
+            Verdict::FailedOver => "FAILED OVER",
+            Verdict::FailingBack => "FAILING BACK",
+        })
+    }
+}
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,8 +121,16 @@ impl Subject {
     /// A finding without names or advice.
     #[must_use]
     pub fn finding(self, severity: Severity, text: impl Into<String>) -> Finding {
-        let text = truncated(text.into());
-        Finding { subject: self, severity, text, names: Vec::new(), count: 0, advice: None }
+        Finding {
+            subject: self,
+            severity,
+            text: truncated(text.into()),
+            names: Vec::new(),
+            count: 0,
+            advice: None,
+            remedy: None,
+            remedy_argument: None,
+        }
     }
 }
 
@@ -97,9 +159,18 @@ pub struct Finding {
     pub count: usize,
     /// A sentence that says what to do.
     pub advice: Option<String>,
+    pub remedy: Option<Remedy>,
+    /// The value of [`Remedy::argument`]. A broker adds it to a response if the caller may see it.
+    #[serde(rename = "remedyArgument")]
+    pub remedy_argument: Option<String>,
 }
 
 impl Finding {
+    #[must_use]
+    pub fn with_remedy(self, remedy: Remedy) -> Finding {
+        Finding { remedy: Some(remedy), ..self }
+    }
+
     #[must_use]
     pub fn advise(self, advice: impl Into<String>) -> Finding {
         Finding { advice: Some(advice.into()), ..self }
@@ -149,13 +220,30 @@ pub struct Comparison {
     pub findings: Vec<Finding>,
 }
 
+impl Comparison {
+    /// Whether the controller must store this comparison. Most checks find nothing new, and write
+    /// no record.
+    #[must_use]
+    pub fn replaces(&self, stored: &Comparison) -> bool {
+        self.findings != stored.findings || self.time_ms - stored.time_ms >= COMPARISON_RENEWAL_MS
+    }
+
+    /// A blocker if checks, which are due every `interval_ms`, have stopped renewing it.
+    #[must_use]
+    pub fn staleness(&self, interval_ms: i64, now_ms: i64) -> Option<Finding> {
+        let overdue_ms = now_ms - self.time_ms - COMPARISON_RENEWAL_MS;
+        let text = "the last check against the source is too old to rely on";
+        (overdue_ms > interval_ms.saturating_mul(MISSED_CHECKS_MAX))
+            .then(|| Subject::Copy.finding(Severity::Blocker, text))
+    }
+}
+
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Readiness {
-    /// Whether no finding is a blocker.
-    #[serde(rename = "ready")]
-    pub is_ready: bool,
+    /// The same as the state in `protection`.
+    pub verdict: Verdict,
     pub protection: Protection,
     /// When the clusters were compared, if ever.
     pub checked_ms: Option<i64>,
@@ -170,10 +258,11 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Combines the state now, the findings that need no source, and the latest comparison.
+    /// Decides the verdict, from the state of the copy, the findings that need no source, and the
+    /// latest comparison.
     #[must_use]
     pub fn new(
-        protection: Protection,
+        mut protection: Protection,
         mut findings: Vec<Finding>,
         comparison: Option<Comparison>,
         source_error: Option<String>,
@@ -181,9 +270,15 @@ impl Readiness {
     ) -> Readiness {
         let checked_ms = comparison.as_ref().map(|comparison| comparison.time_ms);
         let source_can_mirror = comparison.as_ref().map(|comparison| comparison.source_can_mirror);
-        findings.push(of_copy(&protection));
+        let has_copy_blocker = findings.iter().any(|finding| {
+            finding.subject == Subject::Copy && finding.severity == Severity::Blocker
+        });
+        // The findings of `of_partitions` say the same as the reason, with remedies.
+        if protection.is_copying() || !has_copy_blocker {
+            findings.push(of_copy(&protection));
+        }
         findings.extend(of_direct_writers(&protection));
-        if comparison.is_none() {
+        if comparison.is_none() && protection.cause != Some(Cause::NoTopics) {
             let text = "users, ACLs and quotas have never been compared with the source's";
             findings.push(Subject::Logins.finding(Severity::Blocker, text));
         }
@@ -195,10 +290,15 @@ impl Readiness {
             finding.severity != Severity::Ok || !faulty.contains(&finding.subject)
         });
         findings.sort_by_key(|finding| (finding.severity, finding.subject));
-        let is_ready = findings.iter().all(|finding| finding.severity != Severity::Blocker);
+        let blocker = findings.iter().find(|finding| finding.severity == Severity::Blocker);
+        if let (Verdict::Ready, Some(blocker)) = (protection.state, blocker) {
+            protection.state = Verdict::NotReady;
+            // The names stay out of it, because not every caller may see them.
+            protection.reason = Some(blocker.text.clone());
+        }
         let age_ms = checked_ms.map(|checked_ms| (now_ms - checked_ms).max(0));
         Readiness {
-            is_ready,
+            verdict: protection.state,
             protection,
             checked_ms,
             age_ms,
@@ -206,6 +306,57 @@ impl Readiness {
             source_can_mirror,
             findings,
         }
+    }
+}
+
+/// One blocker for each reason why partitions are not being copied, with their topics.
+/// `source_problem` says why the source cannot be used, if it cannot.
+#[must_use]
+pub fn of_partitions(
+    partitions: &[PartitionFacts<'_>],
+    source_problem: Option<&str>,
+) -> Vec<Finding> {
+    if partitions.iter().all(PartitionFacts::is_writable) {
+        return Vec::new();
+    }
+    let mut topics: BTreeMap<(Cause, bool), BTreeSet<&str>> = BTreeMap::new();
+    for partition in partitions {
+        let Some(cause) = partition.cause(source_problem.is_some()) else { continue };
+        let reason = partition.row.reason.as_deref().unwrap_or_default();
+        let lacks_right = cause == Cause::Failed && reason.contains(LACKS_RIGHT);
+        topics.entry((cause, lacks_right)).or_default().insert(partition.topic);
+    }
+    let findings = topics.into_iter().filter_map(|((cause, lacks_right), topics)| {
+        match source_problem.filter(|_| cause == Cause::SourceDown) {
+            Some(problem) => Some(Subject::Copy.finding(Severity::Blocker, problem)),
+            None if lacks_right => Subject::Copy
+                .finding(Severity::Blocker, "the mirror's user may not read topics at the source")
+                .with_remedy(Remedy::AllowReadingAndRecover)
+                .about(topics),
+            None => of_cause(cause).about(topics),
+        }
+    });
+    findings.collect()
+}
+
+fn of_cause(cause: Cause) -> Finding {
+    let finding = Subject::Copy.finding(Severity::Blocker, cause.phrase());
+    match cause {
+        Cause::Failed => {
+            finding.advise("kafka-mirrors --describe says why.").with_remedy(Remedy::RecoverTopics)
+        }
+        Cause::Paused => finding.with_remedy(Remedy::ResumeTopics),
+        Cause::PartlyStopped => finding
+            .advise("Start them again or, if they have moved here, set mirror.topics.exclude.")
+            .with_remedy(Remedy::StartTopics),
+        Cause::NoTopics
+        | Cause::Stopping
+        | Cause::SourceDown
+        | Cause::Offline
+        | Cause::SourceSilent
+        | Cause::CatchingUp
+        | Cause::SourceInUse
+        | Cause::PushedBack => finding,
     }
 }
 
@@ -256,14 +407,14 @@ pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
 /// The finding on the mirror's state and lag.
 fn of_copy(protection: &Protection) -> Finding {
     let (severity, text) = match (protection.state, protection.lag.unwrap_or(0)) {
-        (ProtectionState::FailedOver, _) => {
+        (Verdict::FailedOver | Verdict::FailingBack, _) => {
             (Severity::Blocker, "all topics are stopped, so nothing is copied".to_owned())
         }
-        (ProtectionState::NotProtected, _) => {
+        (Verdict::NotReady, _) => {
             (Severity::Blocker, protection.reason.clone().unwrap_or_default())
         }
-        (ProtectionState::Protected, 0) => (Severity::Ok, "all partitions have caught up".into()),
-        (ProtectionState::Protected, lag) => {
+        (Verdict::Ready, 0) => (Severity::Ok, "all partitions have caught up".into()),
+        (Verdict::Ready, lag) => {
             let behind_ms = protection.behind_ms.unwrap_or(0);
             let severity = match behind_ms {
                 ..BEHIND_WARNING_MS => Severity::Ok,
@@ -273,22 +424,79 @@ fn of_copy(protection: &Protection) -> Finding {
             (severity, format!("the lag is {lag}, or up to {} s", behind_ms / 1_000 + 1))
         }
     };
-    let finding = Subject::Copy.finding(severity, text);
-    if protection.cause != Some(Cause::PartlyStopped) {
-        return finding;
-    }
-    finding.advise("Start them again or, if they have moved here, set mirror.topics.exclude.")
+    Subject::Copy.finding(severity, text)
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+
     use super::*;
+    use crate::protection::{Timeline, assess};
+    use crate::{DesiredState, SourceError};
+
+    fn comparison(time_ms: i64, findings: Vec<Finding>) -> Comparison {
+        Comparison { time_ms, source_can_mirror: false, findings }
+    }
+
+    /// The verdict and the remedies of the blockers, for one topic in each of these states.
+    fn judge(
+        states: &[(DesiredState, &str)],
+        source_problem: Option<&str>,
+    ) -> (Verdict, Vec<Option<Remedy>>) {
+        let refusal = SourceError::NotAuthorized { right: "READ on topic t".to_owned() };
+        let rows = Vec::from_iter(states.iter().map(|(_, state)| DescribedMirrorPartition {
+            state: (*state).to_owned(),
+            reason: Some(refusal.to_string()),
+            destination_offset: 0,
+            lag: 0,
+            ..DescribedMirrorPartition::default()
+        }));
+        let partitions =
+            Vec::from_iter(states.iter().zip(&rows).map(|(&(desired, topic), row)| {
+                PartitionFacts { topic, desired, is_excluded: false, stopped_ms: None, row }
+            }));
+        let protection = assess(&partitions, source_problem, Timeline::default(), 0);
+        let findings = of_partitions(&partitions, source_problem);
+        let compared = Some(comparison(0, Vec::new()));
+        let readiness = Readiness::new(protection, findings, compared, None, 0);
+        let blockers = readiness.findings.iter().filter(|it| it.severity == Severity::Blocker);
+        (readiness.verdict, blockers.map(|finding| finding.remedy).collect())
+    }
+
+    #[test]
+    fn each_fault_of_the_copy_is_one_blocker_with_its_remedy() {
+        let good = (DesiredState::Active, "MIRRORING");
+        let failed = (DesiredState::Active, "FAILED");
+        let paused = (DesiredState::Paused, "PAUSED");
+        let stopped = (DesiredState::Stopped, "STOPPED");
+        assert_eq!(judge(&[good], None), (Verdict::Ready, vec![]));
+        assert_eq!(judge(&[], None), (Verdict::NotReady, vec![None]));
+        assert_eq!(judge(&[good, failed], Some("down")), (Verdict::NotReady, vec![None]));
+        assert_eq!(judge(&[stopped], Some("down")), (Verdict::FailedOver, vec![None]));
+        let remedies = [Remedy::AllowReadingAndRecover, Remedy::ResumeTopics, Remedy::StartTopics];
+        assert_eq!(
+            judge(&[good, failed, paused, paused, stopped], None),
+            (Verdict::NotReady, remedies.map(Some).to_vec())
+        );
+    }
+
+    #[test]
+    fn unchanged_comparison_is_renewed_rarely_but_before_it_is_stale() {
+        let stored = comparison(0, Vec::new());
+        let blocker = Subject::Acls.finding(Severity::Blocker, "");
+        assert!(comparison(1, vec![blocker]).replaces(&stored));
+        assert!(!comparison(COMPARISON_RENEWAL_MS - 1, Vec::new()).replaces(&stored));
+        assert!(comparison(COMPARISON_RENEWAL_MS, Vec::new()).replaces(&stored));
+        assert!(stored.staleness(30_000, COMPARISON_RENEWAL_MS + 60_000).is_none());
+        assert!(stored.staleness(30_000, COMPARISON_RENEWAL_MS + 150_000).is_some());
+    }
 
     #[test]
     fn only_blockers_a_long_lag_or_no_comparison_make_a_mirror_not_ready() {
         let is_ready = |behind_ms, severity: Option<Severity>| {
             let protection = Protection {
-                state: ProtectionState::Protected,
+                state: Verdict::Ready,
                 cause: None,
                 reason: None,
                 since_ms: None,
@@ -303,7 +511,9 @@ mod tests {
                 source_can_mirror: false,
                 findings,
             });
-            Readiness::new(protection, Vec::new(), comparison, None, 0).is_ready
+            let readiness = Readiness::new(protection, Vec::new(), comparison, None, 0);
+            assert_eq!(readiness.verdict, readiness.protection.state);
+            readiness.verdict == Verdict::Ready
         };
         assert!(is_ready(BEHIND_WARNING_MS, Some(Severity::Unknown)));
         assert!(!is_ready(BEHIND_MAX_MS, Some(Severity::Ok)));

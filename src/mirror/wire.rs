@@ -6,9 +6,10 @@ use protocol::messages::describe_mirror_details_response::{
     DirectProducer, MirrorProtection, RecoveryPoint,
 };
 
-use crate::protection::{Cause, Protection, ProtectionState};
-use crate::readiness::{Finding, Readiness, Severity, Subject};
+use crate::protection::{Cause, Protection};
+use crate::readiness::{Finding, Readiness, Severity, Subject, Verdict};
 use crate::recovery_point::{DirectWriter, Forwarding};
+use crate::remedy::Remedy;
 
 /// Gives each variant its number on the wire. The numbers never change, whereas the order of the
 /// variants may, because it ranks them.
@@ -31,10 +32,11 @@ macro_rules! codes {
     };
 }
 
-codes!(ProtectionState {
-    NotProtected = 0,
-    Protected = 1,
+codes!(Verdict {
+    NotReady = 0,
+    Ready = 1,
     FailedOver = 2,
+    FailingBack = 3,
 });
 
 codes!(Cause {
@@ -71,6 +73,26 @@ codes!(Severity {
     Ok = 3,
 });
 
+codes!(Remedy {
+    ResumeTopics = 0,
+    RecoverTopics = 1,
+    StartTopics = 2,
+    ExcludeTopics = 3,
+    AlterTopics = 4,
+    CreateUsers = 5,
+    CopyAcls = 6,
+    CopyQuotas = 7,
+    AllowReading = 8,
+    AllowReadingAndRecover = 9,
+    AllowWriting = 10,
+    AllowGroups = 11,
+    AllowAllGroups = 12,
+    AllowGroupSettings = 13,
+    AllowCluster = 14,
+    AllowClusterSettings = 15,
+    AllowTransactions = 16,
+});
+
 impl Protection {
     /// Its form in a response.
     #[must_use]
@@ -91,7 +113,7 @@ impl Protection {
     #[must_use]
     pub fn from_wire(wire: MirrorProtection) -> Option<Protection> {
         Some(Protection {
-            state: ProtectionState::from_code(wire.state)?,
+            state: Verdict::from_code(wire.state)?,
             cause: Cause::from_code(wire.cause),
             reason: wire.reason,
             since_ms: if_known(wire.since_ms),
@@ -140,7 +162,7 @@ impl Readiness {
     #[must_use]
     pub fn into_wire(self) -> CheckMirrorResponse {
         CheckMirrorResponse {
-            is_ready: self.is_ready,
+            is_ready: self.verdict == Verdict::Ready,
             protection: self.protection.into_wire(),
             checked_ms: self.checked_ms.unwrap_or(-1),
             age_ms: self.age_ms.unwrap_or(-1),
@@ -159,9 +181,10 @@ impl Readiness {
             return None;
         }
         let checked_ms = if_known(wire.checked_ms);
+        let protection = Protection::from_wire(wire.protection)?;
         Some(Readiness {
-            is_ready: wire.is_ready,
-            protection: Protection::from_wire(wire.protection)?,
+            verdict: protection.state,
+            protection,
             checked_ms,
             age_ms: if_known(wire.age_ms),
             source_error: wire.last_error,
@@ -172,25 +195,40 @@ impl Readiness {
 }
 
 impl Finding {
+    /// The field Advice has up to three lines: the sentence, the remedy's code, and its argument.
     fn into_wire(self) -> CheckFinding {
+        let advice = match self.remedy {
+            Some(remedy) => {
+                let sentence = self.advice.unwrap_or_default();
+                let argument = self.remedy_argument.map(|argument| format!("\n{argument}"));
+                Some(format!("{sentence}\n{}{}", remedy.code(), argument.unwrap_or_default()))
+            }
+            None => self.advice,
+        };
         CheckFinding {
             subject: self.subject.code(),
             severity: self.severity.code(),
             text: self.text,
             names: self.names,
             count: self.count.try_into().unwrap_or(i32::MAX),
-            advice: self.advice,
+            advice,
         }
     }
 
     fn from_wire(wire: CheckFinding) -> Option<Finding> {
+        let mut lines = wire.advice.as_deref().unwrap_or_default().splitn(3, '\n');
+        let advice = lines.next().filter(|sentence| !sentence.is_empty()).map(str::to_owned);
+        let remedy = lines.next().and_then(|code| Remedy::from_code(code.parse().ok()?));
+        let remedy_argument = lines.next().map(str::to_owned);
         Some(Finding {
             subject: Subject::from_code(wire.subject)?,
             severity: Severity::from_code(wire.severity)?,
             text: wire.text,
             names: wire.names,
             count: wire.count.try_into().unwrap_or(0),
-            advice: wire.advice,
+            advice,
+            remedy,
+            remedy_argument,
         })
     }
 }
@@ -216,7 +254,7 @@ mod tests {
             direct_records: 5,
         };
         let protection = Protection {
-            state: ProtectionState::NotProtected,
+            state: Verdict::NotReady,
             cause: Some(Cause::PartlyStopped),
             reason: Some("some topics are stopped".to_owned()),
             since_ms: Some(6),
@@ -225,7 +263,14 @@ mod tests {
             topics: 7,
             forwarding: Some(forwarding),
         };
-        let compared = Comparison { time_ms: 8, source_can_mirror: false, findings: Vec::new() };
+        let plain = Subject::Topics.finding(Severity::Blocker, "text");
+        let with_remedy = plain.clone().with_remedy(Remedy::AllowReading);
+        let findings = vec![
+            plain.advise("Advice."),
+            with_remedy.clone(),
+            Finding { remedy_argument: Some("a\nb".to_owned()), ..with_remedy.advise("Advice.") },
+        ];
+        let compared = Comparison { time_ms: 8, source_can_mirror: false, findings };
         for comparison in [None, Some(compared)] {
             let error = Some("no response".to_owned());
             let sent = Readiness::new(protection.clone(), Vec::new(), comparison, error, 20);

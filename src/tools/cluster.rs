@@ -126,7 +126,10 @@ pub fn read_settings(command_config: Option<&Path>, tool: &str) -> Result<Client
 }
 
 /// Like [`read_settings`], for settings from anywhere.
-fn parse_settings(mut settings: BTreeMap<String, String>, tool: &str) -> Result<ClientSettings> {
+pub(crate) fn parse_settings(
+    mut settings: BTreeMap<String, String>,
+    tool: &str,
+) -> Result<ClientSettings> {
     let client_id = settings.remove("client.id").unwrap_or_else(|| tool.to_owned());
     // The option decides, as in Kafka's tools.
     settings.remove("bootstrap.servers");

@@ -4,10 +4,10 @@
 mod arguments;
 mod check;
 mod dry_run;
-mod export;
+pub(crate) mod export;
 mod plan;
-mod printout;
-mod push_back;
+pub(crate) mod printout;
+pub(crate) mod push_back;
 mod recover;
 mod render;
 mod source;

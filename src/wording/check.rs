@@ -2,40 +2,70 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::check::{Protection, ProtectionState, Readiness, Severity, Subject};
+use client::mirrors::check::{Cause, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
 
 use crate::timestamp::utc;
 
-/// The state as a phrase.
-pub fn headline(protection: &Protection) -> String {
-    if let Some(recovery_point) = recovery_point(protection) {
-        return format!("protected; {recovery_point}");
+/// The sentence that must come before all others, if there is one: that Kafka is down and how
+/// complete the copy was, or when the mirror failed over.
+pub fn headline(readiness: &Readiness) -> Option<String> {
+    let protection = &readiness.protection;
+    if readiness.verdict.is_stopped() {
+        return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
     }
-    let time = |preposition: &str| {
-        protection.since_ms.map(|ms| format!(" {preposition} {}", utc(ms))).unwrap_or_default()
+    let reason = protection.reason.as_deref().unwrap_or_default();
+    let trouble = if protection.cause == Some(Cause::SourceSilent) {
+        "Kafka does not respond"
+    } else if protection.cause != Some(Cause::SourceDown) {
+        return None;
+    } else if reason.contains("cannot be used") {
+        // Kafka responds, but refuses the login or is another cluster.
+        "The standby cannot use Kafka"
+    } else {
+        "Kafka is down"
     };
+    let copy = match protection.behind_ms {
+        Some(ms) => format!("the standby has every record that is older than {}", span(ms)),
+        None => "the standby did not have a complete copy yet".to_owned(),
+    };
+    Some(format!("{trouble}, and copying ended{}; {copy}.", time("at", protection)))
+}
+
+/// The verdict with its reason, as a phrase.
+pub fn state(protection: &Protection) -> String {
+    let verdict = protection.state;
     let reason = |separator: &str| {
-        let reason = protection.reason.as_ref();
+        let reason = protection.reason.as_deref().map(|reason| reason.trim_end_matches('.'));
         reason.map(|reason| format!("{separator} {reason}")).unwrap_or_default()
     };
-    match protection.state {
-        ProtectionState::Protected if protection.lag == Some(0) => {
-            "protected: no record is known to be missing".to_owned()
+    if let Some(recovery_point) = recovery_point(protection) {
+        return format!("{verdict}{}; {recovery_point}", reason(":"));
+    }
+    match verdict {
+        Verdict::Ready if protection.lag == Some(0) => {
+            format!("{verdict}: no record is known to be missing")
         }
-        ProtectionState::Protected => match protection.behind_ms {
-            Some(ms) => format!("protected: records of the last {} may be missing", span(ms)),
-            None => "protected".to_owned(),
+        Verdict::Ready => match protection.behind_ms {
+            Some(ms) => format!("{verdict}: records of the last {} may be missing", span(ms)),
+            None => verdict.to_string(),
         },
-        ProtectionState::NotProtected => format!("not protected{}{}", time("since"), reason(":")),
-        ProtectionState::FailedOver => format!("failed over{}{}", time("at"), reason(", but")),
+        Verdict::NotReady => format!("{verdict}{}{}", time("since", protection), reason(":")),
+        Verdict::FailedOver => format!("{verdict}{}{}", time("at", protection), reason(", but")),
+        Verdict::FailingBack => {
+            format!("{verdict}: it failed over{}{}", time("at", protection), reason(", and"))
+        }
     }
 }
 
-/// Whether a disaster would lose anything, for a protected mirror that forwards writes.
+/// When the state began, with a leading space; empty if that is unknown.
+fn time(preposition: &str, protection: &Protection) -> String {
+    protection.since_ms.map(|ms| format!(" {preposition} {}", utc(ms))).unwrap_or_default()
+}
+
+/// Whether a disaster would lose anything, for a mirror that is copying and forwards writes.
 pub fn recovery_point(protection: &Protection) -> Option<String> {
-    let is_protected = protection.state == ProtectionState::Protected;
-    let seen = protection.forwarding.as_ref().filter(|_| is_protected)?;
+    let seen = protection.forwarding.as_ref().filter(|_| protection.is_copying())?;
     Some(if seen.zero_recovery_point && seen.is_partial() {
         format!(
             "the recovery point is zero for forwarded writes with acks=all; no direct write to \
@@ -63,8 +93,8 @@ pub fn recovery_point(protection: &Protection) -> Option<String> {
 
 /// The state as a sentence.
 pub fn state_line(mirror: &str, protection: &Protection) -> String {
-    let verb = if protection.state == ProtectionState::FailedOver { "" } else { "is " };
-    format!("Mirror {mirror} {verb}{}.", headline(protection).trim_end_matches('.'))
+    let verb = if protection.state == Verdict::FailedOver { "has" } else { "is" };
+    format!("Mirror {mirror} {verb} {}.", state(protection))
 }
 
 /// A sentence for each mirror.
@@ -79,14 +109,17 @@ pub fn verdict(readiness: &Readiness) -> String {
     };
     let blockers = count(Severity::Blocker);
     let warnings = count(Severity::Warning);
-    if blockers > 0 {
-        format!("Not ready to fail over: {}.", plural(blockers, "blocker"))
-    } else if count(Severity::Unknown) > 0 {
-        "No blocker was found, but not everything could be checked.".to_owned()
-    } else if warnings > 0 {
-        format!("Ready to fail over, with {}.", plural(warnings, "warning"))
-    } else {
-        "Ready to fail over.".to_owned()
+    let verdict = readiness.verdict;
+    match verdict {
+        Verdict::NotReady => format!("{verdict} to fail over: {}.", plural(blockers, "blocker")),
+        Verdict::Ready if count(Severity::Unknown) > 0 => {
+            format!("{verdict} to fail over, but not everything could be checked.")
+        }
+        Verdict::Ready if warnings > 0 => {
+            format!("{verdict} to fail over, with {}.", plural(warnings, "warning"))
+        }
+        Verdict::Ready => format!("{verdict} to fail over."),
+        Verdict::FailedOver | Verdict::FailingBack => format!("{verdict}."),
     }
 }
 

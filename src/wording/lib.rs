@@ -7,6 +7,7 @@ pub mod drain;
 pub mod notes;
 pub mod outcome;
 pub mod problems;
+pub mod remedy;
 pub mod report;
 pub mod start;
 pub mod stop;

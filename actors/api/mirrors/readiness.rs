@@ -1,4 +1,4 @@
-//! Finds a mirror's one state and, for CheckMirror, whether applications could fail over. The
+//! Collects the facts for a mirror's verdict, which descriptions, checks and metrics all show. The
 //! rules are in `mirror::protection` and `mirror::readiness`.
 
 use std::collections::BTreeMap;
@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::DesiredState;
-use mirror::protection::{PartitionFacts, Protection, ProtectionState, assess};
+use mirror::protection::{PartitionFacts, Protection, assess};
 use mirror::readiness::{
-    Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_waiting_offsets,
+    Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_partitions,
+    of_waiting_offsets,
 };
+use mirror::remedy::Argument;
 use mirror::watermarks::OFFSETS_WAIT;
 use protocol::ids::{NodeId, PartitionIndex};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
@@ -24,6 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use super::describe::describe;
 use super::source_check::TIMEOUT_MAX;
 use super::topic_notes::UNCOPIED_SETTINGS;
+use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
 use crate::mirrors::handle::ITS_SOURCE;
 use crate::mirrors::sync::SyncContext;
@@ -33,9 +36,6 @@ use crate::mirrors::sync_status::Step;
 use crate::mirrors::{source, watch};
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
-
-/// A comparison with the same findings is stored again only after this long.
-const STORE_INTERVAL_MS: i64 = 5_000;
 
 /// A check lists at most this many problems of topics. A description lists all of them.
 const TOPIC_PROBLEMS_MAX: usize = 5;
@@ -78,14 +78,16 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
     };
     let mut readiness = readiness(&context.broker.host, &described, fresh);
     let access = context.access();
+    let image = context.broker.host.image();
     for finding in &mut readiness.findings {
         hide_names(&access, mirror, finding);
+        finding.remedy_argument = remedy_argument(&access, &image, mirror, finding);
     }
     readiness.into_wire()
 }
 
-/// The state of a mirror, from a description of all its partitions.
-pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection {
+/// The state of a mirror's copy and its blockers, from a description of all its partitions.
+fn assess_copy(host: &Host, described: &DescribedMirror) -> (Protection, Vec<Finding>) {
     let image = host.image();
     let mirror = &described.mirror_name;
     let now_ms = host.clock.wall_time().0;
@@ -113,10 +115,12 @@ pub(super) fn protection(host: &Host, described: &DescribedMirror) -> Protection
         .map(String::as_str)
         .find(|problem| problem.starts_with(ITS_SOURCE));
     let found = assess(&partitions, problem, image.mirrors.timeline(mirror), now_ms);
-    match config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror)) {
+    let found = match config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
+    {
         true => found.with_forwarding(&partitions),
         false => found,
-    }
+    };
+    (found, of_partitions(&partitions, problem))
 }
 
 /// The result of a check. Without a `fresh` comparison, it uses the stored one.
@@ -133,24 +137,47 @@ pub fn readiness(
     if let Some(compared) = &mut compared {
         security::remove_created_users(host, &image, &mut compared.findings);
     }
-    let protection = protection(host, described);
-    let mut findings = security::local_findings(host, &image, mirror);
+    let of_source = compared.as_ref().map_or(&[][..], |compared| &compared.findings[..]);
+    let (protection, mut findings) = assess_copy(host, described);
+    findings.extend(security::local_findings(host, &image, mirror, of_source));
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));
     findings.extend(only_here(&image, mirror));
     let offsets = described.syncs.iter().find(|sync| sync.name == Step::Groups.name());
-    if protection.state != ProtectionState::FailedOver {
+    if !protection.state.is_stopped() {
         findings.extend(offsets.and_then(|sync| of_waiting_offsets(sync, now_ms)));
     }
-    // For a mirror that is not protected, most of these findings would only repeat the reason.
-    if protection.state == ProtectionState::Protected {
-        findings.extend(problems(described));
+    // While the copy is interrupted, most of these findings would only repeat the reason.
+    if protection.is_copying() {
+        findings.extend(problems(described, of_source));
         findings.extend(failing_writes(described));
-        findings.extend(offsets.and_then(|sync| of_offset_sync(sync, now_ms)));
+        if !has_blocker(of_source, Subject::Groups) {
+            findings.extend(offsets.and_then(|sync| of_offset_sync(sync, now_ms)));
+        }
+        findings.extend(obstacle_to_stop(host, &image, mirror));
+        let interval_ms =
+            i64::try_from(watch::check_interval(host).as_millis()).unwrap_or(i64::MAX);
+        findings.extend(compared.as_ref().and_then(|last| last.staleness(interval_ms, now_ms)));
         let text = "the source could not be checked now, so other findings may be out of date";
         findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
     }
     Readiness::new(protection, findings, compared, error, now_ms)
+}
+
+fn has_blocker(findings: &[Finding], subject: Subject) -> bool {
+    findings.iter().any(|found| found.subject == subject && found.severity == Severity::Blocker)
+}
+
+/// A blocker if this cluster could not carry out a stop now.
+fn obstacle_to_stop(host: &Host, image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
+    let text = if !host.has_quorum_leader() {
+        "this cluster has no active controller, so it could not fail over"
+    } else if mirror_coordinator(image, mirror).is_none() {
+        "no broker here coordinates the mirror, so it could not fail over"
+    } else {
+        return None;
+    };
+    Some(Subject::Copy.finding(Severity::Blocker, text).advise("Restart the nodes that are down."))
 }
 
 /// The topics that leave out older records on purpose, which their lag does not show.
@@ -204,10 +231,7 @@ async fn compare(
     let fresh = comparison::run(&sync, until).await;
     sync.client.disconnect();
     let fresh = fresh.map_err(ComparisonError::Source)?;
-    let is_stored = comparison::stored(&host.image(), mirror).is_some_and(|stored| {
-        stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
-    });
-    if !is_stored {
+    if comparison::stored(&host.image(), mirror).is_none_or(|stored| fresh.replaces(&stored)) {
         let mirror = mirror.to_owned();
         let comparison = serde_json::to_vec(&fresh).expect("a comparison has no maps").into();
         let status = RecordMirrorStatusRequest { mirror, comparison, ..Default::default() };
@@ -221,11 +245,15 @@ fn recommendations(settings: &ExplicitSettings) -> Option<Finding> {
     Subject::Standby
         .finding(Severity::Warning, "recommended settings are not set")
         .advise("See 'heliograph guide standby.properties'.")
-        .about(config::standby_keys().filter(|key| !settings.contains_key(*key)))
+        .about(
+            config::standby_settings()
+                .map(|(key, _)| key)
+                .filter(|key| !settings.contains_key(*key)),
+        )
 }
 
-/// The problems that the periodic sync has found.
-fn problems(described: &DescribedMirror) -> Vec<Finding> {
+/// The problems that the periodic sync has found, unless the comparison's findings explain them.
+fn problems(described: &DescribedMirror, of_source: &[Finding]) -> Vec<Finding> {
     let mut topics: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     // The comparison with the source has findings of its own for these problems.
     let is_compared =
@@ -239,7 +267,13 @@ fn problems(described: &DescribedMirror) -> Vec<Finding> {
     let topics = topics.into_iter().take(TOPIC_PROBLEMS_MAX);
     let topics =
         topics.filter_map(|(text, names)| warning(format!("{text}. Topics")).about(names));
-    let syncs = described.syncs.iter().filter_map(|sync| {
+    let is_explained = |name: &str| {
+        [(Step::Topics, Subject::Topics), (Step::Groups, Subject::Groups)]
+            .into_iter()
+            .any(|(step, subject)| step.name() == name && has_blocker(of_source, subject))
+    };
+    let syncs = described.syncs.iter().filter(|sync| !is_explained(&sync.name));
+    let syncs = syncs.filter_map(|sync| {
         let error = sync.last_error.as_ref().filter(|error| !error.starts_with(OFFSETS_WAIT))?;
         Some(warning(format!("the last sync of {}: {error}", sync.name)))
     });
@@ -253,6 +287,24 @@ fn failing_writes(described: &DescribedMirror) -> Option<Finding> {
         Some(format!("{} ({problem})", topic.topic_name))
     });
     Subject::Writes.finding(Severity::Warning, "topics have had problems").about(failing)
+}
+
+/// What a finding's remedy needs from the mirror's settings, if the caller may see that.
+fn remedy_argument(
+    access: &Access<'_>,
+    image: &raft::MetadataImage,
+    mirror: &str,
+    finding: &Finding,
+) -> Option<String> {
+    match finding.remedy?.argument()? {
+        Argument::Principal => security::source_principal(image, mirror)
+            .filter(|_| access.allows_on_cluster(Operation::Describe)),
+        Argument::ExcludedTopics => {
+            let excluded = image.mirror_config(mirror).ok()?.topics_exclude.join(",");
+            let kind = ResourceType::ClusterMirror;
+            access.allows(Operation::DescribeConfigs, kind, mirror).then_some(excluded)
+        }
+    }
 }
 
 /// Removes the names that the caller has no right to see. The finding still counts them.

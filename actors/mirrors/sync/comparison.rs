@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::schema::split_list;
 use config::{CHECK_EXCLUDE, MirrorConfig};
+use mirror::SourceError;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::readiness::Severity::{self, Blocker, Unknown, Warning};
 use mirror::readiness::{Comparison, Finding, Subject};
+use mirror::remedy::Remedy;
 use net::Dialect;
+use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
@@ -66,8 +69,9 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);
     let comparer = Comparer { context, image, config, ignored };
+    let listing = survey.listing();
     let parts: [Vec<Finding>; 8] = tokio::join!(
-        comparer.part(Subject::Topics, until, async { comparer.topics(&survey.listing()) }),
+        comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&listing))),
         comparer.part(Subject::Writes, until, Box::pin(comparer.writes())),
         comparer.part(Subject::Groups, until, Box::pin(comparer.groups())),
         comparer.part(Subject::Settings, until, Box::pin(comparer.settings())),
@@ -90,6 +94,18 @@ fn or_ok(
     if faults.is_empty() { vec![subject.finding(Severity::Ok, text)] } else { faults }
 }
 
+/// The remedy for an error that is due to a missing right at the source.
+fn missing_right(error: &Error) -> Option<Remedy> {
+    [
+        (matches!(error, Error::ClusterDenied), Remedy::AllowCluster),
+        (matches!(error, Error::ClusterSettingsDenied), Remedy::AllowClusterSettings),
+        (matches!(error, Error::GroupsHidden), Remedy::AllowAllGroups),
+        (matches!(error, Error::TransactionsHidden), Remedy::AllowTransactions),
+    ]
+    .into_iter()
+    .find_map(|(applies, remedy)| applies.then_some(remedy))
+}
+
 impl Comparer<'_> {
     /// Compares one subject. If the source cannot be read, the faults of the last comparison are
     /// kept: the source may be failing right now, which is when the operator needs them.
@@ -108,12 +124,13 @@ impl Comparer<'_> {
             });
             let again = if findings.is_empty() { "" } else { " again" };
             let text = format!("{} could not be compared{again}: {error}", subject.title());
-            findings.push(subject.finding(Unknown, text));
+            findings
+                .push(Finding { remedy: missing_right(&error), ..subject.finding(Unknown, text) });
             findings
         })
     }
 
-    fn topics(&self, listing: &TopicListing) -> Findings {
+    async fn topics(&self, listing: &TopicListing) -> Findings {
         let excluded = PatternSet::new(&self.config.topics_exclude)?;
         let mirrored = self.image.mirror_topics(self.context.mirror());
         let partition_counts: BTreeMap<_, _> =
@@ -140,7 +157,7 @@ impl Comparer<'_> {
             // If both topics have the same id, another mirror has copied one from the other.
             let has_same_id = self.image.topics.id_of(name) == Some(listed.topic_id);
             if included.matches(name) && !is_excluded && !has_same_id {
-                missing.push(name.as_str());
+                missing.push(name);
             } else {
                 left_out.push(name.as_str());
             }
@@ -150,16 +167,50 @@ impl Comparer<'_> {
             subject
                 .finding(Warning, "topics of the source are not in this mirror")
                 .advise("Start them, or add them to mirror.topics.exclude.")
+                .with_remedy(Remedy::StartTopics)
                 .about(left_out),
-            subject
-                .finding(Blocker, "topics match the mirror's patterns, but are not copied")
-                .advise("Unless they are new, kafka-mirrors --describe says why.")
-                .about(missing),
             subject
                 .finding(Blocker, "topics have more partitions at the source")
                 .about(too_few_partitions),
         ];
+        let faults = self.missing_topics(missing).await.into_iter().chain(faults);
         Ok(or_ok(subject, faults, "all that the mirror can see are mirrored or excluded"))
+    }
+
+    /// Explains why topics that match the mirror's patterns are not copied.
+    async fn missing_topics(&self, missing: Vec<&TopicName>) -> [Option<Finding>; 3] {
+        let (taken, absent): (Vec<TopicName>, Vec<TopicName>) = missing
+            .into_iter()
+            .cloned()
+            .partition(|name| self.image.topics.by_name(name).is_some());
+        // A mirror starts a topic only if it may read the topic's settings.
+        let settings = if absent.is_empty() {
+            BTreeMap::new()
+        } else {
+            let client = self.context.client.clone();
+            source::topic_configs(client, absent.clone(), SOURCE_DEADLINE)
+                .await
+                .unwrap_or_default()
+        };
+        let (denied, others): (Vec<TopicName>, Vec<TopicName>) =
+            absent.into_iter().partition(|name| {
+                matches!(settings.get(name), Some(Err(SourceError::NotAuthorized { .. })))
+            });
+        let blocker = |text: &str| Subject::Topics.finding(Blocker, text);
+        [
+            blocker("topics are not copied, because the mirror's user may not read them")
+                .with_remedy(Remedy::AllowReading)
+                .about(denied.iter().map(TopicName::as_str)),
+            blocker("topics are not copied, because other topics here have their names")
+                .advise(
+                    "Exclude them from the mirror, or delete the topics here with their records.",
+                )
+                .with_remedy(Remedy::ExcludeTopics)
+                .about(taken.iter().map(TopicName::as_str)),
+            blocker("topics match the mirror's patterns, but are not copied")
+                .advise("Unless they are new, kafka-mirrors --describe says why.")
+                .about(others.iter().map(TopicName::as_str)),
+        ]
     }
 
     async fn writes(&self) -> Findings {
@@ -168,7 +219,10 @@ impl Comparer<'_> {
             return Ok(Vec::new());
         }
         let denied = write_rights::denied(self.context).await?;
-        let fault = Subject::Writes.finding(Blocker, NEEDS_WRITE).about(denied);
+        let fault = Subject::Writes
+            .finding(Blocker, NEEDS_WRITE)
+            .with_remedy(Remedy::AllowWriting)
+            .about(denied);
         Ok(or_ok(Subject::Writes, [fault], "the mirror's user may forward them to the source"))
     }
 
@@ -185,7 +239,8 @@ impl Comparer<'_> {
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
         let at_source = match groups::read(&self.context.client, &all, &topics, None).await {
             Err(error @ Error::GroupsHidden) if !copied.include.is_empty() => {
-                return Ok(vec![subject.finding(Blocker, error.to_string())]);
+                let finding = subject.finding(Blocker, error.to_string());
+                return Ok(vec![finding.with_remedy(Remedy::AllowAllGroups)]);
             }
             result => result?,
         };
@@ -229,9 +284,11 @@ impl Comparer<'_> {
                     "the settings of share groups cannot be read, and are not copied",
                 )
                 .advise("The mirror's user needs DESCRIBE_CONFIGS on them at the source.")
+                .with_remedy(Remedy::AllowGroupSettings)
                 .about(unreadable),
             subject
                 .finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
+                .with_remedy(Remedy::AllowGroups)
                 .about(denied),
         ];
         Ok(or_ok(subject, faults, "none that the mirror can see is left out"))
@@ -278,6 +335,7 @@ impl Comparer<'_> {
                     "Give these topics the source's values with kafka-configs, or remove the \
                      settings from mirror.topic.properties.exclude.",
                 )
+                .with_remedy(Remedy::AlterTopics)
                 .about(refusing),
             subject.finding(Warning, "topic settings differ").about(differing),
         ];

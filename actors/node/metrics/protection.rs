@@ -1,9 +1,9 @@
-//! Metrics on whether each mirror is protected. Only one broker reports a mirror, because
+//! Metrics on the verdict of each mirror. Only one broker reports a mirror, because
 //! computing its state takes a request to every other broker.
 
 use std::sync::Arc;
 
-use mirror::protection::{Cause, ProtectionState};
+use mirror::protection::Cause;
 use mirror::readiness::{Readiness, Severity, Subject};
 use protocol::messages::DescribeMirrorDetailsRequest;
 
@@ -16,13 +16,13 @@ use crate::request::broker::Broker;
 
 const STATE: Definition = Definition {
     name: "heliograph_mirror_state",
-    help: "1 for the state of the whole mirror: protected, not-protected or failed-over.",
+    help: "1 for the mirror's verdict: ready, not-ready, failed-over or failing-back.",
     labels: &["mirror", "state"],
 };
 
 const SINCE: Definition = Definition {
     name: "heliograph_mirror_state_since_timestamp_seconds",
-    help: "When the mirror stopped being protected, or failed over.",
+    help: "When the copy was interrupted, or the mirror failed over.",
     labels: &["mirror"],
 };
 
@@ -41,7 +41,7 @@ const SOURCE_IN_USE: Definition = Definition {
 
 const ZERO_RECOVERY_POINT: Definition = Definition {
     name: "heliograph_mirror_zero_recovery_point",
-    help: "While the mirror forwards writes: 1 if it is protected and knows of no direct writer.",
+    help: "While the mirror forwards writes: 1 if it is copying and knows of no direct writer.",
     labels: &["mirror"],
 };
 
@@ -79,8 +79,8 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
 
 /// Adds the metrics of one mirror.
 pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
-    let Readiness { protection, findings, .. } = readiness;
-    families.add(&STATE, &[mirror, protection.state.name()], 1.0);
+    let Readiness { verdict, protection, findings, .. } = readiness;
+    families.add(&STATE, &[mirror, verdict.name()], 1.0);
     if let Some(since_ms) = protection.since_ms {
         families.add(&SINCE, &[mirror], seconds(since_ms));
     }
@@ -90,7 +90,7 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::PushedBack));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     if let Some(forwarding) = &protection.forwarding
-        && protection.state != ProtectionState::FailedOver
+        && !verdict.is_stopped()
     {
         families.add(&ZERO_RECOVERY_POINT, &[mirror], f64::from(forwarding.zero_recovery_point));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use config::STOPPED_PATTERNS;
 use config::schema::{Valid, split_list};
 use mirror::patterns::{PatternSet, ends_discovery};
 use protocol::reader::STRING_BYTES_MAX;
@@ -63,7 +64,8 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
     Patterns::new(&split_list(value)).map(|_| ())
 }
 
-/// A mirror's settings after a Stop of these patterns, which then discover no more topics.
+/// A mirror's settings after a Stop of these patterns, which then discover no more topics. They
+/// are kept in another setting, so that a failback from any machine can restore them.
 pub(super) fn without_included(before: &ExplicitSettings, stopped: &[String]) -> ExplicitSettings {
     let included = before.get(INCLUDE).map(|list| split_list(list)).unwrap_or_default();
     let (removed, kept): (Vec<String>, Vec<String>) =
@@ -71,6 +73,13 @@ pub(super) fn without_included(before: &ExplicitSettings, stopped: &[String]) ->
     let mut after = before.clone();
     if !removed.is_empty() {
         after.insert(INCLUDE.to_owned(), kept.join(","));
+        let earlier =
+            before.get(STOPPED_PATTERNS).map(|list| split_list(list)).unwrap_or_default();
+        let mut stopped = removed.clone();
+        stopped.extend(earlier.into_iter().filter(|pattern| !removed.contains(pattern)));
+        // A stop must not fail, so a list that has become too long forgets the earlier stops.
+        let stopped = if check_length(&stopped).is_ok() { stopped } else { removed };
+        after.insert(STOPPED_PATTERNS.to_owned(), stopped.join(","));
     }
     after
 }
@@ -91,7 +100,11 @@ impl MetadataImage {
             let keys = config::mirror_keys().iter();
             keys.filter(|key| key.name == name).find_map(|key| key.default).unwrap_or_default()
         };
-        for (name, added, removed) in [(INCLUDE, include, exclude), (EXCLUDE, exclude, include)] {
+        for (name, added, removed) in [
+            (INCLUDE, include, exclude),
+            (EXCLUDE, exclude, include),
+            (STOPPED_PATTERNS, &[][..], include),
+        ] {
             let stored = settings.get(name).map_or_else(|| default(name), String::as_str);
             let before = split_list(stored);
             let removed: BTreeSet<&String> = removed.iter().collect();

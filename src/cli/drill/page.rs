@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use client::mirrors::check::{ProtectionState, Severity};
+use client::mirrors::check::Severity;
 use client::text::plural;
 use wording::text::thousands;
 use wording::timestamp::utc;
@@ -36,20 +36,19 @@ pub fn render(report: &Report) -> String {
 
 fn figures(report: &Report) -> String {
     let point = &report.recovery_point;
-    let behind = match point.state {
-        ProtectionState::Protected if point.lag == Some(0) => Some("Caught up".to_owned()),
-        ProtectionState::Protected => {
-            point.behind_ms.map(|ms| span(ms.unsigned_abs()) + " behind")
-        }
-        ProtectionState::NotProtected => Some("Not protected".to_owned()),
-        ProtectionState::FailedOver => Some("Failed over".to_owned()),
+    let behind = if !point.is_copying() {
+        Some(point.state.to_string())
+    } else if point.lag == Some(0) {
+        Some("Caught up".to_owned())
+    } else {
+        point.behind_ms.map(|ms| span(ms.unsigned_abs()) + " behind")
     };
     let equal_offsets: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
     let figures = [
         figure(
             "Recovery point",
             behind,
-            format!("When the drill began, the mirror was {}", wording::check::headline(point)),
+            format!("When the drill began, the mirror was {}", wording::check::state(point)),
         ),
         figure(
             "Failover time",

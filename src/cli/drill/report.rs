@@ -1,6 +1,6 @@
 //! The result of a drill, in the shape of its JSON file.
 
-use client::mirrors::check::{Protection, Readiness};
+use client::mirrors::check::{Protection, Readiness, Verdict};
 use config::StartPosition;
 use serde::Serialize;
 
@@ -63,7 +63,7 @@ impl Report {
     pub fn verdict(&self) -> &'static str {
         if self.passed {
             "The drill passed"
-        } else if self.check.is_ready {
+        } else if self.check.verdict == Verdict::Ready {
             "The drill failed"
         } else {
             "The drill failed: the standby is not ready"

@@ -29,7 +29,7 @@ pub const MIRROR: i8 = 64;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 /// The source of a setting that is set nowhere.
-const DEFAULT_SOURCE: i8 = 5;
+pub(crate) const DEFAULT_SOURCE: i8 = 5;
 
 /// Something that has settings.
 #[derive(Clone, Debug, PartialEq, Eq)]

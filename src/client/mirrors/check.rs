@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use mirror::protection::{Cause, Protection, ProtectionState};
-pub use mirror::readiness::{Finding, Readiness, Severity, Subject};
+pub use mirror::protection::{Cause, Protection};
+pub use mirror::readiness::{Finding, Readiness, Severity, Subject, Verdict};
 use protocol::messages::{
     CheckMirrorRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
 };

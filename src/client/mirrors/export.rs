@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
@@ -140,7 +141,8 @@ pub async fn start(
             return Err(StartError::NotSavedAfterRedirect(cause));
         }
         Err(cause) => {
-            let topics = started().filter(|topic| before.was_writable(topic)).collect();
+            let topics = started().filter(|topic| before.was_writable(topic));
+            let topics = topics.filter(|topic| !before.was_pushed_back(topic)).collect();
             let rollback = Box::new(roll_back(admin, mirror, topics).await);
             return Err(StartError::NotSaved { cause, rollback });
         }
@@ -194,6 +196,12 @@ impl Before {
         was_ordinary || self.rows_of(topic).any(|row| row.is(MirroringState::Stopped))
     }
 
+    /// Whether the topic's applications may be running on the source again. It must then stay
+    /// read-only here.
+    fn was_pushed_back(&self, topic: &str) -> bool {
+        self.rows_of(topic).any(|row| row.push_back == Some(PushPhase::Finished))
+    }
+
     /// Whether the topic can have records that the source lacks.
     fn may_have_own_records(&self, topic: &str) -> bool {
         let will_truncate =
@@ -214,7 +222,7 @@ impl Before {
 }
 
 /// Whether a partition is permanently FAILED, as one is that may not truncate.
-fn is_blocked(row: &PartitionRow) -> bool {
+pub(crate) fn is_blocked(row: &PartitionRow) -> bool {
     row.is(MirroringState::Failed) && row.attempt < 0
 }
 

@@ -55,8 +55,8 @@ use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
 pub use self::activity::Activity;
-use self::checkpoint::ProducerIds;
 pub use self::checkpoint::Shift;
+use self::checkpoint::{Fillers, ProducerIds};
 use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
@@ -251,9 +251,11 @@ impl<'a> PushBack<'a> {
 
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await?;
-        self.push_all().await?;
         if let Some(drain) = self.options.drain {
+            Box::pin(self.catch_up()).await?;
             Box::pin(self.drain(drain)).await?;
+        } else {
+            self.push_all().await?;
         }
         Box::pin(self.hand_over()).await
     }
@@ -309,8 +311,11 @@ impl<'a> PushBack<'a> {
     }
 
     fn into_report(self, ending: Ending) -> Report {
+        let lacks_filler_right = topics::of(&self.partitions)
+            .any(|topic| topic.fillers == Fillers::Never(Shift::NoRight));
         Report {
             ending,
+            lacks_filler_right,
             topic_names: self.topic_names,
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),

@@ -152,8 +152,26 @@ async fn stop(
     })
 }
 
-/// What [`run`] would do. Changes nothing.
+/// What [`run`] would do, and whether applications would work here. Changes nothing.
 pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
+    let mut stopped = Box::pin(preview_losses(admin, request)).await?;
+    let Some(report) = &stopped.report else { return Ok(stopped) };
+    let is_alive = report.source.status.heard_ms >= 0;
+    let timeout = if is_alive { check::TIMEOUT } else { Duration::ZERO };
+    match admin.check(request.mirror, timeout).await {
+        Ok(mut readiness) => {
+            if stopped.has_running_topics && !is_alive {
+                readiness.source_error = Some("it does not answer".to_owned());
+            }
+            stopped.readiness = Some(readiness);
+        }
+        Err(error) => stopped.check_error = Some(error),
+    }
+    Ok(stopped)
+}
+
+/// Like [`preview`], without the check, which can take long.
+pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
     let outcomes = admin.preview_stop(request).await?;
     let included = discovery::included(admin, request.mirror).await;
     let mut outcome = discovery::outcome(request, &outcomes, included);
@@ -175,24 +193,13 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let report = Report::new(description, source, removals);
     let earlier = names.into_iter().filter(|name| !running.contains(*name));
     let earlier = earlier.map(str::to_owned).collect();
-    let timeout = if is_alive { check::TIMEOUT } else { Duration::ZERO };
-    let mut stopped = Stopped {
+    Ok(Stopped {
         outcome,
         earlier,
         has_running_topics: !running.is_empty(),
         report: Some(report),
         ..Stopped::default()
-    };
-    match admin.check(request.mirror, timeout).await {
-        Ok(mut readiness) => {
-            if stopped.has_running_topics && !is_alive {
-                readiness.source_error = Some("it does not answer".to_owned());
-            }
-            stopped.readiness = Some(readiness);
-        }
-        Err(error) => stopped.check_error = Some(error),
-    }
-    Ok(stopped)
+    })
 }
 
 /// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the

@@ -39,7 +39,8 @@ function health(cluster) {
   if (isDegraded) return badge("Degraded", "warn");
   // Healthy nodes are not enough for a standby.
   const [worst] = mirrorStates(cluster);
-  if (cluster.mirrors === 0 || worst?.tone === "good") return badge("Healthy", "good");
+  const isFine = ["good", "info"].includes(worst?.tone);
+  if (cluster.mirrors === 0 || isFine) return badge("Healthy", "good");
   return worst && badge("A mirror needs attention", worst.tone);
 }
 

@@ -100,7 +100,7 @@ function losses({ report, notes, errors }) {
 
 function resultDialog(mirror, result) {
   const outcome = result.ok
-    ? { label: "Failed over", tone: "good", symbol: "check",
+    ? { label: "FAILED OVER", tone: "good", symbol: "check",
       text: `Clients can now write to ${plural(result.report?.total ?? 0, "topic")} here.` }
     : { label: "The failover is not complete", tone: "bad", symbol: "alert",
       text: "Check the states of the partitions." };
@@ -117,10 +117,10 @@ function resultDialog(mirror, result) {
 /** What the user must know first: how old the copy is. */
 function recoveryPoint({ result: { check, report }, serverTime }) {
   if (report.total === 0) return notice("info", "", "These topics have failed over already.");
-  const { state, cause, behind_ms = null } = check?.protection ?? {};
-  // A copy that has ended gets older while the dialog is open. One that still counts as protected
+  const { cause, behind_ms = null } = check?.protection ?? {};
+  // A copy that has ended gets older while the dialog is open. One that still counts as running
   // is no newer than the last contact with its source.
-  const age = state === "protected"
+  const age = cause === null && behind_ms !== null
     ? Math.max(behind_ms, check.source_error ? now() - (report.source_heard_ms ?? serverTime) : 0)
     : behind_ms + now() - serverTime;
   // The age of a partly stopped mirror is that of the topics which have failed over already.

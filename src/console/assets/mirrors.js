@@ -99,10 +99,10 @@ function lastSync({ name, last_success_ms, last_error }, now) {
     [age, last_error && h("p.note.wrapped.toned.bad", last_error)]];
 }
 
-function overview(mirror, cluster, remark) {
+function overview(mirror, cluster) {
   // Without its source, everything else fails too, and the banner has said why.
   const isExplained = mirror.protection?.cause === "source-down";
-  return [banner(stateOf(mirror), remark), diagram(mirror, cluster),
+  return [banner(stateOf(mirror)), diagram(mirror, cluster),
     !isExplained && problems(mirror.problems)];
 }
 
@@ -112,11 +112,8 @@ function cards(mirror, cluster, now) {
     card(title, {}, chart({ title, series: [{ label, points }], format: compact, now }));
   const redirect = !cluster.read_only &&
     button("Redirect clients…", () => openRedirect(mirror.name), { kind: "small" });
-  // A current copy is of little use if the applications cannot log in.
-  const remark = mirror.protection?.state === "protected" &&
-    watchCheck(mirror.name).data?.ready === false && badge("Not ready to fail over", "bad");
   return [
-    h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster, remark)),
+    h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster)),
     mirror.states.STOPPED > 0 && !mirror.states.STOPPING && failoverCards(mirror, redirect),
     !hasFailedOver(mirror) && [
       h("div.columns", { key: "charts" },
@@ -128,12 +125,8 @@ function cards(mirror, cluster, now) {
   ];
 }
 
-function watchCheck(name) {
-  return watch("mirror/check", { subject: { name } });
-}
-
 function checkCard({ name }, cluster) {
-  const query = watchCheck(name);
+  const query = watch("mirror/check", { subject: { name } });
   const actions = !cluster.read_only && button("Check now", () => changeMirror(name, "check"),
     { kind: "small", disabled: isChanging(name, "check") });
   const check = query.data;

@@ -7,7 +7,7 @@ import { ago, count, dateTime, delay, sentence } from "./format.js";
 import { now, recordMirrors } from "./history.js";
 import { address, icon, name } from "./widgets.js";
 
-const TONES_WORST_FIRST = ["bad", "warn", "good"];
+const TONES_WORST_FIRST = ["bad", "warn", "info", "good"];
 const MIRRORS_SHOWN = 5;
 const NAMES_SHOWN = 8;
 
@@ -27,7 +27,7 @@ const SEVERITIES = {
   ok: { label: "Passed", tone: "good", symbol: "check" },
 };
 
-/** The query of all mirrors. While it fails, none of them counts as protected. */
+/** The query of all mirrors. While it fails, none of them counts as ready. */
 export function watchMirrors() {
   const { data, error } = watch("mirrors", { received: recordMirrors });
   const unknown = (mirror) => ({ ...mirror, protection: null });
@@ -39,7 +39,7 @@ export function hasLostSource(mirror) {
 }
 
 export function hasFailedOver(mirror) {
-  return mirror.protection?.state === "failed-over";
+  return ["failed-over", "failing-back"].includes(mirror.protection?.state);
 }
 
 export function forwardsWrites(protection) {
@@ -60,28 +60,30 @@ export function stateOf(mirror) {
   }
   const { state, cause, reason, since_ms, behind_ms } = protection;
   const when = (word) => since_ms !== null && `${word} ${dateTime(since_ms)}`;
-  if (protection.recovery_point) {
+  if (state === "ready" && protection.recovery_point) {
     const text = sentence(protection.recovery_point);
     const tone = protection.zero_recovery_point ? "good" : "warn";
-    return { label: "Protected", text, tone, symbol: "shield" };
+    return { label: "READY", text, tone, symbol: "shield" };
   }
-  if (state === "protected") {
+  if (state === "ready") {
     const text = lag === 0
       ? "No record is known to be missing here."
       : `Only records of the last ${delay(Math.max(behind_ms, 1))} may be missing here.`;
-    return { label: "Protected", text, tone: "good", symbol: "shield" };
+    return { label: "READY", text, tone: "good", symbol: "shield" };
   }
-  if (state === "failed-over") {
+  if (hasFailedOver(mirror)) {
     const text = [PUSH_PHASES[push_back] ?? "The topics are writable here.",
       reason && cause !== "pushed-back" && ` ${sentence(reason)}`];
     const look = cause || isReturning(mirror)
       ? { tone: "warn", symbol: "alert" }
-      : { tone: "good", symbol: "check" };
-    return { label: "Failed over", when: when("at"), text, ...look };
+      : { tone: "info", symbol: "check" };
+    return state === "failing-back"
+      ? { label: "FAILING BACK", when: when("after a failover at"), text, ...look }
+      : { label: "FAILED OVER", when: when("at"), text, ...look };
   }
   const tone = DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";
   const text = sentence(reason);
-  return { label: "Not protected", when: when("since"), text, tone, symbol: "alert" };
+  return { label: "NOT READY", when: when("since"), text, tone, symbol: "alert" };
 }
 
 /** The states of a cluster's mirrors, the worst first, each with the name of its `mirror`. */

@@ -7,6 +7,16 @@ use clap::Args;
 
 use super::push_back::command::ClusterName;
 
+const SHORT_EXAMPLES: &str = "\
+Examples:
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --create --mirror standby --mirror-config source.properties
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --start --mirror standby --topics 'orders,payments-.*'
+
+These are the options of KIP-1279. --help adds Heliograph's own, and the exit
+codes. For disaster recovery, `heliograph standby` is simpler and safer.";
+
 const EXAMPLES: &str = "\
 Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
@@ -49,8 +59,8 @@ then on, and no record is discarded before the file is complete. Both options
 also apply to a partition that is FAILED because its source has lost records.
 
 --check has the brokers compare topics, groups, settings, users, ACLs and quotas
-with the source's, using the mirror's own login. They also do so every five
-minutes, and keep the last result for --check and --stop --dry-run to show when
+with the source's, using the mirror's own login. They also do so every 30
+seconds, and keep the last result for --check and --stop --dry-run to show when
 the source is gone. See heliograph guide check.
 
 --stop works without the source. Afterwards it queries the source for a second
@@ -112,7 +122,8 @@ Exit codes:
 
 /// Create cluster mirrors and manage mirrored topics.
 #[derive(clap::Args, Default)]
-#[command(after_help = EXAMPLES, override_usage = "heliograph kafka-mirrors [OPTIONS]")]
+#[command(after_help = SHORT_EXAMPLES, after_long_help = EXAMPLES)]
+#[command(override_usage = "heliograph kafka-mirrors [OPTIONS]")]
 pub struct Arguments {
     /// Bootstrap servers of the destination cluster, HOST:PORT[,HOST:PORT…] (required)
     #[arg(long, value_name = "SERVERS")]
@@ -136,7 +147,7 @@ pub struct Arguments {
     #[arg(long)]
     pub(super) resume: bool,
     /// Retry FAILED partitions now; gives no consent to discard records
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) recover: bool,
     /// Delete a mirror whose topics are all stopped (see below about failing back)
     #[arg(long)]
@@ -148,23 +159,23 @@ pub struct Arguments {
     #[arg(long)]
     pub(super) describe: bool,
     /// Check whether applications could fail over now
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) check: bool,
     /// Compare mirrored topics with their source
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) verify: bool,
     /// Write the records produced here since the stop to the source, and move the groups there
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) push_back: bool,
     /// Let --push-back give up equal offsets, which is much faster with many small transactions
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) shift_offsets: bool,
     /// Whose offsets --push-back keeps for groups that have committed on both clusters
-    #[arg(long, value_name = "CLUSTER")]
+    #[arg(long, hide_short_help = true, value_name = "CLUSTER")]
     pub(super) prefer_offsets: Option<ClusterName>,
     /// Let --push-back go on without these topics, which have changed since the stop but are in no
     /// mirror or not in --topics; names, comma-separated
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, hide_short_help = true, value_name = "LIST")]
     pub(super) leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
@@ -185,50 +196,53 @@ pub struct Arguments {
     #[arg(long)]
     pub(super) json: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) watch: bool,
     /// Let --describe show only FAILED partitions
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) failed: bool,
     /// Where --start begins to copy topics that are new here: earliest, latest, a duration such as
     /// 1h, or a time such as 2026-12-23T21:00:00Z [default: mirror.start.position]
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long, hide_short_help = true, value_name = "POSITION")]
     pub(super) from: Option<config::StartPosition>,
     /// Show what --start or --stop would create, discard or miss, without doing it
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) dry_run: bool,
     /// Let --start discard the records that --dry-run counts
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) discard_local_records: bool,
     /// Save records to this new file: with --start, those that --discard-local-records discards;
     /// alone or with --push-back, those that only the source has
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, hide_short_help = true, value_name = "FILE")]
     pub(super) export: Option<PathBuf>,
     /// Let --start wait until all topics have caught up with the source, and --stop until all are
     /// writable; then sum up
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) wait: bool,
     /// Let --stop first wait until the source's clients have left and everything is copied;
     /// implies --wait. Let --push-back wait for this cluster's clients, and end their writes
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) drain: bool,
     /// Let the mirror's bootstrap port lead clients to this cluster (with --stop), or to the
     /// source again (with --start)
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
     /// twice the longest gap between its latest batches, from 1s to 1m; 5s for --push-back]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(hide_short_help = true)]
     pub(super) quiet_period: Option<Duration>,
     /// Give up --drain after this long, and stop nothing [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(hide_short_help = true)]
     pub(super) timeout: Option<Duration>,
     /// Let --verify report offsets that only the source has as a difference
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(super) complete: bool,
     /// MB per second that --verify reads from each cluster [default: 20], or that --push-back
     /// writes [default: no limit]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(hide_short_help = true)]
     pub(super) rate: Option<u32>,
 }
 

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::check::{self, Finding, ProtectionState, Severity};
+use client::mirrors::check::{self, Finding, Severity, Verdict};
 use client::mirrors::dialect;
+use wording::remedy::{self, Side, shell_word};
 
 use super::printout::{Printout, success};
 use super::render;
@@ -23,20 +24,24 @@ const STOP_STILL_WORKS: &str = "If the source is lost, --stop still fails over, 
 pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     let readiness = admin.check(mirror, check::TIMEOUT).await?;
     let width = terminal_width();
-    let mut above = vec![wording::check::state_line(mirror, &readiness.protection)];
+    // After a failover, the state already says what the headline would.
+    let headline = wording::check::headline(&readiness);
+    let mut above = Vec::from_iter(headline.filter(|_| !readiness.verdict.is_stopped()));
+    above.push(wording::check::state_line(mirror, &readiness.protection));
     if let Some(error) = &readiness.source_error {
         above.push(format!("The source could not be checked now: {error}"));
         above.extend(wording::check::age_line(&readiness));
     }
     let above: String = above.iter().map(|line| paragraph(line, width)).collect();
-    let list: String = readiness.findings.iter().map(|finding| entry(finding, width)).collect();
+    let entries = readiness.findings.iter();
+    let list: String =
+        entries.flat_map(|finding| [entry(finding, width), commands(mirror, finding)]).collect();
     let mut output = format!("{above}\n{list}\n{}\n", wording::check::verdict(&readiness));
-    let has_failed_over = readiness.protection.state == ProtectionState::FailedOver;
-    if readiness.source_error.is_some() && !readiness.is_ready && !has_failed_over {
+    if readiness.source_error.is_some() && readiness.verdict == Verdict::NotReady {
         output += &paragraph(STOP_STILL_WORKS, width);
     }
     let json = serde_json::to_value(&readiness)?;
-    Ok(Printout { json, differs: !readiness.is_ready, ..success(output) })
+    Ok(Printout { json, differs: readiness.verdict != Verdict::Ready, ..success(output) })
 }
 
 fn entry(finding: &Finding, width: Option<usize>) -> String {
@@ -50,6 +55,19 @@ fn entry(finding: &Finding, width: Option<usize>) -> String {
     let width = width.map(|width| width.saturating_sub(MARGIN).max(TEXT_WIDTH_MIN));
     let line = |text: &str| format!("{:MARGIN$}{}\n", std::mem::take(&mut label), text.trim());
     paragraph(&finding.to_string(), width).lines().map(line).collect()
+}
+
+/// The commands that resolve a finding. They are not wrapped, so that they can be pasted.
+fn commands(mirror: &str, finding: &Finding) -> String {
+    let line = |command: remedy::Command| {
+        let cluster = match command.cluster {
+            Side::Source => "the source",
+            Side::Standby => "the standby",
+        };
+        let words = Vec::from_iter(command.words.iter().map(|word| shell_word(word)));
+        format!("{:MARGIN$}On {cluster}, run: {}\n", "", words.join(" "))
+    };
+    remedy::commands(mirror, finding).into_iter().map(line).collect()
 }
 
 /// KIP-1279's table, and each mirror's state below it.

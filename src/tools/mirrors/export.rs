@@ -22,7 +22,7 @@ use crate::progress::Progress;
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Saves the records to a new file, and starts the topics.
-pub(super) async fn start(
+pub(crate) async fn start(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     path: &Path,

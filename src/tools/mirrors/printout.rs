@@ -5,7 +5,7 @@ use wording::notes::{self, Mode};
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
 #[derive(Default)]
-pub(super) struct Printout {
+pub(crate) struct Printout {
     /// The topics that `--start` has started.
     pub started: Vec<String>,
     pub output: String,

@@ -1,12 +1,12 @@
 //! Implements `--push-back`, and `--export` without a push-back. Connects to the source, runs the
 //! operation of the client library, and prints its progress and result.
 
-pub(super) mod command;
+pub(crate) mod command;
 mod json;
-mod notes;
-mod reasons;
-mod report;
-mod view;
+pub(crate) mod notes;
+pub(crate) mod reasons;
+pub(crate) mod report;
+pub(crate) mod view;
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -20,7 +20,8 @@ class Shell:
         programs = directory / "bin"
         programs.mkdir()
         (programs / "heliograph").symlink_to(harness.heliograph_binary().resolve())
-        environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
+        environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}",
+                       "XDG_CONFIG_HOME": str(directory / "config")}
         # A session of its own, so that everything it started ends with it.
         command = ["setsid", "bash", "-c", f"cd {shlex.quote(str(directory))} && exec bash"]
         self.process = harness.Process(command, directory / "output", environment)

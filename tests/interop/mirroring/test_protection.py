@@ -33,7 +33,7 @@ def start(source, standby):
     for topic in "ab":
         produce(source, create_topic(source, topic, 3), 10)
     standby.mirrors().start("dr", "a", "b")
-    reach(standby, "protected")
+    reach(standby, "ready")
     wait_blockers(standby, 0)
 
 
@@ -41,15 +41,15 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as standby:
         cli = standby.mirrors()
         cli.create("dr", source.bootstrap)
-        assert "Mirror dr is not protected: it has no topics." in cli.must("--describe")
+        assert "Mirror dr is NOT READY: it has no topics." in cli.must("--describe")
         start(source, standby)
         cli.must("--pause", "--mirror", "dr", "--topics", "a,b")
         listed = cli.must("--list")
         assert listed.splitlines()[1].split()[:2] == ["dr", "2"]
-        assert "is not protected since " in listed and "topics are paused (a, b)" in listed
+        assert "is NOT READY since " in listed and "topics are paused (a, b)" in listed
 
         def since():
-            return reach(standby, "not-protected", "paused")["sinceMs"]
+            return reach(standby, "not-ready", "paused")["sinceMs"]
         paused_at = harness.eventually(lambda: (first := since()) == since() and first)
         source.kill()
         standby.kill()
@@ -111,11 +111,11 @@ def test_alerts_fire_on_the_metrics_of_a_real_run():
         cli.must("--pause", "--mirror", "dr", "--topics", "a")
         cli.wait_state("dr", "a", "PAUSED")
         wait_blockers(standby, 0)
-        assert_alerts(standby, "MirrorNotProtected")
+        assert_alerts(standby, "MirrorNotReady")
         assert Scrape(standby).values("mirror_behind_seconds")
         cli.stop("dr", "a")
-        reach(standby, "not-protected", "partly-stopped")
-        assert_alerts(standby, "MirrorNotProtected")
+        reach(standby, "not-ready", "partly-stopped")
+        assert_alerts(standby, "MirrorNotReady")
         cli.stop("dr", "b")
         reach(standby, "failed-over")
         assert_alerts(standby)
@@ -126,18 +126,18 @@ def test_alerts_fire_on_the_metrics_of_a_real_run():
         harness.eventually(is_in_use, interval=0.3)
         assert_alerts(standby, "MirrorSourceStillInUse")
         cli.start("dr", "a", "b")
-        reach(standby, "protected")
+        reach(standby, "ready")
 
         source.signal(signal.SIGSTOP, 1)
-        harness.eventually(lambda: Scrape(standby).of("mirror_state", state="not-protected"),
+        harness.eventually(lambda: Scrape(standby).of("mirror_state", state="not-ready"),
                            what="a frozen source to be noticed", interval=0.3)
         source.kill(1)
-        reach(standby, "not-protected", "source-down")
+        reach(standby, "not-ready", "source-down")
         for topic in "ab":
             cli.wait_state("dr", topic, "FAILED", timeout=90)
         harness.eventually(lambda: max(Scrape(standby).values(
             "mirror_source_offset_age_seconds")) > 60, 90, interval=2)
-        assert_alerts(standby, "MirrorNotProtected", "MirrorSourceDown", "MirrorSyncFailing",
+        assert_alerts(standby, "MirrorNotReady", "MirrorSourceDown", "MirrorSyncFailing",
                       "MirrorPartitionsFailed", "MirrorLagUnknown",
                       before=before_a_failed_sync(standby))
         cli.stop("dr", "a", "b")

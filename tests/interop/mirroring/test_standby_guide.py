@@ -123,7 +123,7 @@ class Operator(Shell):
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 if (os.getsid(int(process.name)) == self.process.pid
-                        and b"--push-back" in (process / "cmdline").read_bytes()):
+                        and b"failback" in (process / "cmdline").read_bytes()):
                     os.kill(int(process.name), signal.SIGKILL)
         self.expect('wait $! || echo "exit code $?"; cat tool.out', "exit code 137")
 
@@ -177,11 +177,12 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     with Billing(home, ordered) as billing:
         billing.order(200)
         billing.bill(200)
-        operator.next("Started 2 mirror topic")
-        operator.next("SCRAM[^.]*billing", "exit code 2")
-        operator.next("is protected")
+        operator.next("2 topics to copy", "NOT READY", "SCRAM[^.]*billing",
+                      "--entity-name billing")
+        operator.next("(?<!NOT )READY")
         operator.next(r"The drill passed\.")
-        assert json.loads((tmp_path / "drill.json").read_text())["passed"]
+        [report] = tmp_path.glob("drill-*.json")
+        assert json.loads(report.read_text())["passed"]
 
         # The link fails first, within a transaction. Only partition 0 is written from here on.
         billing.order(10, [0])
@@ -194,14 +195,19 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     kafka.kill()
     chaos(command="undo-all")
 
-    operator.next("Stopped mirroring for 2 topic", "last heard")
+    operator.next("Kafka last responded", "with 10 records", "FAILED OVER")
     kafka.start_node(1, wait=False)
     with Billing(standby, ordered) as billing:
         billing.order(300)
         for _ in range(7):
             billing.bill(30)
         kafka.wait_ready()
-        operator.next(r"orders 300 \d+ \d+ 50 ", r"invoices 210 \d+ \d+ 30 ")
+        operator.expect(f"{operator.blocks[1].rstrip()} || echo \"exit code $?\"", "exit code 3",
+                        "User:mirror", "--operation Write", "--group billing",
+                        "--operation ClusterAction")
+        operator.next("ClusterAction|CLUSTER_ACTION")
+        operator.expect("heliograph standby failback --dry-run", "510 new records",
+                        "80 records that the standby never got")
         for _ in range(2):
             midway = sum(ends(kafka, "invoices", PARTITIONS)) + 150
             operator.begin_next()
@@ -212,7 +218,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
             billing.bill(100)
         operator.begin_next()
         billing.bill(40)
-    operator.await_tool("moved 1 group", "--start --wait")
+    operator.await_tool("moved 1 group", "Start your applications on Kafka", "4/4")
     for topic in TOPICS:
         here, there = ([it for it in site.read(topic) if it.partition == 1]
                        for site in (standby, home))
@@ -221,7 +227,10 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     with Billing(home, ordered) as billing:
         billing.order(100)
         billing.bill(160)
-    operator.next("Started 2 mirror topic", "(EQUAL.*){4}", "is protected")
+    operator.next("(?<!NOT )READY")
+    operator.expect("heliograph kafka-mirrors --verify --mirror main --mirror-config "
+                    f"kafka.properties --bootstrap-server {standby.bootstrap} --command-config "
+                    "standby/security/admin.properties", "(EQUAL.*){4}")
     assert not operator.blocks
     harness.eventually(lambda: standby.state() == home.state(), what="a complete copy")
     assert home.state()[0] == ends(kafka, "orders", PARTITIONS), "orders are left to read"
@@ -229,9 +238,17 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     orders, invoices = map(home.read, TOPICS)
     assert [orders, invoices] == list(map(standby.read, TOPICS))
     assert keys(orders) == ordered
-    late_orders, late_invoices = (exported(tmp_path / "only-on-kafka.jsonl", it) for it in TOPICS)
+    [export] = tmp_path.glob("only-on-kafka-*.jsonl")
+    late_orders, late_invoices = (exported(export, topic) for topic in TOPICS)
     assert (keys(late_orders), keys(late_invoices)) == (ordered[210:260], ordered[200:230])
     assert keys(set(invoices) - set(late_invoices)) == keys(set(orders) - set(late_orders))
+
+
+def test_round_trip_takes_few_commands_and_options():
+    lines = [line for block in blocks("sh", GUIDE) for line in block.splitlines()]
+    commands = [line for line in lines if line.startswith("heliograph standby")]
+    assert 0 < len(commands) <= 7
+    assert set(re.findall("--[a-z-]+", " ".join(commands))) == {"--from", "--on", "--yes"}
 
 
 def keys(records):

@@ -1,47 +1,19 @@
 """`kafka-mirrors --check` finds what would keep applications out after a failover, and the brokers
 remember it when the source is gone."""
 
-import contextlib
 import json
-import subprocess
 
 import harness
 import pytest
 from confluent_kafka import Producer
 from harness.confluent import commit
+from harness.scram_kafka import SCRAM, at_source, secured_kafka
 from harness.users import User, login
 
 pytestmark = pytest.mark.mirroring
 
-SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 USER = "configs --alter --entity-type users --entity-name"
 PASSWORD = "--add-config SCRAM-SHA-256=[password=x]"
-
-
-@contextlib.contextmanager
-def secured_kafka():
-    """Yields Kafka, whose plain listener is for the test, and the address of its SCRAM one."""
-    kafka = harness.Kafka()
-    kafka.ports[0], kafka.controllers[0], port = harness.free_ports(3)
-    listeners = f"PLAINTEXT://{kafka.address(1)},SASL_PLAINTEXT://127.0.0.1:{port}"
-    kafka.overrides = {
-        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{kafka.controllers[0]}",
-        "advertised.listeners": listeners,
-        "listener.security.protocol.map":
-            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "super.users": "User:ANONYMOUS",
-        "sasl.enabled.mechanisms": "SCRAM-SHA-256",
-        "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
-    }
-    with kafka:
-        yield kafka, f"127.0.0.1:{port}"
-
-
-def at_source(kafka, line):
-    tool, *arguments = line.split()
-    subprocess.run([harness.heliograph_binary(), f"kafka-{tool}", "--bootstrap-server",
-                    kafka.bootstrap, *arguments], check=True, timeout=60, capture_output=True)
 
 
 def mirrors(user, line):
@@ -52,7 +24,7 @@ def mirrors(user, line):
 def check(user):
     done = mirrors(user, "--check --json")
     result = json.loads(done.stdout)
-    assert done.returncode == (0 if result["ready"] else 2), done
+    assert done.returncode == (0 if result["verdict"] == "ready" else 2), done
     return result
 
 
@@ -110,7 +82,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = mirrors(admin, "--check").stdout
-        assert text.endswith("Not ready to fail over: 2 blockers.\n"), text
+        assert text.endswith("NOT READY to fail over: 2 blockers.\n"), text
         assert "cannot log in here: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
 
         viewer.run("mirrors --check --mirror m", "MIRROR_AUTHORIZATION_FAILED")

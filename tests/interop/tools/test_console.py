@@ -19,6 +19,7 @@ pytestmark = pytest.mark.mirroring
 TOKEN = "only/for+this-test"
 HTML = '<img src="http://attacker.invalid/x" onerror="alert(1)"><script>alert(2)</script>'
 WAIT_MS = 30_000
+READY = re.compile("(?<!NOT )READY")
 
 REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation",
     (event) => console.error(`${event.violatedDirective} blocked ${event.blockedURI}`))"""
@@ -176,13 +177,13 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         expect(card(page, "Mirror standby")).to_contain_text(source.bootstrap)
         link(page, "standby").click()
         expect(row(page, "copied")).to_contain_text("Mirroring")
-        expect(link(page.get_by_label("Views"), "Mirrors")).to_contain_text("Protected")
+        expect(link(page.get_by_label("Views"), "Mirrors")).to_contain_text(READY)
         expect(card(page, "Could we fail over now?")).to_contain_text("mirror.deletion.delay.ms")
         expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
 
         button(page, "Pause").click()
         expect(row(page, "copied")).to_contain_text("Paused")
-        expect(card(page, "Overview")).to_contain_text("Not protected since")
+        expect(card(page, "Overview")).to_contain_text("NOT READY since")
         assert produce(source, "copied", *[{"value": "during"}] * 7) == []
         expect(page.get_by_role("img", name="Lag in records 7")).to_be_visible()
         button(page, "Resume").click()
@@ -190,8 +191,8 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         link(page, "Cluster").click()
         expect(page.get_by_text("Healthy")).to_be_visible()
 
-    expect(card(page, "State of the mirrors")).to_contain_text("Not protected since")
-    expect(link(page, "Mirrors")).to_contain_text("Not protected")
+    expect(card(page, "State of the mirrors")).to_contain_text("NOT READY since")
+    expect(link(page, "Mirrors")).to_contain_text("NOT READY")
     expect(page.get_by_text("Healthy")).to_have_count(0)
     card(page, "State of the mirrors").get_by_role("link").click()
     expect(page.get_by_role("group", name="Source")).to_contain_text("Unavailable")
@@ -217,7 +218,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
     page.reload()
-    expect(card(page, "Overview").locator(".banner.good")).to_contain_text("Failed over at")
+    expect(card(page, "Overview").locator(".banner.info")).to_contain_text("FAILED OVER at")
     expect(figure(page, "Records left behind")).to_have_text("None known")
     port = cluster.mirrors().describe("standby")[0]["bootstrap"]
     assert port["leadsTo"] == "here"
@@ -293,15 +294,16 @@ def test_next_steps_lead_back_to_apache_kafka_and_to_protection(source, unique, 
         standby.mirrors().start("kafka", topic)
         page.goto(f"{standby.http}/#/mirrors/kafka")
         expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
-        expect(card(page, "Overview")).to_contain_text("Protected")
+        expect(card(page, "Overview")).to_contain_text(READY)
         standby.mirrors().stop("kafka", topic)
         assert produce(standby, topic, {"value": "here"}) == []
         run_next_step("--push-back")
         run_next_step("--push-back --drain")
         expect(card(page, "Address for clients").locator("pre")).to_have_text(source.bootstrap)
         expect(card(page, "Overview")).not_to_contain_text("writable", ignore_case=True)
+        expect(card(page, "Overview")).to_contain_text("FAILING BACK")
         run_next_step("--start")
-        expect(card(page, "Overview")).to_contain_text("Protected")
+        expect(card(page, "Overview")).to_contain_text(READY)
 
 
 def test_records_are_paged_from_an_offset_and_from_a_local_time(cluster, page):

@@ -249,7 +249,7 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     assert reach("MIRRORING")["source"] == processes.bootstrap
     console.until("mirror", lambda it: it["partitions"][0]["destination_offset"] == 5,
                   name="standby")
-    console.until("mirrors", lambda it: it["mirrors"][0]["protection"]["state"] == "protected")
+    console.until("mirrors", lambda it: it["mirrors"][0]["protection"]["state"] == "ready")
     assert reach("MIRRORING")["offset_sum"] == 5 and change("check", "")["check"]["checked_ms"]
     paused = change("pause")
     assert paused["output"] == "Paused mirroring for 1 topic(s) in mirror standby: [copied]\n"

@@ -107,7 +107,7 @@ def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby,
     unfinished.abort_transaction(30)
     report = json.loads((tmp_path / "drill.json").read_text())
     assert [step["passed"] for step in report["steps"]] == [True] * 6
-    assert report["recoveryPoint"]["state"] == "protected" and report["failoverMs"] is not None
+    assert report["recoveryPoint"]["state"] == "ready" and report["failoverMs"] is not None
     assert report["topics"][0] == {"topic": "orders", "partitions": 1, "equalOffsets": 1000}
     assert report["groups"] == [{"group": GROUP, "partitions": 1, "lag": 400, "skipped": 0},
                                 {"group": "workers", "partitions": 1, "lag": 100, "skipped": 0}]
@@ -161,7 +161,7 @@ def test_unprotected_standby_fails_the_drill_with_a_dated_report(standby, tmp_pa
     finally:
         administer(standby, "mirrors --resume --mirror main --topics payments")
     assert [step["passed"] for step in report["steps"]] == [False] + [True] * 5
-    assert report["recoveryPoint"]["state"] == "not-protected"
+    assert report["recoveryPoint"]["state"] == "not-ready"
     assert report["groups"][0]["skipped"] == 400
     assert "the drill copied none" in report["notProven"][-1]
     page, = tmp_path.glob("drill-main-20*Z.html")

@@ -7,6 +7,7 @@ use config::{CHECK_EXCLUDE, ListenerKind, LoginCheck, SaslConfig, ScramMechanism
 use futures_util::future::join_all;
 use mirror::readiness::Severity::{Blocker, Unknown, Warning};
 use mirror::readiness::{Finding, Subject};
+use mirror::remedy::Remedy;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
@@ -41,9 +42,24 @@ fn username(sasl: &SaslConfig) -> Option<&str> {
     }
 }
 
+/// The mirror's user as the source's ACLs name it, unless a certificate or a token decides that.
+pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {
+    let protocol = config::source_protocol(image.configs.settings(ResourceKind::Mirror, mirror));
+    match image.mirror_config(mirror).ok()?.security.sasl {
+        Some(sasl) => username(&sasl).map(|name| format!("User:{name}")),
+        None => (protocol.name() == "PLAINTEXT").then(|| "User:ANONYMOUS".to_owned()),
+    }
+}
+
 /// Checks whether this broker offers the protocol and the SASL mechanism that the mirror uses at
 /// its source. That is our only clue to how applications connect. The source is not contacted.
-pub fn local_findings(host: &Host, image: &MetadataImage, mirror: &str) -> Vec<Finding> {
+/// `of_source` has the findings of the last comparison, which are not repeated.
+pub fn local_findings(
+    host: &Host,
+    image: &MetadataImage,
+    mirror: &str,
+    of_source: &[Finding],
+) -> Vec<Finding> {
     let protocol = config::source_protocol(image.configs.settings(ResourceKind::Mirror, mirror));
     let sasl = image.mirror_config(mirror).ok().and_then(|config| config.security.sasl);
     let mechanism = sasl.as_ref().map(mechanism_name);
@@ -69,7 +85,10 @@ pub fn local_findings(host: &Host, image: &MetadataImage, mirror: &str) -> Vec<F
     } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");
         findings.push(subject.finding(Unknown, text).advise("Try the applications' logins here."));
-    } else if mechanism.is_some() && image.scram.records().next().is_none() {
+    } else if mechanism.is_some()
+        && image.scram.records().next().is_none()
+        && !of_source.iter().any(|finding| finding.text == MISSING_USERS)
+    {
         findings.push(subject.finding(Blocker, "this cluster has no SCRAM users"));
     }
     findings
@@ -136,7 +155,9 @@ impl Comparer<'_> {
                 }
             }
         }
-        let fault = Subject::Logins.finding(Blocker, MISSING_USERS).advise(format!(
+        let fault =
+            Subject::Logins.finding(Blocker, MISSING_USERS).with_remedy(Remedy::CreateUsers);
+        let fault = fault.advise(format!(
             "Passwords cannot be copied: create the users with kafka-configs and enable their \
              mechanism, or add them to {CHECK_EXCLUDE}."
         ));
@@ -190,7 +211,10 @@ impl Comparer<'_> {
             });
             subject
                 .finding(severity, text)
-                .advise("Copy them with mirror.acl.include.")
+                .advise(
+                    "mirror.acl.include copies them, and lets the source decide who has access.",
+                )
+                .with_remedy(Remedy::CopyAcls)
                 .about(names)
         };
         let faults = [
@@ -219,7 +243,8 @@ impl Comparer<'_> {
         });
         let fault = Subject::Quotas
             .finding(Warning, "quotas are missing here, or differ")
-            .advise("mirror.quotas.include=.* copies the missing ones.");
+            .advise("mirror.quotas.include=.* copies the missing ones.")
+            .with_remedy(Remedy::CopyQuotas);
         Ok(or_ok(Subject::Quotas, [fault.about(names)], "none is missing"))
     }
 

@@ -1,5 +1,7 @@
 //! The progress that a push-back reports while it runs.
 
+use std::time::Duration;
+
 use protocol::ids::TopicPartition;
 
 use super::activity::Activity;
@@ -18,6 +20,9 @@ pub enum Event<'a> {
     Retrying { progress: Progress, partition: &'a TopicPartition, cause: &'a Error },
     /// The run waits for the end of a transaction in this partition of the source.
     WaitingForTransaction(&'a TopicPartition),
+    /// Clients write as fast as their records are pushed. Once they have left, the rest takes
+    /// about as long as the last pass.
+    NotCatchingUp { last_pass: Duration },
     /// The backlog is pushed, and this cluster's clients should now be stopped.
     Draining,
     /// A round of the drain has found this activity.

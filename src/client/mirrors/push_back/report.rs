@@ -28,6 +28,8 @@ pub struct Report {
     pub records_exported: u64,
     /// Whether the mirror has a bootstrap port that leads clients to this cluster.
     pub port_leads_here: bool,
+    /// Whether the login at the source may not write fillers, so that offsets can shift.
+    pub lacks_filler_right: bool,
     pub warnings: Vec<Warning>,
 }
 

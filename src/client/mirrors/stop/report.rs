@@ -90,6 +90,11 @@ impl Report {
         Report { description, source, removals, losses }
     }
 
+    /// Whether it is certain that no record is missing.
+    pub fn is_complete(&self) -> bool {
+        self.losses.iter().all(|loss| loss.records() == Count::Exact(0))
+    }
+
     /// Whether the source has just reported records that are not here.
     pub fn source_has_more(&self) -> bool {
         self.losses.iter().any(|loss| loss.is_fresh && loss.uncopied.minimum() > 0)

@@ -116,7 +116,7 @@ fn topic_row(partitions: &[PartitionReport]) -> [String; 6] {
 
 /// Lists the offset mapping of every partition. Finished topics are included, so that repeating
 /// the command shows their mapping again.
-fn mapping(report: &Report) -> Vec<(&TopicPartition, MappedRange)> {
+pub(crate) fn mapping(report: &Report) -> Vec<(&TopicPartition, MappedRange)> {
     let mut ranges = Vec::new();
     for partition in report.finished.iter().chain(&report.partitions) {
         ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
@@ -124,7 +124,7 @@ fn mapping(report: &Report) -> Vec<(&TopicPartition, MappedRange)> {
     ranges
 }
 
-fn mapping_text(mapping: &[(&TopicPartition, MappedRange)]) -> String {
+pub(crate) fn mapping_text(mapping: &[(&TopicPartition, MappedRange)]) -> String {
     if mapping.is_empty() {
         return String::new();
     }

@@ -61,6 +61,12 @@ impl View {
                 let open = open_transaction(partition);
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
+            Event::NotCatchingUp { last_pass } => say(&format!(
+                "Applications write as fast as their records are pushed, so the rest will take \
+                 about {} s after they have stopped. If they write many small transactions, it \
+                 is much faster to press Ctrl-C and add --shift-offsets.",
+                last_pass.as_secs()
+            )),
             Event::Draining => {
                 say("Draining. Stop this cluster's producers and consumers, or cancel with \
                      Ctrl-C.");

@@ -1,0 +1,10 @@
+//! The decisions behind `heliograph standby`, which treats a mirror and all its topics as one
+//! thing. Each is made from the state of the clusters alone, so that an interrupted command can be
+//! repeated on any machine. The changes themselves are the operations of [`crate::mirrors`].
+
+pub mod applications;
+pub mod create;
+pub mod failback;
+pub mod failover;
+pub mod inventory;
+pub mod settings;

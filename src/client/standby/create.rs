@@ -1,0 +1,303 @@
+//! Plans a new standby, or the changes to an existing one, and applies that plan. A plan for an
+//! existing standby only adds topics: it never starts a stopped one, or stops a running one.
+
+use std::collections::BTreeSet;
+
+use config::schema::split_list;
+use config::{MirrorConfig, Properties};
+use mirror::patterns::{PatternSet, TopicPatterns};
+
+use super::applications::Application;
+use super::inventory::has_authorizer;
+use super::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, StoredSettings};
+use crate::admin::Admin;
+use crate::admin::configs::{MIRROR, Resource};
+use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::outcome::{Change, Outcome};
+use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use crate::mirrors::rows::PartitionRow;
+use crate::mirrors::source::{self, OtherCluster};
+use crate::mirrors::start;
+use crate::mirrors::stop::INCLUDE;
+use crate::only;
+
+/// What the operator has asked for.
+#[derive(Debug)]
+pub struct Request {
+    pub mirror: String,
+    /// The connection to the source, and the `mirror.` settings that the operator has chosen.
+    pub settings: Properties,
+    /// `None` means all topics for a new standby, and no change for an existing one.
+    pub topics: Option<TopicSelector>,
+    /// Whether the operator logs in to the standby.
+    pub standby_has_login: bool,
+}
+
+/// Why there is no plan. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Standby(#[from] crate::Error),
+    #[error(transparent)]
+    Source(crate::Error),
+    #[error(transparent)]
+    Settings(#[from] config::Error),
+    #[error(transparent)]
+    Pattern(#[from] mirror::patterns::Error),
+    #[error(transparent)]
+    OtherCluster(OtherCluster),
+    #[error("the source and the standby are the same cluster")]
+    SameCluster,
+    /// `available` has the topics that the login can see at the source.
+    #[error("no topic of the source matches")]
+    NothingMatches { available: Vec<String> },
+    #[error("the source has no topic {}", .0.join(", "))]
+    UnknownTopics(Vec<String>),
+    #[error("the exclusions would stop the running topics {}", .0.join(", "))]
+    WouldStop(Vec<String>),
+}
+
+/// A protection that the source has, and that its copy would lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exposure {
+    NoLogins,
+    NoAcls,
+}
+
+/// What [`Plan::apply`] will do.
+#[derive(Debug)]
+pub struct Plan {
+    pub mirror: String,
+    /// Whether the mirror has to be created.
+    pub is_new: bool,
+    /// For a new mirror, all its settings.
+    pub differences: Vec<Difference>,
+    /// The settings afterwards, except for the stored secrets that the request does not have.
+    pub settings: Properties,
+    /// The source's topics that will be copied, and are not in the mirror yet.
+    pub new_topics: BTreeSet<String>,
+    /// The topics that the request no longer selects. They are still copied.
+    pub unselected_topics: BTreeSet<String>,
+    /// Whether the request's topics are ignored, because the standby has failed over.
+    pub ignores_topics: bool,
+    pub exposures: Vec<Exposure>,
+    /// The start that the plan ends with.
+    start: TopicSelector,
+}
+
+/// What [`Plan::apply`] has done.
+#[derive(Debug)]
+pub struct Applied {
+    /// The broker's remark on a new mirror.
+    pub remark: Option<String>,
+    /// The result of the start.
+    pub outcome: crate::Result<Outcome>,
+    /// Whether no topic could be started, so that the new mirror was deleted again.
+    pub is_undone: bool,
+}
+
+/// Compares the request with both clusters. Changes nothing.
+pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Result<Plan, Error> {
+    let Request { mirror, mut settings, topics, standby_has_login } = request;
+    let source_has_login = MirrorConfig::from_settings(&settings)?.security.has_login();
+    let available = source.all_topics().await.map_err(Error::Source)?;
+    let available = Vec::from_iter(available.into_iter().map(|topic| topic.name));
+    let source_has_acls = has_authorizer(source).await.map_err(Error::Source)?;
+    let standby_has_acls = has_authorizer(&admin.admin).await?;
+    let is_new = !admin.list().await?.iter().any(|row| row.mirror == mirror);
+    let mut stored = StoredSettings::default();
+    let mut rows = Vec::new();
+    if is_new {
+        check_clusters_differ(admin, source)?;
+        add_defaults(&mut settings, &available, source_has_acls && standby_has_acls)?;
+    } else {
+        source::check_cluster(admin, &mirror, source.client()).await?;
+        stored = StoredSettings::of(admin, &mirror).await?;
+        rows = admin.describe(Some(&mirror)).await?;
+    }
+    let mut exposures = Vec::new();
+    exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
+    exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
+    let mut plan = Plan {
+        mirror,
+        is_new,
+        differences: stored.differences(&settings),
+        settings: stored.readable().into_iter().chain(settings).collect(),
+        new_topics: BTreeSet::new(),
+        unselected_topics: BTreeSet::new(),
+        ignores_topics: false,
+        exposures,
+        start: TopicSelector::default(),
+    };
+    plan.refuse_to_stop(&rows)?;
+    // An earlier run may have been interrupted before it started any topic.
+    if rows.is_empty() {
+        plan.start_all(topics.unwrap_or_else(|| TopicSelector::parse(".*")), available)?;
+    } else if let Some(topics) = topics {
+        plan.change_topics(&topics, &available, &rows, &stored)?;
+    }
+    Ok(plan)
+}
+
+impl From<source::Error> for Error {
+    fn from(error: source::Error) -> Error {
+        match error {
+            source::Error::Client(cause) => Error::Standby(cause),
+            source::Error::OtherCluster(cause) => Error::OtherCluster(cause),
+        }
+    }
+}
+
+/// Operators reuse cluster ids, so the brokers' addresses are compared too.
+fn check_clusters_differ(admin: &MirrorAdmin, source: &Admin) -> Result<(), Error> {
+    let ours = admin.client().view();
+    let theirs = source.client().view();
+    let is_same = ours.cluster_id == theirs.cluster_id && ours.brokers == theirs.brokers;
+    if is_same { Err(Error::SameCluster) } else { Ok(()) }
+}
+
+/// Adds what a standby needs to the settings that the operator has chosen.
+fn add_defaults(
+    settings: &mut Properties,
+    topics: &[String],
+    copies_acls: bool,
+) -> Result<(), Error> {
+    let mut defaults: Properties =
+        config::standby_settings().map(|(key, value)| (key.into(), value.into())).collect();
+    defaults.insert(config::QUOTAS_INCLUDE.to_owned(), ".*".to_owned());
+    if copies_acls {
+        defaults.insert(ACL_INCLUDE.to_owned(), "*".to_owned());
+    }
+    let mut offset_topics = config::offset_topics(&defaults);
+    let covered = PatternSet::new(&offset_topics)?;
+    let of_connect =
+        topics.iter().filter(|topic| Application::of_topic(topic) == Some(Application::Connect));
+    offset_topics.extend(of_connect.filter(|topic| !covered.matches(topic)).cloned());
+    defaults.insert(config::OFFSET_TOPICS.to_owned(), offset_topics.join(","));
+    for (key, value) in defaults {
+        settings.entry(key).or_insert(value);
+    }
+    Ok(())
+}
+
+impl Plan {
+    /// Whether applying it would do nothing.
+    pub fn is_empty(&self) -> bool {
+        self.differences.is_empty() && self.new_topics.is_empty()
+    }
+
+    fn exclusions(&self) -> Vec<String> {
+        split_list(self.settings.get(EXCLUDE).map_or(INTERNAL_TOPICS, String::as_str))
+    }
+
+    /// A mirror stops the topics that its exclusions match, which would make them writable.
+    fn refuse_to_stop(&self, rows: &[PartitionRow]) -> Result<(), Error> {
+        if !self.differences.iter().any(|difference| difference.key == EXCLUDE) {
+            return Ok(());
+        }
+        let excluded = PatternSet::new(&self.exclusions())?;
+        let running = rows.iter().filter(|row| !row.has_left_source());
+        let running = BTreeSet::from_iter(running.map(|row| row.topic.clone()));
+        let stopped = Vec::from_iter(running.into_iter().filter(|topic| excluded.matches(topic)));
+        if stopped.is_empty() { Ok(()) } else { Err(Error::WouldStop(stopped)) }
+    }
+
+    /// The topics among `available` that the selector means. Fails if there is none.
+    fn select(
+        &self,
+        topics: &TopicSelector,
+        available: &[String],
+    ) -> Result<BTreeSet<String>, Error> {
+        let unknown = topics.literals.iter().filter(|name| !available.contains(name));
+        let unknown = Vec::from_iter(unknown.cloned());
+        if !unknown.is_empty() {
+            return Err(Error::UnknownTopics(unknown));
+        }
+        let patterns = TopicPatterns::new(&topics.patterns, &self.exclusions())?;
+        let matching = available.iter().filter(|name| patterns.matches(name));
+        let selected = BTreeSet::from_iter(matching.chain(&topics.literals).cloned());
+        if selected.is_empty() {
+            let available = available.iter().filter(|name| !name.starts_with("__"));
+            return Err(Error::NothingMatches { available: available.cloned().collect() });
+        }
+        Ok(selected)
+    }
+
+    fn start_all(&mut self, topics: TopicSelector, available: Vec<String>) -> Result<(), Error> {
+        self.new_topics = self.select(&topics, &available)?;
+        self.start = topics;
+        Ok(())
+    }
+
+    /// New topics are started by name, because a start of patterns would include stopped topics.
+    fn change_topics(
+        &mut self,
+        topics: &TopicSelector,
+        available: &[String],
+        rows: &[PartitionRow],
+        stored: &StoredSettings,
+    ) -> Result<(), Error> {
+        if rows.iter().all(PartitionRow::has_left_source) {
+            self.ignores_topics = true;
+            return Ok(());
+        }
+        let selected = self.select(topics, available)?;
+        let mirrored = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
+        self.new_topics = &selected - &mirrored;
+        self.unselected_topics = &mirrored - &selected;
+        self.start = TopicSelector::names(self.new_topics.iter().cloned().collect());
+        let old = stored.list(INCLUDE);
+        if old != topics.patterns {
+            self.differences.push(Difference {
+                key: INCLUDE.to_owned(),
+                old: Some(old.join(",")),
+                new: Some(topics.patterns.join(",")),
+                is_uncertain: false,
+            });
+        }
+        Ok(())
+    }
+
+    /// Creates or changes the mirror, and starts the new topics. It discards no record.
+    pub async fn apply(&self, admin: &MirrorAdmin) -> crate::Result<Applied> {
+        if !self.is_new {
+            self.alter_settings(admin, |_| true).await?;
+            let outcome = Box::pin(self.start_topics(admin)).await;
+            return Ok(Applied { remark: None, outcome, is_undone: false });
+        }
+        // The port is opened last, because a mirror that has one cannot be deleted.
+        let mut settings = self.settings.clone();
+        settings.remove(config::BOOTSTRAP_PORT);
+        let remark = admin.create(&self.mirror, &settings).await?;
+        let outcome = Box::pin(self.start_topics(admin)).await;
+        if matches!(outcome, Ok(Outcome { change: Some(Change::Started(_)), .. })) {
+            self.alter_settings(admin, |key| key == config::BOOTSTRAP_PORT).await?;
+            return Ok(Applied { remark, outcome, is_undone: false });
+        }
+        // If the start has taken effect after all, the cluster refuses the deletion.
+        let is_undone = admin.delete(&self.mirror).await.is_ok();
+        Ok(Applied { remark, outcome, is_undone })
+    }
+
+    async fn alter_settings(
+        &self,
+        admin: &MirrorAdmin,
+        is_due: fn(&str) -> bool,
+    ) -> crate::Result<()> {
+        let due = self.differences.iter().filter(|change| is_due(&change.key));
+        let changes = Vec::from_iter(due.map(|change| (change.key.clone(), change.new.clone())));
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let resource = Resource { kind: MIRROR, name: self.mirror.clone() };
+        only(&self.mirror, admin.admin.alter_configs(&[(resource, changes)]).await?)?
+    }
+
+    async fn start_topics(&self, admin: &MirrorAdmin) -> crate::Result<Outcome> {
+        if self.new_topics.is_empty() {
+            return Ok(Outcome::default());
+        }
+        let request = TopicRequest::new(&self.mirror, &self.start);
+        start::run(admin, &request, LocalRecordsPolicy::Keep).await
+    }
+}

@@ -1,0 +1,134 @@
+//! Finds out, before a failover, whether the source still works and what the standby would lack.
+//! Every query has a short time limit, because applications are waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mirror::MirroringState;
+use mirror::push_back::PushPhase;
+use protocol::ids::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+use crate::Result;
+use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::request::{TopicRequest, TopicSelector};
+use crate::mirrors::rows::PartitionRow;
+use crate::mirrors::stop::{self, Stopped, source};
+
+/// How long the mirror's own fetches are watched for a sign of a slow source.
+const FETCH_PATIENCE: Duration = Duration::from_secs(3);
+const POLL_PAUSE: Duration = Duration::from_millis(250);
+/// A broker computes the time of a response from its age, so that time varies a little.
+const JITTER_MS: i64 = 100;
+
+/// The partitions of a standby, and what stopping all of them takes.
+pub struct Standby {
+    pub mirror: String,
+    pub rows: Vec<PartitionRow>,
+    everything: TopicSelector,
+}
+
+/// What a failover would do.
+pub struct Assessment {
+    /// The partitions that would become writable, and have a working leader at the source.
+    pub working: Vec<TopicPartition>,
+    /// Those that do not.
+    pub unavailable: Vec<TopicPartition>,
+    pub preview: Stopped,
+}
+
+impl Standby {
+    /// Describes the mirror. This does not need the source.
+    pub async fn describe(admin: &MirrorAdmin, mirror: &str) -> Result<Standby> {
+        let rows = admin.describe(Some(mirror)).await?;
+        Ok(Standby { mirror: mirror.to_owned(), rows, everything: TopicSelector::parse(".*") })
+    }
+
+    /// The request that stops all topics, and turns the bootstrap port if there is one.
+    pub fn stop_request(&self) -> TopicRequest<'_> {
+        let redirect_clients = self.rows.iter().any(|row| row.bootstrap.is_some());
+        TopicRequest { redirect_clients, ..TopicRequest::new(&self.mirror, &self.everything) }
+    }
+
+    /// The partitions that a stop would change: those that are not stopped, or are failing back.
+    pub fn changed_by_stop(&self) -> impl Iterator<Item = &PartitionRow> {
+        self.rows.iter().filter(|row| !row.is(MirroringState::Stopped) || row.push_back.is_some())
+    }
+
+    /// Whether a stop of all topics is recorded, and no failback has begun since.
+    pub fn has_stopped(&self) -> bool {
+        self.changed_by_stop().all(|row| row.is(MirroringState::Stopping))
+    }
+
+    /// Whether a failback has told the operator to start the applications on the source.
+    pub fn has_handed_back(&self) -> bool {
+        self.rows.iter().any(|row| row.push_back == Some(PushPhase::Finished))
+    }
+
+    /// The names of the mirror's topics.
+    pub fn topics(&self) -> BTreeSet<&str> {
+        self.rows.iter().map(|row| row.topic.as_str()).collect()
+    }
+
+    /// Queries the source through the standby's brokers. Unless the caller `is_in_a_hurry`, it
+    /// gives a slow source a few more seconds.
+    pub async fn assess(&self, admin: &MirrorAdmin, is_in_a_hurry: bool) -> Result<Assessment> {
+        let request = self.stop_request();
+        let topics = self.topics();
+        let (preview, observed) = tokio::join!(
+            Box::pin(stop::preview_losses(admin, &request)),
+            Box::pin(source::observe(admin, &request, &topics, Duration::ZERO))
+        );
+        let ends = source::ends(&observed.status);
+        let has_responded = observed.status.heard_ms >= 0 && observed.status.errors.is_empty();
+        let mut working = Vec::new();
+        let mut unavailable = Vec::new();
+        for row in self.changed_by_stop() {
+            match ends.get(&(row.topic.as_str(), row.partition)) {
+                Some(0..) => working.push(row),
+                // The source has deleted the topic, which says nothing about its health.
+                None if has_responded => {}
+                Some(_) | None => unavailable.push(row),
+            }
+        }
+        if !is_in_a_hurry {
+            working.extend(self.take_fetched(admin, &mut unavailable).await);
+        }
+        let names = |rows: Vec<&PartitionRow>| {
+            Vec::from_iter(rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)))
+        };
+        Ok(Assessment {
+            working: names(working),
+            unavailable: names(unavailable),
+            preview: preview?,
+        })
+    }
+
+    /// Removes and returns those of the `silent` partitions for which the source has responded to
+    /// a fetch since they were described. A distant or busy source misses the query's time limit.
+    async fn take_fetched<'a>(
+        &self,
+        admin: &MirrorAdmin,
+        silent: &mut Vec<&'a PartitionRow>,
+    ) -> Vec<&'a PartitionRow> {
+        let until = Instant::now() + FETCH_PATIENCE;
+        let mut fetched = Vec::new();
+        let seems_current =
+            |row: &&PartitionRow| row.is(MirroringState::Mirroring) && row.lag >= 0;
+        while silent.iter().any(seems_current) && Instant::now() < until {
+            sleep(POLL_PAUSE).await;
+            let rows = source::rows_now(admin, &self.mirror).await;
+            let current = rows.iter().filter(seems_current);
+            let heard_ms: BTreeMap<_, _> =
+                current.map(|row| ((&row.topic, row.partition), row.source_heard_ms)).collect();
+            if !silent.iter().any(|row| heard_ms.contains_key(&(&row.topic, row.partition))) {
+                break;
+            }
+            fetched.extend(silent.extract_if(.., |row| {
+                let heard_ms = heard_ms.get(&(&row.topic, row.partition));
+                heard_ms.is_some_and(|heard_ms| heard_ms - row.source_heard_ms > JITTER_MS)
+            }));
+        }
+        fetched
+    }
+}

@@ -1,0 +1,65 @@
+//! What an operator can do about a finding of a check. `wording` turns it into commands.
+
+use serde::{Deserialize, Serialize};
+
+/// An action that resolves a finding. It applies to the finding's names, and carries none of its
+/// own, so that a command cannot reveal a name that is hidden from the caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Remedy {
+    ResumeTopics,
+    RecoverTopics,
+    StartTopics,
+    /// Adds the topics to `mirror.topics.exclude`.
+    ExcludeTopics,
+    /// Gives the topics the source's values of the settings that differ.
+    AlterTopics,
+    CreateUsers,
+    CopyAcls,
+    CopyQuotas,
+    /// This remedy and all that follow grant the mirror's user a right at the source.
+    AllowReading,
+    /// Also retries the partitions that have failed for lack of that right.
+    AllowReadingAndRecover,
+    AllowWriting,
+    AllowGroups,
+    AllowAllGroups,
+    AllowGroupSettings,
+    AllowCluster,
+    AllowClusterSettings,
+    AllowTransactions,
+}
+
+/// What a remedy's commands need apart from the finding's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Argument {
+    /// The mirror's user at the source, such as `User:mirror`.
+    Principal,
+    /// The current value of `mirror.topics.exclude`.
+    ExcludedTopics,
+}
+
+impl Remedy {
+    #[must_use]
+    pub const fn argument(self) -> Option<Argument> {
+        match self {
+            Remedy::ResumeTopics
+            | Remedy::RecoverTopics
+            | Remedy::StartTopics
+            | Remedy::AlterTopics
+            | Remedy::CreateUsers
+            | Remedy::CopyAcls
+            | Remedy::CopyQuotas => None,
+            Remedy::ExcludeTopics => Some(Argument::ExcludedTopics),
+            Remedy::AllowReading
+            | Remedy::AllowReadingAndRecover
+            | Remedy::AllowWriting
+            | Remedy::AllowGroups
+            | Remedy::AllowAllGroups
+            | Remedy::AllowGroupSettings
+            | Remedy::AllowCluster
+            | Remedy::AllowClusterSettings
+            | Remedy::AllowTransactions => Some(Argument::Principal),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Finds the standby that a command is meant for, from its options and from what is remembered.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use client::admin::{Admin, CONNECT_DEADLINE, TIMEOUT};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::rows::ListRow;
+use config::SourceSecurity;
+use wording::remedy::shell_word;
+
+use super::endpoint::Endpoint;
+use super::memory::{self, Remembered};
+use crate::progress::with_spinner;
+
+/// The name of the first standby on a cluster.
+const DEFAULT_NAME: &str = "main";
+
+/// The options that say which standby is meant.
+#[derive(clap::Args, Debug)]
+#[command(next_display_order = 100)]
+#[group(id = "connection")]
+pub struct Options {
+    /// The standby cluster: HOST:PORT, or a client properties file [default: the remembered one]
+    #[arg(long, value_name = "STANDBY", value_parser = Endpoint::parse)]
+    on: Option<Endpoint>,
+    /// The name of the standby and of its mirror; needed only if there are several
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+}
+
+/// A standby cluster, and one of its mirrors.
+pub struct Connection {
+    pub(super) admin: MirrorAdmin,
+    pub mirror: String,
+    /// The standby's comma-separated addresses.
+    pub servers: String,
+    pub(super) security: SourceSecurity,
+    pub(super) endpoint: Endpoint,
+    /// The mirror, if it exists.
+    pub(super) listed: Option<ListRow>,
+    /// The options with which the operator has named this standby, each after a space.
+    given_options: String,
+}
+
+/// Kafka, as this machine reaches it.
+pub(super) struct Kafka {
+    pub admin: Admin,
+    pub servers: String,
+    pub security: SourceSecurity,
+    pub endpoint: Endpoint,
+}
+
+impl Options {
+    /// Connects to a standby that exists.
+    pub async fn connect(&self) -> Result<Connection> {
+        let connection = self.connect_to_cluster().await?;
+        if connection.listed.is_none() {
+            let Connection { servers, mirror, .. } = connection;
+            let which = self.name.as_ref().map(|_| format!(" named {mirror}")).unwrap_or_default();
+            bail!(
+                "The cluster at {servers} has no standby{which}. To set one up, run:\n  \
+                 heliograph standby create --from KAFKA --on STANDBY"
+            );
+        }
+        Ok(connection)
+    }
+
+    /// Connects to the standby cluster, whether or not it has the mirror.
+    pub(super) async fn connect_to_cluster(&self) -> Result<Connection> {
+        let (endpoint, name) = match &self.on {
+            Some(endpoint) => (endpoint.clone(), self.name.clone()),
+            None => self.recall().map(|(name, remembered)| (remembered.on, Some(name)))?,
+        };
+        let (servers, settings) = endpoint.client_settings()?;
+        let admin = MirrorAdmin::new(settings.client(&servers));
+        let connecting = async {
+            // Kafka has no mirrors to list, and that error would be hard to understand.
+            if admin.client().dialect(CONNECT_DEADLINE).await? != net::Dialect::Heliograph {
+                bail!("it is not Heliograph; --on names the standby, and --from names Kafka");
+            }
+            Ok(admin.list().await?)
+        };
+        let mirrors = with_spinner("Connecting to the standby", connecting).await;
+        let mirrors = mirrors.with_context(|| format!("Cannot use the standby at {servers}"))?;
+        let mirror = match (name, &mirrors[..]) {
+            (Some(name), _) => name,
+            (None, []) => DEFAULT_NAME.to_owned(),
+            (None, [only]) => only.mirror.clone(),
+            (None, several) => bail!(choose_one(several.iter().map(|row| &row.mirror))),
+        };
+        Ok(Connection {
+            listed: mirrors.into_iter().find(|row| row.mirror == mirror),
+            admin,
+            mirror,
+            servers,
+            security: settings.security,
+            endpoint,
+            given_options: self.as_text(),
+        })
+    }
+
+    fn recall(&self) -> Result<(String, Remembered)> {
+        let names = self.name.clone().map_or_else(memory::names, |name| vec![name]);
+        if names.len() > 1 {
+            bail!(choose_one(&names));
+        }
+        if let Some(name) = names.into_iter().next()
+            && let Some(remembered) = memory::recall(&name)?
+        {
+            return Ok((name, remembered));
+        }
+        let which = self.name.as_ref().map(|name| format!(" named {name}")).unwrap_or_default();
+        bail!(
+            "This machine remembers no standby{which}. Add --on with the standby's HOST:PORT, or \
+             with its client properties file."
+        )
+    }
+
+    fn as_text(&self) -> String {
+        let on = self.on.iter().map(|on| format!(" --on {}", shell_word(&on.to_string())));
+        on.chain(self.name.iter().map(|name| format!(" --name {}", shell_word(name)))).collect()
+    }
+}
+
+fn choose_one<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let names = Vec::from_iter(names.into_iter().map(String::as_str));
+    format!("There are several standbys. Add --name with one of them: {}", names.join(", "))
+}
+
+impl Connection {
+    /// The standby's client properties file, if it has one.
+    pub fn command_config(&self) -> Option<&Path> {
+        self.endpoint.file()
+    }
+
+    /// A line with another `standby` command for the same standby.
+    pub(super) fn command(&self, arguments: &str) -> String {
+        format!("  heliograph standby {arguments}{}", self.given_options)
+    }
+
+    /// The addresses at which the mirror reaches Kafka.
+    pub(super) fn kafka_servers(&self) -> &str {
+        self.listed.as_ref().map_or("", |row| &row.source_bootstrap)
+    }
+
+    /// What this machine remembers of Kafka, if that is for the same standby cluster.
+    pub(super) fn remembered_kafka(&self) -> Option<Endpoint> {
+        let remembered = memory::recall(&self.mirror).ok()??;
+        let (servers, _) = remembered.on.client_settings().ok()?;
+        (servers == self.servers).then_some(remembered.from)
+    }
+
+    /// Remembers both clusters, so that later commands need at most `--name`.
+    pub(super) fn remember(&mut self, kafka: &Endpoint) -> Result<()> {
+        let remembered = Remembered { from: kafka.absolute()?, on: self.endpoint.absolute()? };
+        memory::remember(&self.mirror, &remembered)?;
+        let name = (memory::names().len() > 1).then(|| self.mirror.clone());
+        self.given_options = Options { on: None, name }.as_text();
+        Ok(())
+    }
+}
+
+impl Kafka {
+    /// Fails soon if Kafka does not respond, or refuses the login.
+    pub async fn connect(endpoint: Endpoint) -> Result<Kafka> {
+        let (servers, settings) = endpoint.client_settings()?;
+        let client = settings.client(&servers);
+        let first_contact = client.refresh(CONNECT_DEADLINE);
+        let view = with_spinner("Connecting to Kafka", first_contact).await;
+        view.with_context(|| format!("Cannot use Kafka at {servers}"))?;
+        let admin = Admin::new(client, TIMEOUT);
+        Ok(Kafka { admin, servers, security: settings.security, endpoint })
+    }
+}

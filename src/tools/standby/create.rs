@@ -1,0 +1,345 @@
+//! `standby create`: sets up a standby with safe settings, or changes an existing one.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use client::mirrors::catch_up;
+use client::mirrors::outcome::Change;
+use client::mirrors::request::TopicSelector;
+use client::mirrors::stop::INCLUDE;
+use client::standby::create::{self, Applied, Error, Exposure, Plan, Request};
+use client::standby::inventory::Inventory;
+use client::standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
+use client::text::plural;
+use config::{Properties, StartPosition};
+use indicatif::DecimalBytes;
+use wording::notes::Mode;
+use wording::text::some_of;
+
+use super::connection::{self, Connection, Kafka};
+use super::dialog::{self, Dialog, Halt, Step};
+use super::endpoint::Endpoint;
+use super::status::{CHECK_TIMEOUT, Status};
+use super::{applications, memory};
+use crate::mirrors::wait::with_progress;
+use crate::progress::with_spinner;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby create --from kafka:9092 --on standby:9092
+  heliograph standby create --from kafka.properties --on standby.properties
+  heliograph standby create --topics 'orders.*,customers' --since 1h \\
+      --from kafka:9092 --on standby:9092
+  heliograph standby create --forward
+
+A properties file is that of a Java client, with bootstrap.servers. The standby
+stores the settings in the file for Kafka, and its brokers log in with them. Any
+certificate files that it names must be on those brokers too. The file may also
+have settings of the mirror; see heliograph guide settings.
+
+The standby copies topics with their settings, the offsets of groups, quotas and
+ACLs, and later topics too. Kafka does not reveal passwords, so you create the
+users yourself. To change a standby, run the command again: options that you
+leave out keep their values, and no topic is stopped or started again.
+
+Exit codes:
+  0  the standby exists, even if it is NOT READY; also a dry run
+  1  it failed: invalid usage, a refused login, no matching topic
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Copy a Kafka cluster to a standby, and keep the copy current
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Kafka: HOST:PORT, or a client properties file [default: the remembered one]
+    #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
+    from: Option<Endpoint>,
+    /// Topic names or regular expressions, comma-separated [default: all topics]
+    #[arg(long, value_name = "LIST")]
+    topics: Option<String>,
+    /// Regular expressions for topics to leave out, comma-separated
+    #[arg(long, value_name = "LIST")]
+    exclude: Option<String>,
+    /// Leave out older records: a duration such as 1h, a time such as 2026-12-23T21:00:00Z, or
+    /// latest
+    #[arg(long, value_name = "POSITION")]
+    since: Option<StartPosition>,
+    /// Let applications write through the standby, so that a disaster loses none of their records
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    forward: Option<bool>,
+    /// Open a port for clients on the standby, which leads to Kafka until a failover
+    #[arg(long, value_name = "PORT")]
+    bootstrap_port: Option<u16>,
+    /// Whether to copy Kafka's ACLs [default: true if both clusters check ACLs]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    copy_acls: Option<bool>,
+    /// Copy a secured Kafka even to a standby that is open to everybody
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    Dialog::run(arguments.dialog, async |dialog| create(dialog, arguments).await)
+}
+
+async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let mut connection = arguments.connection.connect_to_cluster().await?;
+    let from = arguments.from.clone().or_else(|| connection.remembered_kafka());
+    let from =
+        from.context("Add --from with Kafka's HOST:PORT, or its client properties file.")?;
+    let kafka = Kafka::connect(from).await?;
+    let request = request(dialog, arguments, &connection, &kafka)?;
+    let planning = create::plan(&connection.admin, &kafka.admin, request);
+    let plan = with_spinner("Reading Kafka", planning).await;
+    let plan = plan.map_err(|error| explain(error, &kafka))?;
+    dialog.set("newTopics", Vec::from_iter(plan.new_topics.iter().cloned()));
+    Box::pin(show_plan(dialog, &plan, &kafka)).await;
+    if let Ok(Some(other)) = memory::recall(&connection.mirror)
+        && connection.remembered_kafka().is_none()
+    {
+        dialog.say(&format!(
+            "This machine will forget its other standby named {}, on {}. To keep both, add \
+             --name.",
+            connection.mirror, other.on
+        ));
+    }
+    let mut started = Vec::new();
+    if !plan.is_empty() {
+        refuse_exposure(&plan, arguments.force)?;
+        dialog.confirm(&question(&plan, &connection)).await?;
+        let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
+        started = show_start(dialog, &connection, applied)?;
+    } else if arguments.dialog.dry_run {
+        return Err(Halt::DryRun);
+    }
+    if let Err(error) = connection.remember(&kafka.endpoint) {
+        dialog.say(&format!("Warning: later commands will need --on: {error:#}"));
+    }
+    connection.listed =
+        connection.admin.list().await?.into_iter().find(|row| row.mirror == plan.mirror);
+    Box::pin(finish(dialog, &connection, &started)).await
+}
+
+fn request(
+    dialog: &Dialog,
+    arguments: &Arguments,
+    connection: &Connection,
+    kafka: &Kafka,
+) -> anyhow::Result<Request> {
+    let file = kafka.endpoint.properties()?;
+    dialog.say_all(config::ignored_keys_note(file.keys()));
+    let mut settings = Properties::new();
+    for (key, value) in file.into_iter().filter(|(key, _)| !config::is_ignored_client_key(key)) {
+        // The brokers open these files, and have another working directory.
+        let value = match key.ends_with("store.location") && !value.is_empty() {
+            true => std::path::absolute(value.trim())?.display().to_string(),
+            false => value,
+        };
+        settings.insert(config::mirror_key_name(&key).to_owned(), value);
+    }
+    let choose = |is_on, on: &str, off: &str| if is_on { on } else { off }.to_owned();
+    let chosen = [
+        (EXCLUDE, arguments.exclude.as_ref().map(|list| format!("{INTERNAL_TOPICS},{list}"))),
+        ("mirror.start.position", arguments.since.map(|position| position.to_string())),
+        (config::MIRROR_WRITES, arguments.forward.map(|is_on| choose(is_on, "forward", "refuse"))),
+        (config::BOOTSTRAP_PORT, arguments.bootstrap_port.map(|port| port.to_string())),
+        (ACL_INCLUDE, arguments.copy_acls.map(|is_on| choose(is_on, "*", ""))),
+    ];
+    settings.extend(chosen.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+    let topics = arguments.topics.clone().or(settings.remove(INCLUDE));
+    Ok(Request {
+        mirror: connection.mirror.clone(),
+        settings,
+        topics: topics.as_deref().map(TopicSelector::parse),
+        standby_has_login: connection.security.has_login(),
+    })
+}
+
+fn explain(error: Error, kafka: &Kafka) -> Halt {
+    let servers = &kafka.servers;
+    Halt::Failed(match error {
+        Error::Source(cause) => anyhow!("Cannot use Kafka at {servers}: {cause}"),
+        Error::Standby(cause) => anyhow!("Cannot use the standby: {cause}"),
+        Error::Settings(cause) => anyhow!("The settings for Kafka are not valid: {cause}"),
+        Error::Pattern(cause) => cause.into(),
+        Error::SameCluster => anyhow!("--from and --on name the same cluster."),
+        Error::OtherCluster(other) => anyhow!(
+            "The standby {} copies the cluster {}, but {servers} is the cluster {}. For a second \
+             standby, add --name.",
+            other.mirror,
+            other.expected,
+            other.found
+        ),
+        Error::NothingMatches { available } if available.is_empty() => anyhow!(
+            "Kafka at {servers} has no topics, or this login may not describe any. Nothing was \
+             changed."
+        ),
+        Error::NothingMatches { available } => anyhow!(
+            "No topic matches, so nothing was changed. Patterns are regular expressions, such as \
+             'orders.*'. Kafka has these topics: {}.",
+            some_of(&available)
+        ),
+        Error::UnknownTopics(topics) => anyhow!(
+            "Kafka does not have these topics, or this login may not describe them: {}. Nothing \
+             was changed.",
+            some_of(&topics)
+        ),
+        Error::WouldStop(topics) => {
+            return Halt::Refused(format!(
+                "These topics are being copied, and excluding them would make them writable on \
+                 the standby: {}. Nothing was changed. If you want that, first stop them with \
+                 kafka-mirrors --stop.",
+                some_of(&topics)
+            ));
+        }
+    })
+}
+
+async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
+    if !plan.new_topics.is_empty() {
+        let found =
+            with_spinner("Reading Kafka", Inventory::of(&kafka.admin, &plan.new_topics)).await;
+        dialog.say(&inventory_line(plan, &found, kafka));
+    }
+    if !plan.is_new {
+        dialog.say_all(difference_lines(plan));
+    }
+    if plan.ignores_topics {
+        dialog.say("The standby has failed over, so its topics stay as they are.");
+    }
+    if !plan.unselected_topics.is_empty() {
+        let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
+        dialog.say(&format!(
+            "These topics are no longer selected, but stay in the mirror: {topics}."
+        ));
+    }
+    let turns_on = |key: &str, is_on: fn(&str) -> bool| {
+        let mut changes = plan.differences.iter().filter(|difference| difference.key == key);
+        changes.any(|difference| difference.new.as_deref().is_some_and(is_on))
+    };
+    if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
+        dialog.say(
+            "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant rights on \
+             the standby too. To keep them apart, add --copy-acls=false.",
+        );
+    }
+    if turns_on(config::MIRROR_WRITES, |value| value == "forward") {
+        dialog.say(
+            "The standby will accept writes, and forward them to Kafka under its own login. That \
+             login needs the right to write to these topics.",
+        );
+    }
+    if !config::forwards_writes(&plan.settings) {
+        dialog.say_all(applications::risks(plan.new_topics.iter().map(String::as_str)));
+    }
+}
+
+fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
+    let names = some_of(&Vec::from_iter(plan.new_topics.iter().map(String::as_str)));
+    let topics = plural(plan.new_topics.len(), if plan.is_new { "topic" } else { "more topic" });
+    let size = found.bytes.map(|bytes| format!(" ({})", DecimalBytes(bytes))).unwrap_or_default();
+    let mut line = format!("Kafka at {} has {topics} to copy{size}: {names}.", kafka.servers);
+    let others = [(found.groups, "group"), (found.users, "user")];
+    let others = others
+        .into_iter()
+        .filter_map(|(count, noun)| Some(plural(count.filter(|count| *count > 0)?, noun)));
+    let others = Vec::from_iter(others).join(" and ");
+    if plan.is_new && !others.is_empty() {
+        line += &format!(" It has {others}.");
+    }
+    line
+}
+
+fn difference_lines(plan: &Plan) -> Vec<String> {
+    let (secrets, certain): (Vec<&Difference>, Vec<&Difference>) =
+        plan.differences.iter().partition(|difference| difference.is_uncertain);
+    let line = |Difference { key, old, new, .. }: &Difference| {
+        let shown = |value: &Option<String>| match value.as_deref() {
+            None | Some("") => "(none)".to_owned(),
+            Some(value) => config::loggable(key, value).to_owned(),
+        };
+        format!("- {key}: {} -> {}", shown(old), shown(new))
+    };
+    let heading = match certain.is_empty() {
+        true => "The standby exists, and no setting differs.",
+        false => "The standby exists. These settings differ:",
+    };
+    let mut lines = vec![heading.to_owned()];
+    lines.extend(certain.into_iter().map(line));
+    if !secrets.is_empty() {
+        let keys = some_of(&Vec::from_iter(secrets.iter().map(|secret| secret.key.as_str())));
+        lines.push(format!("Secrets cannot be compared, so these will be stored again: {keys}."));
+    }
+    lines
+}
+
+/// A change of settings alone exposes nothing that was not exposed before.
+fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
+    let widens =
+        !plan.new_topics.is_empty() || plan.differences.iter().any(|change| change.key == INCLUDE);
+    if plan.exposures.is_empty() || !widens || is_forced {
+        return Ok(());
+    }
+    let reasons = plan.exposures.iter().map(|exposure| match exposure {
+        Exposure::NoLogins => "Kafka requires a login, and the standby does not. ",
+        Exposure::NoAcls => "Kafka checks ACLs, and the standby does not. ",
+    });
+    Err(Halt::Refused(format!(
+        "{}Everybody who can connect to the standby could read the copy, so nothing was changed. \
+         Secure the standby as `heliograph guide security` describes, or add --force.",
+        String::from_iter(reasons)
+    )))
+}
+
+fn question(plan: &Plan, connection: &Connection) -> String {
+    match plan.is_new {
+        true => format!("Copy them to the standby at {}?", connection.servers),
+        false => format!("Apply this to the standby at {}?", connection.servers),
+    }
+}
+
+/// Returns the topics that were started.
+fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Step<Vec<String>> {
+    let Applied { remark, outcome, is_undone } = applied;
+    let mut failures = Vec::from_iter(outcome.as_ref().err().map(ToString::to_string));
+    let outcome = outcome.unwrap_or_default();
+    failures.extend(wording::outcome::failure_lines(&outcome, &connection.mirror));
+    let notes = wording::notes::lines(&outcome.notes, Mode::Real);
+    let started =
+        if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
+    if started.is_empty() && (is_undone || !failures.is_empty()) {
+        failures.splice(..0, remark);
+        failures.extend(
+            is_undone.then(|| "No topic was started, so the standby was removed again.".into()),
+        );
+        return Err(Halt::failed(&failures));
+    }
+    dialog.say_all(remark.into_iter().chain(notes).chain(failures));
+    Ok(started)
+}
+
+/// Waits for the first copy of the `started` topics, and shows the status.
+pub(super) async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> Step {
+    let Connection { admin, mirror, .. } = connection;
+    if !started.is_empty() {
+        let options = with_progress("Copying", Duration::MAX);
+        if catch_up::wait(admin, mirror, started, options).await?.is_none() {
+            let status = connection.command("status --watch");
+            dialog.say(&format!("The standby keeps copying. To follow it, run:\n{status}"));
+            return Ok(());
+        }
+        let copying = catch_up::copy_group_offsets(admin, mirror, started);
+        let errors = with_spinner("Copying the offsets of groups", copying).await;
+        dialog.say_all(wording::wait::offset_warnings(&errors));
+    }
+    dialog.say("");
+    Ok(Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?)
+}

@@ -1,0 +1,223 @@
+//! `standby failback`: takes the records and the groups back to Kafka, and makes the cluster its
+//! standby again. Where an earlier run has ended is read from the cluster.
+
+mod push;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use client::mirrors::admin::TopicPreview;
+use client::mirrors::request::LocalRecordsPolicy;
+use client::mirrors::start;
+use client::standby::failback::Failback;
+use config::schema::split_list;
+use protocol::error_code::ErrorCode;
+use wording::remedy::{Command, Side};
+use wording::text::some_of;
+use wording::timestamp::utc;
+
+use self::push::Push;
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, Halt, Step};
+use super::endpoint::Endpoint;
+use super::paste::Paste;
+use crate::mirrors::export;
+use crate::mirrors::printout::Printout;
+use crate::progress::with_spinner;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby failback
+  heliograph standby failback --dry-run
+  heliograph standby failback --from kafka.properties --on standby.properties
+
+The command has four steps, and tells you when to stop and start applications:
+  1. It saves the records that only Kafka has to a file in this directory.
+  2. It copies the new records to Kafka, while your applications keep running.
+  3. It makes the standby read-only, and moves the groups.
+  4. It makes the standby follow Kafka again.
+It deletes nothing on Kafka. If it is interrupted, run it again, on any machine:
+no record is copied twice. Topics that were created on the standby since the
+failover cannot be taken back yet; see --leave-behind.
+
+Exit codes:
+  0  the standby follows Kafka again; also a dry run
+  1  it failed; it is safe to run the command again
+  3  it was refused or not confirmed";
+
+/// Return to Kafka with all new records, and be its standby again
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Kafka: HOST:PORT, or a client properties file [default: the remembered one]
+    #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
+    from: Option<Endpoint>,
+    /// Topics that stay on the standby, and are no longer mirrored; names, comma-separated
+    #[arg(long, value_name = "LIST")]
+    leave_behind: Option<String>,
+    #[command(flatten)]
+    push: push::Options,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    Dialog::run(arguments.dialog, async |dialog| fail_back(dialog, arguments).await)
+}
+
+async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let connection = &arguments.connection.connect().await?;
+    let left_behind = split_list(arguments.leave_behind.as_deref().unwrap_or_default());
+    let failback = &Failback::find(&connection.admin, &connection.mirror, &left_behind).await?;
+    if failback.topics.literals.is_empty() {
+        refuse_if_blocked(connection, failback)?;
+        dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
+        return Box::pin(super::create::finish(dialog, connection, &[])).await;
+    }
+    let needs_push = failback.needs_push(&Box::pin(preview_start(connection, failback)).await?);
+    let is_direct = !failback.forwards_writes && !failback.turns_port;
+    if needs_push {
+        let export_path = dated_file("only-on-kafka");
+        let push = Push { dialog, connection, failback, options: &arguments.push, export_path };
+        Box::pin(push.run(arguments.from.clone())).await?;
+        if is_direct {
+            dialog.say(&start_applications(connection, failback));
+        }
+    } else {
+        dialog.say(match failback.is_pushed {
+            true => "An earlier run has taken all records and groups to Kafka.",
+            false => {
+                "Nothing was written to these topics since the failover, so Kafka lacks nothing. \
+                 Stop the applications that use the standby."
+            }
+        });
+        dialog.confirm("Make the standby read-only, and let it follow Kafka again?").await?;
+    }
+    let previews = Box::pin(preview_start(connection, failback)).await?;
+    if !needs_push && failback.needs_push(&previews) {
+        let text = "Applications have just used the standby. Run the command again.";
+        return Err(Halt::Refused(text.to_owned()));
+    }
+    let started = Box::pin(follow_kafka(dialog, connection, failback, &previews)).await?;
+    let step = if needs_push { "4/4  " } else { "" };
+    dialog.say(&format!("{step}The standby follows Kafka again."));
+    if failback.forwards_writes {
+        // These applications read from the standby, which must first copy their records again.
+        dialog.say("Wait until it has caught up, and then start your applications.");
+    } else if !(needs_push && is_direct) {
+        dialog.say(&start_applications(connection, failback));
+    }
+    Box::pin(super::create::finish(dialog, connection, &started)).await?;
+    if failback.forwards_writes {
+        dialog.say(&format!("\n{}", start_applications(connection, failback)));
+    }
+    Ok(())
+}
+
+/// Such topics look the same if Kafka has lost records, so the operator has to decide.
+fn refuse_if_blocked(connection: &Connection, failback: &Failback) -> Step {
+    if failback.blocked_topics.is_empty() {
+        return Ok(());
+    }
+    let command = Command::new(Side::Standby, "kafka-mirrors --start --discard-local-records")
+        .with("--export", &dated_file("only-on-standby").display().to_string())
+        .with("--mirror", &failback.mirror)
+        .with("--topics", &failback.blocked_topics.join(","));
+    let commands = Paste { connection, is_kafka_secured: false }.lines(&[command]).join("\n");
+    Err(Halt::Refused(format!(
+        "These topics do not follow Kafka, because they have records that Kafka lacks: {}. You \
+         can save those records to a file, and discard them.\n{commands}",
+        some_of(&failback.blocked_topics)
+    )))
+}
+
+fn start_applications(connection: &Connection, failback: &Failback) -> String {
+    if failback.forwards_writes {
+        format!(
+            "Start your applications on the standby, at {}. Those that use transactions belong on \
+             Kafka.",
+            connection.servers
+        )
+    } else if failback.turns_port {
+        "Start your applications. The bootstrap port leads to Kafka again.".to_owned()
+    } else {
+        format!("Start your applications on Kafka, at {}.", connection.kafka_servers())
+    }
+}
+
+/// A new file in the working directory.
+fn dated_file(stem: &str) -> PathBuf {
+    format!("{stem}-{}.jsonl", utc(crate::now().0).replace(':', "")).into()
+}
+
+/// Fails if the last step would, so that no application is stopped in vain.
+async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec<TopicPreview>> {
+    let request = failback.start_request();
+    let previewing = connection.admin.preview_start(&request);
+    let previews = with_spinner("Comparing the standby with Kafka", previewing).await;
+    let cannot_follow = "The standby cannot follow Kafka yet.";
+    let previews = previews
+        .map_err(|error| anyhow::Error::new(error).context(cannot_follow.trim_end_matches('.')))?;
+    let blocking = previews.iter().filter(|preview| {
+        start::is_incomparable(preview)
+            || failback.topics.literals.contains(&preview.outcome.topic)
+    });
+    // The push-back adds the partitions that Kafka lacks.
+    let blocking =
+        blocking.filter(|preview| preview.outcome.code != ErrorCode::InvalidPartitions.code());
+    let mut lines = Vec::from_iter(blocking.filter_map(|preview| preview.outcome.failure_line()));
+    if lines.is_empty() {
+        return Ok(previews);
+    }
+    lines.insert(0, cannot_follow.to_owned());
+    lines.push(
+        "If Kafka is still starting, try again. To give a topic up, so that its new records stay \
+         on the standby, name it in --leave-behind."
+            .to_owned(),
+    );
+    Err(Halt::failed(&lines))
+}
+
+/// Starts the topics again, and returns their names. Records that Kafka does not have are saved to
+/// a file before they are discarded.
+async fn follow_kafka(
+    dialog: &Dialog,
+    connection: &Connection,
+    failback: &Failback,
+    previews: &[TopicPreview],
+) -> Step<Vec<String>> {
+    let Connection { admin, mirror, .. } = connection;
+    let request = failback.start_request();
+    let printout = if previews.iter().any(start::needs_consent) {
+        let path = dated_file("only-on-standby");
+        dialog.say("To follow Kafka again, the standby must discard some records:");
+        let reasons = previews.iter().filter_map(wording::start::in_the_way);
+        dialog.say_all(reasons.map(|reason| format!("- {reason}")));
+        let question =
+            format!("Save those that Kafka lacks to {}, and discard them?", path.display());
+        dialog.confirm(&question).await?;
+        let printout = Box::pin(export::start(admin, &request, &path)).await?;
+        dialog.set("discardedFile", path.display().to_string());
+        dialog.say_all(printout.output.lines().take(1).map(str::to_owned));
+        refuse_if_blocked(connection, &Failback::find(admin, mirror, &[]).await?)?;
+        printout
+    } else {
+        let outcome = start::run(admin, &request, LocalRecordsPolicy::Keep).await?;
+        Printout::new(mirror, outcome)
+    };
+    dialog.say_all(printout.notes);
+    if failback.topics.literals.iter().any(|topic| !printout.started.contains(topic)) {
+        return Err(Halt::failed(&printout.failures));
+    }
+    // These concern topics that are new on Kafka, and the status names them again.
+    dialog.say_all(printout.failures);
+    if !failback.ensure_port_is_turned(admin).await? {
+        let text = "The standby follows Kafka again, but its bootstrap port still leads to the \
+                    standby. To turn it, run kafka-mirrors --start with --redirect-clients.";
+        return Err(Halt::failed(&[text.to_owned()]));
+    }
+    Ok(printout.started)
+}

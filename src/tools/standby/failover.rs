@@ -1,0 +1,208 @@
+//! `standby failover`: makes the standby writable while Kafka is down.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use client::mirrors::check::{Subject, Verdict};
+use client::mirrors::rows::BootstrapPort;
+use client::mirrors::stop::{self, Stopped};
+use client::standby::failover::{Assessment, Standby};
+use client::text::plural;
+use mirror::bootstrap::BootstrapTarget;
+use protocol::ids::TopicPartition;
+use wording::text::places;
+
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, Halt, Step};
+use super::status::Status;
+use super::{applications, report};
+use crate::mirrors::wait::with_progress;
+use crate::progress::with_spinner;
+
+/// Time limit for the stored result of the last check, which is only advice.
+const ADVICE_DEADLINE: Duration = Duration::from_secs(2);
+
+const HELP: &str = "\
+Examples:
+  heliograph standby failover
+  heliograph standby failover --on standby.properties --dry-run
+
+The command needs only the standby. It says what the standby lacks, and asks. It
+refuses while Kafka still serves every partition: use switchover then, which
+loses nothing. No verdict of status can prevent it.
+
+Afterwards, restart your applications with the standby's address, and keep them
+away from Kafka until you run failback.
+
+Exit codes:
+  0  the topics are writable on the standby; also a dry run
+  1  it failed; it is safe to run the command again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Kafka is down: make the standby writable now
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Fail over even though Kafka still works
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    Dialog::run(arguments.dialog, async |dialog| fail_over(dialog, arguments).await)
+}
+
+async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let connection = &arguments.connection.connect().await?;
+    let standby = describe(connection).await?;
+    if standby.has_stopped() {
+        return Box::pin(continue_stop(dialog, connection, &standby)).await;
+    }
+    let assessing = standby.assess(&connection.admin, arguments.force);
+    let assessment = with_spinner("Trying to reach Kafka", assessing).await?;
+    if assessment.unavailable.is_empty() && !arguments.force {
+        return Err(Halt::Refused(refusal(connection, &standby)));
+    }
+    show_assessment(dialog, &assessment);
+    if standby.has_handed_back() {
+        dialog.say(
+            "Warning: a failback has moved the applications to Kafka. The standby lacks all that \
+             they have written there since, and their groups go back to where the failback left \
+             them.",
+        );
+    }
+    dialog.confirm(&question(connection, &standby)).await?;
+    let options = with_progress("Stopping", Duration::MAX);
+    let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
+    Box::pin(conclude(dialog, connection, &standby, &stopped)).await
+}
+
+/// Describes a standby that has topics.
+pub(super) async fn describe(connection: &Connection) -> Step<Standby> {
+    let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
+    if standby.rows.is_empty() {
+        let create = connection.command("create");
+        return Err(Halt::failed(&["The standby has no topics yet. Run:".to_owned(), create]));
+    }
+    Ok(standby)
+}
+
+fn refusal(connection: &Connection, standby: &Standby) -> String {
+    let is_failing_back = standby.rows.iter().any(|row| row.push_back.is_some());
+    let (advice, command) = match is_failing_back {
+        true => ("A failback has begun. To finish it, run:", "failback"),
+        false => ("For a planned move, which loses nothing, run:", "switchover"),
+    };
+    format!(
+        "Kafka still works, so a failover would leave two clusters that accept writes. Nothing \
+         was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
+        connection.command(command)
+    )
+}
+
+fn show_assessment(dialog: &Dialog, assessment: &Assessment) {
+    let Assessment { working, unavailable, preview } = assessment;
+    let list = |partitions: &[TopicPartition]| {
+        places(partitions.iter().map(|name| (name.topic.as_str(), name.partition.0)))
+    };
+    dialog.set("workingPartitions", working.len());
+    if unavailable.is_empty() {
+        dialog.say("Kafka still works. Whatever is written there from now on is not copied.");
+    } else if !working.is_empty() {
+        dialog.say(&format!(
+            "Kafka still serves some partitions, and whatever is written there from now on is \
+             not copied.\n- Working: {}\n- Not working: {}",
+            list(working),
+            list(unavailable)
+        ));
+    } else {
+        let errors = preview.report.iter().flat_map(|report| report.source.status.errors.first());
+        let reason =
+            String::from_iter(errors.map(|error| format!(" ({})", error.trim_end_matches('.'))));
+        dialog.say(&format!("The standby cannot read from Kafka{reason}."));
+    }
+    if let Some(report) = preview.report.as_ref().filter(|_| preview.has_running_topics) {
+        dialog.set("report", report.json());
+        dialog.say("This is what the standby has:");
+        dialog.say_all(report::losses(report).into_iter().chain(report::warnings(report)));
+    }
+}
+
+/// Asks whether all topics are to become writable.
+pub(super) fn question(connection: &Connection, standby: &Standby) -> String {
+    let topics = plural(standby.topics().len(), "topic");
+    format!("Make {topics} writable on the standby at {}?", connection.servers)
+}
+
+/// Finishes a stop that an earlier run has requested, and repeats its instructions, which that run
+/// may not have printed.
+pub(super) async fn continue_stop(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+) -> Step {
+    dialog.say("The failover was requested earlier.");
+    if standby.changed_by_stop().next().is_none() {
+        let report = stop::review(&connection.admin, &connection.mirror).await?;
+        let stopped = Stopped { report: Some(report), ..Stopped::default() };
+        return Box::pin(conclude(dialog, connection, standby, &stopped)).await;
+    }
+    dialog.confirm("Wait for it to finish?").await?;
+    let options = with_progress("Stopping", Duration::MAX);
+    let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
+    Box::pin(conclude(dialog, connection, standby, &stopped)).await
+}
+
+/// Saves the report of a stop, and says what to do next.
+pub(super) async fn conclude(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+    stopped: &Stopped,
+) -> Step {
+    let failures = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
+    let Some(report) = &stopped.report else { return Err(Halt::failed(&failures)) };
+    report::save(dialog, connection, stopped);
+    if !failures.is_empty() {
+        let advice =
+            format!("To see where the standby stands, run:\n{}", connection.command("status"));
+        return Err(Halt::failed(&[failures, vec![advice]].concat()));
+    }
+    dialog.set("verdict", Verdict::FailedOver.name());
+    let forwards_writes = standby.rows.iter().all(|row| row.forwarding.is_some());
+    let servers = &connection.servers;
+    let leads_here = |port: &BootstrapPort| port.leads_to == BootstrapTarget::Here;
+    dialog.say(&if forwards_writes {
+        format!(
+            "\nFAILED OVER. Applications on the standby keep running. Point all others at \
+             {servers}."
+        )
+    } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
+        format!(
+            "\nFAILED OVER. The bootstrap port now leads to the standby. Restart the applications \
+             that are still connected to Kafka, and point all others at {servers}."
+        )
+    } else {
+        format!("\nFAILED OVER. Restart your applications with the address {servers}.")
+    });
+    if !report.is_complete() {
+        dialog.say_all(applications::before_start_on_standby(standby.topics()));
+    }
+    let checking = Status::check(connection, Duration::ZERO);
+    if let Ok(Ok(status)) = tokio::time::timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
+        // The other problems would be fixed on Kafka, or by copying more.
+        let problems = status.problems().filter(|problem| problem.subject == Subject::Logins);
+        status.show_problems(dialog, problems);
+    }
+    dialog.say(&format!(
+        "\nTo see the report, run:\n{}\nTo return to Kafka once it works, run:\n{}",
+        connection.command("status --report"),
+        connection.command("failback")
+    ));
+    Ok(())
+}

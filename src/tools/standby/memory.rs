@@ -1,0 +1,69 @@
+//! Remembers connections and reports in the user's configuration directory: one directory for each
+//! standby, below `heliograph/standbys`. It stores paths and addresses, and no secrets.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+use super::endpoint::Endpoint;
+
+const CONNECTION_FILE: &str = "connection.json";
+
+/// The two clusters of a standby.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remembered {
+    pub from: Endpoint,
+    pub on: Endpoint,
+}
+
+fn root() -> Option<PathBuf> {
+    let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
+    let configured = configured.filter(|path| path.is_absolute());
+    let base = configured.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
+    Some(base.join("heliograph/standbys"))
+}
+
+/// The path of a standby's file; `None` without a home directory. A name may come from a cluster,
+/// so one that could lead to another directory has no path either.
+pub fn path(name: &str, file: &str) -> Option<PathBuf> {
+    Some(root().filter(|_| mirror::patterns::is_literal(name))?.join(name).join(file))
+}
+
+/// The names of all remembered standbys, sorted.
+pub fn names() -> Vec<String> {
+    let entries = root().and_then(|root| std::fs::read_dir(root).ok()).into_iter().flatten();
+    let known = entries.flatten().filter(|entry| entry.path().join(CONNECTION_FILE).exists());
+    let mut names = Vec::from_iter(known.filter_map(|entry| entry.file_name().into_string().ok()));
+    names.sort();
+    names
+}
+
+/// The connection of a standby, if it is remembered.
+pub fn recall(name: &str) -> Result<Option<Remembered>> {
+    let Some(path) = path(name, CONNECTION_FILE) else { return Ok(None) };
+    let context = || format!("cannot read {}; delete it, or give --on", path.display());
+    match std::fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => {
+            Ok(Some(serde_json::from_slice(&bytes.with_context(context)?).with_context(context)?))
+        }
+    }
+}
+
+/// Stores the connection of a standby.
+pub fn remember(name: &str, connection: &Remembered) -> Result<()> {
+    save(name, CONNECTION_FILE, &serde_json::to_string_pretty(connection)?).map(drop)
+}
+
+/// Replaces a file of a standby in one step, and returns its path.
+pub fn save(name: &str, file: &str, text: &str) -> Result<PathBuf> {
+    let path = path(name, file).context("there is no home directory; set XDG_CONFIG_HOME")?;
+    let partial = path.with_extension("partial");
+    let written = std::fs::create_dir_all(path.with_file_name(""))
+        .and_then(|()| std::fs::write(&partial, text))
+        .and_then(|()| std::fs::rename(&partial, &path));
+    written.with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(path)
+}

@@ -1,0 +1,116 @@
+//! `standby switchover`: moves the applications to the standby on purpose, and loses nothing.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use client::mirrors::check::Verdict;
+use client::mirrors::outcome::OperationError;
+use client::mirrors::stop::{self, drain::DrainProgress};
+use humantime::format_duration;
+
+use super::connection::{self, Connection};
+use super::dialog::{self, Dialog, Halt, Step};
+use super::failover;
+use super::status::{CHECK_TIMEOUT, Status};
+use crate::layout::paragraph;
+use crate::mirrors::wait::{interruptible, with_progress};
+use crate::terminal_width;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby switchover
+  heliograph standby switchover --timeout 30m
+
+The command waits until your applications have left Kafka, and the standby has
+every record and every group's offset. Only then does it make the topics
+writable. It cannot see a producer that is idle, or a consumer that joins no
+group, such as Flink's: stop those yourself.
+
+Exit codes:
+  0  the topics are writable on the standby; also a dry run
+  1  it failed, timed out or was interrupted; it is safe to run it again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// Kafka is up: move to the standby on purpose, and lose nothing
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Give up after this long, and leave Kafka in charge
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    /// Move even though the standby is NOT READY
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs the command.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    Dialog::run(arguments.dialog, async |dialog| switch_over(dialog, arguments).await)
+}
+
+async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let connection = &arguments.connection.connect().await?;
+    let standby = failover::describe(connection).await?;
+    if standby.has_stopped() {
+        return Box::pin(failover::continue_stop(dialog, connection, &standby)).await;
+    }
+    Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
+    let timeout = format_duration(arguments.timeout);
+    dialog.say(&format!(
+        "This waits up to {timeout} for you to stop the applications that use Kafka. Once the \
+         standby has everything, it takes over."
+    ));
+    dialog.confirm(&failover::question(connection, &standby)).await?;
+    let draining = interruptible(arguments.timeout, show_drain);
+    let stopping = with_progress("Stopping", Duration::MAX);
+    let request = standby.stop_request();
+    let stopped = stop::after_drain(&connection.admin, &request, None, draining, stopping).await?;
+    if let [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)] =
+        &stopped.outcome.failures[..]
+    {
+        let mut lines = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
+        lines.push(format!(
+            "Kafka is still in charge, so your applications can run there. To move without \
+             waiting, and lose what was not copied, run:\n{}",
+            connection.command("failover --force")
+        ));
+        return Err(Halt::failed(&lines));
+    }
+    Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
+}
+
+async fn refuse_unless_ready(dialog: &Dialog, connection: &Connection, is_forced: bool) -> Step {
+    let status = Status::check(connection, CHECK_TIMEOUT).await?;
+    let refusal = match status.verdict() {
+        Verdict::Ready => return Ok(()),
+        Verdict::NotReady if is_forced => return Ok(()),
+        Verdict::NotReady => "Fix the problems first, or add --force.",
+        Verdict::FailedOver | Verdict::FailingBack => "Finish the failback first.",
+    };
+    status.show(dialog, false)?;
+    Err(Halt::Refused(format!("\nThe standby is not ready, so nothing was changed. {refusal}")))
+}
+
+fn show_drain(progress: DrainProgress) {
+    let lines = match progress {
+        DrainProgress::Began => {
+            vec!["Stop the applications that use Kafka now, or cancel with Ctrl-C.".to_owned()]
+        }
+        DrainProgress::Forwards => {
+            vec!["Applications that use the standby can keep running.".to_owned()]
+        }
+        DrainProgress::WaitingFor(active) => {
+            let items =
+                active.iter().map(|activity| format!("- {}", wording::drain::activity(activity)));
+            ["Waiting for:".to_owned()].into_iter().chain(items).collect()
+        }
+    };
+    for line in lines {
+        eprint!("{}", paragraph(&line, terminal_width()));
+    }
+}

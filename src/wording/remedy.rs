@@ -1,0 +1,229 @@
+//! Turns the remedy of a finding into commands that an operator can paste.
+//!
+//! The names in a finding come from the source and may be hostile. So a command is a list of
+//! words, and a name that a tool would understand as something else is left out.
+
+use client::mirrors::check::Finding;
+use mirror::patterns::is_literal;
+use mirror::remedy::Remedy;
+
+/// If each name needs its own command, the next check shows the remaining ones.
+const COMMANDS_MAX: usize = 5;
+
+/// Stands for the mirror's user if the broker does not know it, or the caller may not see it.
+const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
+
+/// One of the two clusters of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Source,
+    Standby,
+}
+
+/// A command, and the cluster on which it must run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    pub cluster: Side,
+    /// The tool and its arguments, unquoted and without options for the connection.
+    pub words: Vec<String>,
+}
+
+impl Command {
+    /// `start` is split at its spaces, so it must not contain names.
+    pub fn new(cluster: Side, start: &str) -> Command {
+        Command { cluster, words: start.split(' ').map(str::to_owned).collect() }
+    }
+
+    /// Adds an option with its value.
+    #[must_use]
+    pub fn with(mut self, option: &str, value: &str) -> Command {
+        // As a word of its own, such a value would be taken for an option.
+        if value.starts_with('-') {
+            self.words.push(format!("{option}={value}"));
+        } else {
+            self.words.extend([option.to_owned(), value.to_owned()]);
+        }
+        self
+    }
+}
+
+/// The commands that resolve a finding, in the order in which they must run. There are none if it
+/// has no remedy, or if the caller may not see the names that they would need.
+pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
+    let Some(remedy) = finding.remedy else { return Vec::new() };
+    let names =
+        Vec::from_iter(finding.names.iter().map(String::as_str).filter(|name| is_usable(name)));
+    let topics = Vec::from_iter(names.iter().copied().filter(|name| is_literal(name)));
+    let argument = finding.remedy_argument.as_deref();
+    let on_topics = |action: &str| change_topics(mirror, action, &topics);
+    let set = |setting: &str| alter("mirrors", mirror, setting);
+    let allow = |operations: &[&str], option: &str, resources: &[&str]| {
+        let start = grant(argument, operations);
+        let command = resources.iter().fold(start, |command, name| command.with(option, name));
+        Vec::from_iter((!resources.is_empty()).then_some(command))
+    };
+    let allow_reading = || allow(&["Read", "DescribeConfigs"], "--topic", &topics);
+    let allow_on_cluster = |operation: &str| {
+        let mut command = grant(argument, &[operation]);
+        command.words.push("--cluster".to_owned());
+        vec![command]
+    };
+    match remedy {
+        Remedy::ResumeTopics => on_topics("--resume"),
+        Remedy::RecoverTopics => on_topics("--recover"),
+        Remedy::StartTopics => on_topics("--start"),
+        Remedy::ExcludeTopics => {
+            Vec::from_iter(exclusion(argument, &topics).map(|setting| set(&setting)))
+        }
+        Remedy::AlterTopics => one_for_each(&names, alter_topic),
+        Remedy::CreateUsers => one_for_each(&names, create_user),
+        Remedy::CopyAcls => vec![set("mirror.acl.include=*")],
+        Remedy::CopyQuotas => vec![set("mirror.quotas.include=.*")],
+        Remedy::AllowReading => allow_reading(),
+        Remedy::AllowReadingAndRecover => [allow_reading(), on_topics("--recover")].concat(),
+        Remedy::AllowWriting => allow(&["Write"], "--topic", &topics),
+        Remedy::AllowGroups => allow(&["Describe"], "--group", &names),
+        Remedy::AllowAllGroups => allow(&["Describe"], "--group", &["*"]),
+        Remedy::AllowGroupSettings => allow(&["DescribeConfigs"], "--group", &names),
+        Remedy::AllowCluster => allow_on_cluster("Describe"),
+        Remedy::AllowClusterSettings => allow_on_cluster("DescribeConfigs"),
+        Remedy::AllowTransactions => allow(&["Describe"], "--transactional-id", &["*"]),
+    }
+}
+
+/// Quotes a word for a POSIX shell, unless it needs no quotes.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-.,:/=@+".contains(letter);
+    // In zsh, a leading `=` expands to the path of a program.
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Whether a name can be printed, was not truncated, and means only itself to the tools.
+pub fn is_usable(name: &str) -> bool {
+    !["", "*"].contains(&name)
+        && name.trim() == name
+        && !name.ends_with('…')
+        && !name.contains(char::is_control)
+}
+
+fn one_for_each(names: &[&str], command: fn(&str) -> Option<Command>) -> Vec<Command> {
+    names.iter().copied().filter_map(command).take(COMMANDS_MAX).collect()
+}
+
+fn change_topics(mirror: &str, action: &str, topics: &[&str]) -> Vec<Command> {
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    let command = Command::new(Side::Standby, &format!("kafka-mirrors {action}"));
+    vec![command.with("--mirror", mirror).with("--topics", &topics.join(","))]
+}
+
+fn alter(entity_type: &str, name: &str, settings: &str) -> Command {
+    Command::new(Side::Standby, "kafka-configs --alter")
+        .with("--entity-type", entity_type)
+        .with("--entity-name", name)
+        .with("--add-config", settings)
+}
+
+/// A command that lacks only the resources on which the operations are allowed.
+pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
+    let command = Command::new(Side::Source, "kafka-acls --add")
+        .with("--allow-principal", principal.unwrap_or(UNKNOWN_PRINCIPAL));
+    operations.iter().fold(command, |command, operation| command.with("--operation", operation))
+}
+
+/// The setting that excludes `topics` in addition to what is `excluded` already.
+fn exclusion(excluded: Option<&str>, topics: &[&str]) -> Option<String> {
+    let excluded = excluded.filter(|_| !topics.is_empty())?;
+    let list = format!("{excluded},{}", topics.join(","));
+    Some(format!("mirror.topics.exclude=[{}]", list.trim_start_matches(',')))
+}
+
+/// `name` has the form "alice (SCRAM-SHA-256)".
+fn create_user(name: &str) -> Option<Command> {
+    let (user, mechanism) = name.strip_suffix(')')?.rsplit_once(" (")?;
+    is_usable(user).then(|| alter("users", user, &format!("{mechanism}=[password=PASSWORD]")))
+}
+
+/// `name` has the form "orders (max.message.bytes is 100 here, 200 there; …)".
+fn alter_topic(name: &str) -> Option<Command> {
+    let (topic, differences) = name.strip_suffix(')')?.split_once(" (")?;
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-,".contains(letter);
+    let setting = |difference: &str| {
+        let (key, values) = difference.split_once(" is ")?;
+        let value = values.split_once(" here, ")?.1.strip_suffix(" there")?;
+        let is_safe = key.chars().chain(value.chars()).all(is_plain);
+        is_safe.then(|| format!("{key}=[{value}]"))
+    };
+    let settings: Vec<String> = differences.split("; ").map(setting).collect::<Option<_>>()?;
+    is_literal(topic).then(|| alter("topics", topic, &settings.join(",")))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::mirrors::check::{Severity, Subject};
+
+    use super::*;
+
+    fn lines(remedy: Remedy, argument: Option<&str>, names: &[&str]) -> Vec<String> {
+        let finding = Finding {
+            names: names.iter().map(|name| (*name).to_owned()).collect(),
+            remedy_argument: argument.map(str::to_owned),
+            ..Subject::Topics.finding(Severity::Blocker, "").with_remedy(remedy)
+        };
+        let line = |command: Command| {
+            let words = Vec::from_iter(command.words.iter().map(|word| shell_word(word)));
+            format!("{:?}: {}", command.cluster, words.join(" "))
+        };
+        commands("m", &finding).into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn missing_right_is_granted_at_the_source_before_the_standby_retries() {
+        assert_eq!(
+            lines(Remedy::AllowReadingAndRecover, Some("User:mirror"), &["a", "b"]),
+            [
+                "Source: kafka-acls --add --allow-principal User:mirror --operation Read \
+                 --operation DescribeConfigs --topic a --topic b",
+                "Standby: kafka-mirrors --recover --mirror m --topics a,b"
+            ]
+        );
+    }
+
+    #[test]
+    fn hostile_names_are_quoted_or_left_out() {
+        let names = ["*", "a\u{1b}[2J", "long…", "--cluster", "it's; $(x)"];
+        assert_eq!(
+            lines(Remedy::AllowGroups, None, &names),
+            ["Source: kafka-acls --add --allow-principal User:MIRROR_USER --operation Describe \
+              --group=--cluster --group 'it'\\''s; $(x)'"]
+        );
+        assert!(lines(Remedy::StartTopics, None, &[".*", "a,b"]).is_empty());
+        assert!(lines(Remedy::AlterTopics, None, &["t (a is 1 here, 2],b=[3 there)"]).is_empty());
+    }
+
+    #[test]
+    fn hidden_names_or_settings_give_no_command() {
+        assert!(lines(Remedy::AllowReadingAndRecover, Some("User:mirror"), &[]).is_empty());
+        assert!(lines(Remedy::ExcludeTopics, None, &["c"]).is_empty());
+    }
+
+    #[test]
+    fn settings_are_made_from_the_names() {
+        for (remedy, name, settings) in [
+            (Remedy::ExcludeTopics, "c", "'mirror.topics.exclude=[__.*,c]'"),
+            (Remedy::CreateUsers, "shop (SCRAM-SHA-256)", "'SCRAM-SHA-256=[password=PASSWORD]'"),
+            (
+                Remedy::AlterTopics,
+                "t (a is 1 here, 2 there; b is x here, y there)",
+                "'a=[2],b=[y]'",
+            ),
+        ] {
+            let found = lines(remedy, Some("__.*"), &[name]);
+            assert!(found[0].ends_with(settings), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+"""`heliograph standby` with a real Kafka. A disaster here is a cut link; the round trip with a
+secured Kafka that dies is in `mirroring/test_standby_guide.py`."""
+
+import json
+import os
+import pty
+import subprocess
+
+import harness
+import pytest
+from harness.confluent import commit, produce
+from harness.push_back import read
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
+
+REFUSED = 3
+
+
+class Operator:
+    """Has a machine of their own, and a standby for the topics whose names begin with `stem`."""
+
+    def __init__(self, kafka, standby, directory, stem):
+        self.kafka, self.standby, self.directory, self.stem = kafka, standby, directory, stem
+        self.orders = self.add_topic("orders")
+
+    def add_topic(self, name, **settings):
+        topic = f"{self.stem}-{name}"
+        harness.create_topic(self.kafka, topic, 1, **settings)
+        produce(self.kafka, topic, 10)
+        return topic
+
+    def run(self, *arguments, code=0, machine="laptop", stdin=subprocess.DEVNULL):
+        """Returns all that the command has printed."""
+        environment = {**os.environ, "XDG_CONFIG_HOME": str(self.directory / machine)}
+        done = subprocess.run([harness.heliograph_binary(), "standby", *arguments], text=True,
+                              stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                              cwd=self.directory, env=environment, timeout=120)
+        print(f"$ heliograph standby {' '.join(arguments)}\n{done.stdout}")
+        assert done.returncode == code, done.stdout
+        return done.stdout
+
+    def answer(self, answer, *arguments, **options):
+        """Runs a command on a terminal."""
+        keyboard, terminal = pty.openpty()
+        try:
+            os.write(keyboard, f"{answer}\n".encode())
+            return self.run(*arguments, stdin=terminal, **options)
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+
+    def creation(self, topics=None):
+        return ["create", "--from", self.kafka.bootstrap, "--on", self.standby.bootstrap,
+                "--topics", topics or f"{self.stem}-.*"]
+
+    def create(self, *options):
+        return self.run(*self.creation(), "--yes", *options)
+
+    def verdict(self, code):
+        return json.loads(self.run("status", "--json", code=code).splitlines()[-1])["verdict"]
+
+    def states(self):
+        return {row["topic"]: row["state"] for row in self.standby.mirrors().describe()}
+
+    def lose_link(self):
+        self.standby.chaos("cut", **{"from": "mirror:main"}, to="source", reset=True)
+
+    def restore_link(self):
+        self.standby.chaos("undo-all")
+
+    def keys(self, cluster, topic=None):
+        return [record.key.decode() for record in read(cluster, topic or self.orders, 1)]
+
+
+@pytest.fixture
+def operator(source, tmp_path, unique):
+    with harness.Heliograph(1, {"mirror.metadata.refresh.interval.ms": 500}) as standby:
+        yield Operator(source, standby, tmp_path, unique("shop"))
+
+
+def test_create_changes_nothing_without_consent_or_a_matching_topic(operator):
+    assert "--yes" in operator.run(*operator.creation(), code=REFUSED)
+    assert "Cancelled" in operator.answer("n", *operator.creation(), code=REFUSED)
+    assert "1 topic to copy" in operator.run(*operator.creation(), "--dry-run")
+    assert "No topic matches" in operator.run(*operator.creation("nothing.*"), "--yes", code=1)
+    harness.create_topic(operator.standby, operator.orders, 1)
+    produce(operator.standby, operator.orders, 1)
+    operator.run(*operator.creation(), "--bootstrap-port", "0", "--yes", code=1)
+    assert operator.standby.mirrors().must("--list") == "No mirrors found\n"
+    assert "--on" in operator.run("status", code=1)
+
+
+def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(operator):
+    stopped = operator.add_topic("stopped")
+    assert "\nREADY " in operator.answer("y", *operator.creation())
+    assert "no setting differs" in operator.run(*operator.creation())
+    assert "mirror.writes: (none) -> forward" in operator.run("create", "--forward", "--yes")
+    assert "no setting differs" in operator.run("create", "--forward")
+    refusal = operator.run("create", "--exclude", ".*orders", "--yes", code=REFUSED)
+    assert operator.orders in refusal
+    operator.standby.mirrors().stop("main", stopped)
+    added = f"other-{operator.stem}"
+    harness.create_topic(operator.kafka, added, 1)
+    operator.run("create", "--topics", f".*{operator.stem}.*", "--yes")
+    assert operator.states() == {operator.orders: "MIRRORING", added: "MIRRORING",
+                                 stopped: "STOPPED"}
+
+
+def test_failover_is_refused_while_kafka_works_and_an_idle_failback_is_one_step(operator):
+    deleted = operator.add_topic("deleted")
+    operator.create()
+    admin = harness.admin(operator.kafka.bootstrap)
+    admin.delete_topics([deleted])[deleted].result(20)
+    assert "standby switchover" in operator.run("failover", "--yes", code=REFUSED)
+
+    operator.lose_link()
+    assert "standby failover" in harness.eventually(lambda: operator.run("status", code=2))
+    colleague = {"machine": "colleague"}
+    on = "--on", operator.standby.bootstrap
+    assert "Kafka last responded" in operator.run("failover", *on, code=REFUSED, **colleague)
+    assert "FAILED OVER" in operator.run("failover", *on, "--yes", **colleague)
+    assert "Restart your applications" in operator.run("failover")
+    assert operator.verdict(code=2) == "failed-over"
+    assert "RECORDS-LOST" in operator.run("status", "--report", *on, **colleague)
+    operator.create()
+    assert set(operator.states().values()) == {"STOPPED"}
+
+    operator.restore_link()
+    assert deleted in operator.run("failback", "--yes", code=1)
+    assert "Nothing was written" in operator.run("failback", "--leave-behind", deleted, "--yes")
+    later = operator.add_topic("later")
+    operator.standby.mirrors().wait_state("main", later, "MIRRORING", lag=0)
+
+
+@pytest.mark.parametrize("options", [
+    [], pytest.param(["--forward"], marks=pytest.mark.long),
+    pytest.param(["--bootstrap-port", "0"], marks=pytest.mark.long)], ids=str)
+def test_switchover_and_failback_keep_every_record_and_offset(operator, options, unique):
+    group = unique("billing")
+    commit(operator.kafka, group, operator.orders, [4])
+    operator.create(*options)
+    assert "failover --force" in operator.run("switchover", "--timeout", "1ms", "--yes", code=1)
+    assert "FAILED OVER" in operator.run("switchover", "--yes")
+    produce(operator.standby, operator.orders, 5, "standby-")
+    commit(operator.standby, group, operator.orders, [7])
+    before = read(operator.standby, operator.orders, 1)
+
+    harness.create_topic(operator.standby, "new", 1)
+    produce(operator.standby, "new", 1)
+    assert "--leave-behind new" in operator.run("failback", "--yes", code=REFUSED)
+    output = operator.run("failback", "--leave-behind", "new", "--yes")
+    assert "Copied 5 records to Kafka, and moved 1 group" in output
+    assert ("applications on the standby, at" in output) == ("--forward" in options)
+    assert read(operator.kafka, operator.orders, 1) == before
+    ports = [row["bootstrap"]["leadsTo"] for row in operator.standby.mirrors().describe()
+             if "bootstrap" in row]
+    assert ports == ["source"] * ("--bootstrap-port" in options)
+    assert operator.verdict(code=0) == "ready"
+
+
+@pytest.mark.long
+def test_applications_with_state_get_advice_and_a_compacted_topic_follows_again(operator):
+    changelog = operator.add_topic("counts-changelog", **{"cleanup.policy": "compact"})
+    harness.create_topic(operator.kafka, "_schemas", 1, **{"cleanup.policy": "compact"})
+    output = operator.run(*operator.creation(f"{operator.stem}-.*,_schemas"), "--yes")
+    assert "schema registry" in output and "Kafka Streams" in output and "--forward" in output
+
+    operator.lose_link()
+    for topic in "_schemas", changelog:
+        produce(operator.kafka, topic, 1, "kafka-")
+    assert "placeholder schema" in operator.run("failover", "--yes")
+    for topic in "_schemas", changelog:
+        produce(operator.standby, topic, 1, "standby-")
+    operator.restore_link()
+    assert "Both clusters have written" in operator.run("failback", "--yes", code=REFUSED)
+    assert "state directories" in operator.run("failback", "--force", "--yes")
+    assert operator.keys(operator.standby, changelog)[-2:] == ["kafka-0", "standby-0"]
+    admin = harness.admin(operator.kafka.bootstrap)
+    admin.delete_topics(["_schemas"])["_schemas"].result(20)
+
+
+def test_secured_source_is_not_copied_to_an_open_standby(operator):
+    with harness.Heliograph(1, arguments=["--acls", "--user", "admin:hunter2",
+                                          "--topic", "wages:1"]) as secured:
+        file = secured.ready["users"]["admin"]["java"]
+        creation = ["create", "--from", file, "--on", operator.standby.bootstrap, "--yes"]
+        assert "requires a login" in operator.run(*creation, code=REFUSED)
+        assert operator.standby.mirrors().must("--list") == "No mirrors found\n"
+        output = operator.run(*creation, "--force") + operator.run(*creation)
+        assert "no setting differs" in output and "hunter2" not in output
+        [remembered] = (operator.directory / "laptop").rglob("*.json")
+        assert file in remembered.read_text() and "hunter2" not in remembered.read_text()
