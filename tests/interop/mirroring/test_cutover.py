@@ -186,10 +186,6 @@ def test_drain_waits_for_records_that_an_in_sync_follower_lacks(destination, uni
     with servers.Cluster([servers.COMBINED, servers.BROKER], overrides=patient) as source:
         mirrored = Mirrored(source, destination, unique("frozen"), replicas=[[1, 2]])
         topic = mirrored.topic
-        # The check of groups needs a response from every broker.
-        servers.run("kafka-configs", "--bootstrap-server", destination.bootstrap, "--entity-type",
-                    "mirrors", "--entity-name", topic, "--alter", "--add-config",
-                    "mirror.groups.include=").check_returncode()
         source.kill(2)
         write(source.address(1), topic, 900, acks=1)
         with mirrored.draining(tmp_path, "--quiet-period", "0s") as drain:

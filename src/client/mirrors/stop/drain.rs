@@ -243,7 +243,8 @@ impl Drain {
         received: Instant,
     ) -> Vec<Activity> {
         if !status.errors.is_empty() {
-            return status.errors.iter().cloned().map(Activity::SourceError).collect();
+            let errors = status.errors.iter().cloned().map(Activity::SourceError);
+            return errors.chain(lagging_followers(status)).collect();
         }
         let first_at = self.note_changes(status, received);
         let stopped = stopped_topics(rows);
@@ -327,6 +328,17 @@ impl Drain {
         self.last = Some((status.clone(), first_at));
         first_at
     }
+}
+
+/// A dead broker fails the query for groups, and also keeps the last records of its partitions
+/// from being committed. The operator should learn of both.
+fn lagging_followers(status: &SourceStatus) -> Option<Activity> {
+    let partitions = status.partitions.iter();
+    let behind = partitions.filter(|there| (0..end(there)).contains(&there.high_watermark));
+    let names = behind.map(|there| TopicPartition::new(&there.topic_name, there.partition_index));
+    let names = Vec::from_iter(names);
+    let why = PartitionActivity::SourceFollowersBehind;
+    (!names.is_empty()).then_some(Activity::Partitions(why, names))
 }
 
 fn is_within(age_ms: i64, period: Duration) -> bool {
