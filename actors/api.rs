@@ -427,6 +427,9 @@ apis! {
         LeaseMirrorDrain, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_rights::lease_drain), audit_if(mirrors::drain_lease::is_change):
             mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
+        AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::attach):
+            mirrors::push_back::attach(&context, request).await;
         UpdatePushBack, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_rights::nothing), audit_if(mirrors::push_back::changes_phase):
             mirrors::push_back::update(&context, request).await;
@@ -613,6 +616,7 @@ mod tests {
             ApiKey::StopMirroring,
             ApiKey::PreviewMirrorStop,
             ApiKey::LeaseMirrorDrain,
+            ApiKey::AttachMirrorTopics,
             ApiKey::UpdatePushBack,
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {

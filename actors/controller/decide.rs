@@ -246,6 +246,9 @@ fn decide_request(
         Decidable::PreviewMirrorStop(request) => {
             to_response(whole, image.preview_mirror_stop(request).map(Decision::unchanged))
         }
+        Decidable::AttachMirrorTopics(request) => {
+            to_response(whole, image.decide_attach_mirror_topics(request))
+        }
         Decidable::UpdatePushBack(request) => {
             to_response(whole, image.decide_update_push_back(request))
         }

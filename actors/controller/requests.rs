@@ -65,5 +65,6 @@ decidable! {
     StopMirroring(StopMirroringRequest),
     UnregisterBroker(UnregisterBrokerRequest),
     UpdateFeatures(UpdateFeaturesRequest),
+    AttachMirrorTopics(AttachMirrorTopicsRequest),
     UpdatePushBack(UpdatePushBackRequest),
 }

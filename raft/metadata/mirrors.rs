@@ -2,6 +2,7 @@
 //! their own files. The controller checks only desired states, not actual ones, and never connects
 //! to a source.
 
+mod attach;
 mod bootstrap;
 mod history;
 pub(crate) mod patterns;

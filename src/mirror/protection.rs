@@ -291,7 +291,8 @@ fn failed_over(partitions: &[PartitionFacts<'_>], timeline: Timeline, now_ms: i6
     };
     let has_push_back = partitions
         .iter()
-        .any(|partition| PushPhase::from_code(partition.row.push_back_phase).is_some());
+        .filter_map(|partition| PushPhase::from_code(partition.row.push_back_phase))
+        .any(PushPhase::is_failing_back);
     let state = if has_push_back { Verdict::FailingBack } else { Verdict::FailedOver };
     Protection { since_ms: stopped_ms, ..Protection::untimed(state, cause, partitions) }
 }
@@ -430,6 +431,13 @@ mod tests {
         let back = Row { push_back_phase: PushPhase::Finished.code(), ..row("STOPPED") };
         let found = assess(&[facts(Stopped, &back)], None, written, NOW);
         assert_eq!(found.cause, Some(Cause::PushedBack), "applications are meant to write there");
+    }
+
+    #[test]
+    fn abandoned_push_back_is_a_failover() {
+        let abandoned = Row { push_back_phase: PushPhase::Abandoned.code(), ..row("STOPPED") };
+        let protection = assess(&[facts(Stopped, &abandoned)], None, Timeline::default(), NOW);
+        assert_eq!(protection.state, Verdict::FailedOver);
     }
 
     #[test]

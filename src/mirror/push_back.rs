@@ -19,6 +19,9 @@ pub enum PushPhase {
     ReadOnly = 2,
     /// The source has all records and the groups' offsets. The partition stays read-only.
     Finished = 3,
+    /// The operator has stopped the partition again, so clients write here. A later push-back
+    /// continues from the checkpoint.
+    Abandoned = 4,
 }
 
 impl PushPhase {
@@ -30,14 +33,19 @@ impl PushPhase {
     /// Parses a phase's number. Returns `None` for any other number, such as that of a partition
     /// which is not being pushed back.
     pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Writable, Self::ReadOnly, Self::Finished]
+        [Self::Writable, Self::ReadOnly, Self::Finished, Self::Abandoned]
             .into_iter()
             .find(|phase| phase.code() == code)
     }
 
     /// Whether the leader refuses records.
     pub fn is_read_only(self) -> bool {
-        self != Self::Writable
+        matches!(self, Self::ReadOnly | Self::Finished)
+    }
+
+    /// Whether the partition is still on its way back to the source.
+    pub fn is_failing_back(self) -> bool {
+        self != Self::Abandoned
     }
 }
 

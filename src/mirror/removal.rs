@@ -7,6 +7,10 @@ use std::ops::Range;
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerEpoch, TimestampMs};
 
+/// Part of the reason of a partition that has failed because its start would remove records.
+pub const START_REFUSED_ADVICE: &str =
+    "--stop makes the topic writable again, --start with --discard-local-records removes them";
+
 /// A number of clients' records: control records never count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RecordCount {

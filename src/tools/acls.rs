@@ -1,7 +1,7 @@
 //! `heliograph kafka-acls`: adds, removes and lists ACLs, with the options and output of Kafka's
 //! own tool, and with mirrors as one more type of resource (KIP-1279).
 
-mod admin;
+pub(crate) mod admin;
 mod binding;
 mod plan;
 

@@ -6,7 +6,7 @@ mod credentials;
 mod entities;
 mod entity_names;
 mod plan;
-mod quotas;
+pub(crate) mod quotas;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

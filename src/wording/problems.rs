@@ -123,6 +123,7 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
 fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
     let texts = [
         (PushPhase::Writable, "a push-back has begun; --push-back --drain completes it"),
+        (PushPhase::Abandoned, "a push-back was abandoned; --push-back --drain completes it"),
         (
             PushPhase::ReadOnly,
             "read-only for a push-back that is not complete; --push-back --drain completes it, \

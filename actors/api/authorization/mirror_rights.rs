@@ -14,10 +14,10 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    CreateMirrorRequest, DeleteMirrorRequest, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, LeaseMirrorDrainRequest, PreviewMirrorStartRequest,
-    PreviewMirrorStopRequest, StartMirrorTopicsRequest, StartMirroringRequest,
-    StopMirrorTopicsRequest, StopMirroringRequest,
+    AttachMirrorTopicsRequest, CreateMirrorRequest, DeleteMirrorRequest,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, LeaseMirrorDrainRequest,
+    PreviewMirrorStartRequest, PreviewMirrorStopRequest, StartMirrorTopicsRequest,
+    StartMirroringRequest, StopMirrorTopicsRequest, StopMirroringRequest,
 };
 use protocol::reader::STRING_BYTES_MAX;
 use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
@@ -115,6 +115,12 @@ pub(crate) fn standard_start(access: &Access<'_>, request: StartMirrorTopicsRequ
 /// A preview needs the same rights as the start.
 pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequest) -> Divided {
     let checked = check_start(access, &request.to_start());
+    all_or_nothing(request.into(), checked)
+}
+
+/// An attached topic can be replaced with any topic of the source, which deletes its records.
+pub(crate) fn attach(access: &Access<'_>, request: AttachMirrorTopicsRequest) -> Divided {
+    let checked = check_admin(access, "The mirror would take over topics of this cluster.");
     all_or_nothing(request.into(), checked)
 }
 

@@ -1,12 +1,24 @@
-//! UpdatePushBack: the controller stores the checkpoints of a push-back.
+//! AttachMirrorTopics and UpdatePushBack: the controller stores the new topics and the checkpoints
+//! of a push-back.
 
 use protocol::ids::PartitionIndex;
 use protocol::messages::update_push_back_request::PushBackUpdate;
-use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
+use protocol::messages::{
+    AttachMirrorTopicsRequest, AttachMirrorTopicsResponse, UpdatePushBackRequest,
+    UpdatePushBackResponse,
+};
 use raft::{MetadataImage, StopState};
 
 use crate::api::admin;
 use crate::request::context::RequestContext;
+
+/// Handles an AttachMirrorTopics request.
+pub async fn attach(
+    context: &RequestContext,
+    request: AttachMirrorTopicsRequest,
+) -> AttachMirrorTopicsResponse {
+    admin::forward(context, request).await
+}
 
 /// Handles an UpdatePushBack request.
 pub async fn update(

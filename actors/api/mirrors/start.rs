@@ -5,6 +5,7 @@
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
 
 mod position;
+mod replacements;
 mod rewinds;
 mod settings;
 pub(crate) mod truncations;
@@ -140,7 +141,8 @@ async fn try_start(
 ) -> Result<Vec<MirrorTopicResult>, StartError> {
     let mirror = request.mirror_name.clone();
     let discard = request.discard_local_records && !request.keep_local_records;
-    let Prepared { mut request, settings, refused } = prepare(context, request).await?;
+    let Prepared { mut request, settings, mut refused } = prepare(context, request).await?;
+    refused.extend(Box::pin(replacements::choose(context, &mut request)).await);
     let ranges =
         Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
     request.copy_starts = ranges.copy_starts();
@@ -155,8 +157,7 @@ async fn try_start(
     admin::wait_until_seen(&context.broker.host, |image| {
         !(turns_port && image.mirrors.port_leads_here(&mirror))
             && started.iter().all(|name| {
-                let held = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
-                held.is_some_and(|held| *held.mirror == *mirror)
+                image.topics.by_name(name).is_some_and(|topic| topic.is_active_in(&mirror))
             })
     })
     .await;

@@ -61,7 +61,7 @@ impl PushBack {
     /// the new version fences any run of the tool that is still alive.
     pub(super) fn reopened(&self) -> Box<PushBack> {
         let version = self.version.saturating_add(1);
-        Box::new(PushBack { version, phase: PushPhase::Writable, ..self.clone() })
+        Box::new(PushBack { version, phase: PushPhase::Abandoned, ..self.clone() })
     }
 }
 

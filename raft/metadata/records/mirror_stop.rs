@@ -39,6 +39,23 @@ pub struct MirrorStop {
 }
 
 impl MirrorStop {
+    /// For a partition that was created here after the failover.
+    pub fn never_mirrored(mirror: &MirrorName) -> MirrorStop {
+        MirrorStop {
+            mirror: mirror.clone(),
+            source_cluster_id: None,
+            leader_epoch: LeaderEpoch::NONE,
+            last_mirror_epoch: LeaderEpoch::NONE,
+            last_mirrored_offset: Offset::NONE,
+            source_end: Offset::NONE,
+            log_start: Offset::NONE,
+            log_end: Offset::NONE,
+            failover: Failover::NONE,
+            is_complete: false,
+            push_back: None,
+        }
+    }
+
     /// Whether the partition was really mirrored: it was not just added to a stopped topic, and
     /// its log was compared with the source's.
     pub fn was_mirrored(&self) -> bool {

@@ -106,6 +106,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "source-id" => source_id(script, &args),
         "start" => start(script, &args),
         "stop" => stop(script, &args),
+        "attach" => attach(script, &args),
         "push-back" => push_back(script, &args),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
@@ -599,6 +600,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         include_patterns: args.texts("include"),
         exclude_patterns: args.texts("exclude"),
         redirect_clients: args.text("redirect").is_some(),
+        replaced_topics: args.texts("replace"),
         keep_local_records: args.text("keep").is_some(),
         copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
             let mut parts = text.split(':');
@@ -655,6 +657,20 @@ fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
             outcome(&t.name, t.error_code, t.error_message.as_deref())
         };
         response.topics.iter().map(result).collect()
+    })
+}
+
+/// `attach MIRROR NAME SOURCE-ID`.
+fn attach(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let topics = vec![attach_mirror_topics_request::AttachedTopic {
+        topic_name: args.word(1).to_owned(),
+        source_topic_id: Uuid::from_u128(parse(args.word(2))),
+    }];
+    let request = AttachMirrorTopicsRequest { mirror_name: args.word(0).to_owned(), topics };
+    let decision = script.image.decide_attach_mirror_topics(&request);
+    finish(script, decision, |response| {
+        let result = &response.topics[0];
+        vec![outcome(&result.name, result.error_code, result.error_message.as_deref())]
     })
 }
 

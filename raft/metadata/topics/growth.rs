@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicName};
+use protocol::ids::{PartitionIndex, TopicName};
 use protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse,
     create_partitions_request::CreatePartitionsTopic,
@@ -16,7 +16,7 @@ use crate::metadata::image::{MetadataImage, TopicImage};
 use crate::metadata::internal_topics::is_internal;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{
-    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
+    MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
 };
 
 /// On whose behalf topics are changed.
@@ -169,19 +169,7 @@ fn new_partition_records(
         MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {
             topic_id: topic.id,
             partition: PartitionIndex(partition),
-            stop: MirrorStop {
-                mirror: mirror.mirror.clone(),
-                source_cluster_id: None,
-                leader_epoch: LeaderEpoch::NONE,
-                last_mirror_epoch: LeaderEpoch::NONE,
-                last_mirrored_offset: Offset::NONE,
-                source_end: Offset::NONE,
-                log_start: Offset::NONE,
-                log_end: Offset::NONE,
-                failover: Failover::NONE,
-                is_complete: false,
-                push_back: None,
-            },
+            stop: MirrorStop::never_mirrored(&mirror.mirror),
         })
     }));
     records

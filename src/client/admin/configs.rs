@@ -28,6 +28,8 @@ pub const MIRROR: i8 = 64;
 /// The operations on a setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+/// The source of a setting that is set on a topic.
+const TOPIC_SOURCE: i8 = 1;
 /// The source of a setting that is set nowhere.
 pub(crate) const DEFAULT_SOURCE: i8 = 5;
 
@@ -50,6 +52,8 @@ pub struct Setting {
     pub value: Option<String>,
     /// Neither the topic nor the brokers set it.
     pub is_default: bool,
+    /// The topic itself sets it.
+    pub is_explicit: bool,
 }
 
 impl Resource {
@@ -81,7 +85,8 @@ impl Admin {
             check(&result.resource_name, result.error_code, result.error_message.as_deref())?;
             let settings = result.configs.into_iter().map(|entry| {
                 let is_default = entry.config_source == DEFAULT_SOURCE;
-                (entry.name, Setting { value: entry.value, is_default })
+                let is_explicit = entry.config_source == TOPIC_SOURCE;
+                (entry.name, Setting { value: entry.value, is_default, is_explicit })
             });
             topics.insert(result.resource_name, settings.collect());
         }

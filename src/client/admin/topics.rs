@@ -89,11 +89,20 @@ impl Admin {
 
     /// Creates a topic. Its partitions may have no leaders yet.
     pub async fn create_topic(&self, topic: CreatableTopic) -> Result<()> {
+        self.request_creation(topic, false).await
+    }
+
+    /// Fails if [`Admin::create_topic`] would, and creates nothing.
+    pub async fn validate_topic(&self, topic: CreatableTopic) -> Result<()> {
+        self.request_creation(topic, true).await
+    }
+
+    async fn request_creation(&self, topic: CreatableTopic, validate_only: bool) -> Result<()> {
         let name = topic.name.clone();
         let request = CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: CHANGE_TIMEOUT_MS,
-            validate_only: false,
+            validate_only,
         };
         let response: CreateTopicsResponse = self.send(request).await?;
         let result = only(&name, response.topics)?;

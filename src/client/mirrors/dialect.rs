@@ -123,7 +123,8 @@ fn checked(response: Response) -> Result<Response> {
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
         CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdatePushBack;
         StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
-        StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain
+        StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain,
+        AttachMirrorTopics
     );
     Ok(response)
 }

@@ -43,7 +43,7 @@ mod survey;
 mod topic_pair;
 mod topics;
 mod translate;
-mod unmirrored;
+pub(crate) mod unmirrored;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -312,6 +312,7 @@ impl<'a> PushBack<'a> {
 
     fn into_report(self, ending: Ending) -> Report {
         let lacks_filler_right = topics::of(&self.partitions)
+            .chain(topics::of(&self.finished))
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoRight));
         Report {
             ending,

@@ -52,8 +52,8 @@ pub struct PartitionRow {
     /// Whether it belongs to `mirror.offset.topics`, whose copy waits for the other topics.
     #[serde(skip)]
     pub is_offset_topic: bool,
-    /// The topic's id at the source, if the source had none when the topic got its id here. It is
-    /// zero until the source reports one.
+    /// The topic's id at the source, if that differs from its id here: the source had no ids, or
+    /// the topic was created here. It is zero until the source reports one.
     #[serde(skip)]
     pub source_topic_id: Option<TopicId>,
     /// The first offset that consumers cannot read here yet; -1 if unknown.
@@ -169,6 +169,11 @@ pub struct Gaps {
 }
 
 impl PartitionRow {
+    /// Whether a push-back has begun, and was not abandoned.
+    pub fn is_failing_back(&self) -> bool {
+        self.push_back.is_some_and(PushPhase::is_failing_back)
+    }
+
     /// Whether the partition is in `state`. Rows keep the text, because the server may know more
     /// states than this client.
     pub fn is(&self, state: MirroringState) -> bool {

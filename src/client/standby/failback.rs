@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::patterns::PatternSet;
 use mirror::push_back::PushPhase;
+use mirror::removal::START_REFUSED_ADVICE;
 
+use super::new_topics::NewTopics;
 use super::settings::{EXCLUDE, StoredSettings};
 use crate::Result;
+use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::{MirrorAdmin, TopicPreview};
 use crate::mirrors::export::is_blocked;
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
@@ -18,12 +22,16 @@ use crate::mirrors::start::needs_consent;
 #[derive(Debug)]
 pub struct Failback {
     pub mirror: String,
-    /// The stopped topics by name, and the patterns that the failover has removed.
+    /// What the last step starts: the stopped topics and those whose start was interrupted, by
+    /// name, and the patterns that the failover has removed.
     pub topics: TopicSelector,
+    /// The stopped topics that exist on both clusters.
+    pub stopped_topics: Vec<String>,
+    /// The topics that exist only on the standby.
+    pub new_topics: NewTopics,
     /// The topics that stay on the standby: the mirror excludes them, or the operator does now.
     pub left_behind: Vec<String>,
-    /// The topics that are started, but wait for consent to discard records. An interrupted last
-    /// step leaves them so.
+    /// The running topics that wait for consent to discard records which the source has lost.
     pub blocked_topics: Vec<String>,
     /// Whether a push-back has begun.
     pub has_begun: bool,
@@ -37,22 +45,36 @@ pub struct Failback {
     newly_excluded: Vec<String>,
 }
 
+/// What the operator has decided about single topics.
+#[derive(Debug, Default)]
+pub struct Choices {
+    /// These stay on the standby, and are no longer mirrored.
+    pub left_behind: Vec<String>,
+    /// These new topics go to the source, although the mirror's patterns do not match them.
+    pub taken_along: Vec<String>,
+}
+
 impl Failback {
-    /// Reads the state of the standby. `left_behind` are the topics that the operator gives up.
-    pub async fn find(
-        admin: &MirrorAdmin,
-        mirror: &str,
-        left_behind: &[String],
-    ) -> Result<Failback> {
+    /// Reads the state of the standby.
+    pub async fn find(admin: &MirrorAdmin, mirror: &str, choices: &Choices) -> Result<Failback> {
+        let left_behind = &choices.left_behind;
         let settings = StoredSettings::of(admin, mirror).await?;
         let mut rows = admin.describe(Some(mirror)).await?;
-        let blocked = rows.iter().filter(|row| is_blocked(row));
+        let blocked = rows.iter().filter(|row| is_blocked(row) && !is_restarting(row));
         let blocked_topics = BTreeSet::from_iter(blocked.map(|row| row.topic.clone()));
+        let restarting =
+            rows.iter().filter(|row| is_restarting(row) && !left_behind.contains(&row.topic));
+        let restarting = BTreeSet::from_iter(restarting.map(|row| row.topic.clone()));
+        let restarting = &restarting - &blocked_topics;
         rows.retain(PartitionRow::has_left_source);
         let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
-        let (staying, returning): (Vec<PartitionRow>, Vec<PartitionRow>) = rows
+        let (staying, mut returning): (Vec<PartitionRow>, Vec<PartitionRow>) = rows
             .into_iter()
             .partition(|row| excluded.matches(&row.topic) || left_behind.contains(&row.topic));
+        let finding =
+            NewTopics::find(admin, &settings, &returning, left_behind, &choices.taken_along);
+        let new_topics = Box::pin(finding).await?;
+        returning.retain(|row| !new_topics.returning.contains_key(&row.topic));
         let names =
             |rows: &[PartitionRow]| BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
         let forwards_writes = config::forwards_writes(&settings.readable());
@@ -62,9 +84,11 @@ impl Failback {
         Ok(Failback {
             mirror: mirror.to_owned(),
             topics: TopicSelector {
-                literals: Vec::from_iter(names(&returning)),
+                literals: Vec::from_iter(&names(&returning) | &restarting),
                 patterns: settings.list(config::STOPPED_PATTERNS),
             },
+            stopped_topics: Vec::from_iter(names(&returning)),
+            new_topics,
             left_behind: Vec::from_iter(staying),
             has_begun: returning.iter().any(|row| row.push_back.is_some()),
             is_pushed: returning.iter().all(|row| row.push_back == Some(PushPhase::Finished)),
@@ -104,15 +128,54 @@ impl Failback {
     /// Whether the standby has records or offsets of groups that the source needs, according to
     /// the previews of [`Failback::start_request`]. What is unknown counts as needed. So does
     /// any removal of records, which is safe only once the push-back has ended all writes.
-    pub fn needs_push(&self, previews: &[TopicPreview]) -> bool {
+    pub async fn needs_push(
+        &self,
+        admin: &MirrorAdmin,
+        previews: &[TopicPreview],
+    ) -> Result<bool> {
+        if !self.new_topics.returning.is_empty() {
+            return Ok(true);
+        }
+        if self.is_pushed {
+            return Ok(false);
+        }
         let has_own_data = |preview: &TopicPreview| {
             preview.records_to_truncate != 0
                 || needs_consent(preview)
                 || !preview.rewinds.as_ref().is_ok_and(Vec::is_empty)
         };
-        let mut returning = previews
-            .iter()
-            .filter(|preview| self.topics.literals.contains(&preview.outcome.topic));
-        !self.is_pushed && (self.has_begun || returning.any(has_own_data))
+        let mut returning =
+            previews.iter().filter(|preview| self.is_stopped(&preview.outcome.topic));
+        if self.has_begun || returning.any(has_own_data) {
+            return Ok(true);
+        }
+        // With forwarding, the groups stay on the standby.
+        Ok(!self.forwards_writes && Box::pin(self.has_uncopied_offsets(admin)).await?)
     }
+
+    /// Whether a group has an offset in a partition for which the mirror has never copied one. The
+    /// previews do not show such a group, because a start leaves it as it is.
+    async fn has_uncopied_offsets(&self, admin: &MirrorAdmin) -> Result<bool> {
+        let here = Admin::new(admin.client().clone(), TIMEOUT);
+        for listing in here.groups().await? {
+            let origins = here.group(&listing.id).of_type(&listing.group_type).origins().await?;
+            let mut uncopied = origins.iter().filter(|(_, origin)| origin.copied_offset < 0);
+            if uncopied.any(|(id, _)| self.is_stopped(id.topic.as_str())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_stopped(&self, topic: &str) -> bool {
+        self.stopped_topics.binary_search_by(|name| name.as_str().cmp(topic)).is_ok()
+    }
+}
+
+/// Whether the partition was started after a failover, and has not yet removed its own records. An
+/// interruption of the last step leaves it so.
+fn is_restarting(row: &PartitionRow) -> bool {
+    let reason = row.reason.as_deref().unwrap_or_default();
+    let lacks_consent = is_blocked(row) && reason.contains(START_REFUSED_ADVICE);
+    lacks_consent || (row.is(MirroringState::Preparing) && row.failover.time_ms >= 0)
 }

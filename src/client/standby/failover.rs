@@ -52,7 +52,7 @@ impl Standby {
 
     /// The partitions that a stop would change: those that are not stopped, or are failing back.
     pub fn changed_by_stop(&self) -> impl Iterator<Item = &PartitionRow> {
-        self.rows.iter().filter(|row| !row.is(MirroringState::Stopped) || row.push_back.is_some())
+        self.rows.iter().filter(|row| !row.is(MirroringState::Stopped) || row.is_failing_back())
     }
 
     /// Whether a stop of all topics is recorded, and no failback has begun since.

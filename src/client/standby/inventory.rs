@@ -30,11 +30,11 @@ impl Inventory {
     /// Queries the cluster about `topics`, its groups and its users.
     pub async fn of(admin: &Admin, topics: &BTreeSet<String>) -> Inventory {
         let (bytes, groups, users) =
-            tokio::join!(size(admin, topics), admin.groups(), count_users(admin));
+            tokio::join!(size(admin, topics), admin.groups(), users(admin));
         Inventory {
             bytes: bytes.ok(),
             groups: groups.ok().map(|groups| groups.len()),
-            users: users.ok(),
+            users: users.ok().map(|users| users.len()),
         }
     }
 }
@@ -52,12 +52,13 @@ async fn size(admin: &Admin, topics: &BTreeSet<String>) -> Result<u64> {
     Ok(largest.into_values().map(i64::unsigned_abs).fold(0, u64::saturating_add))
 }
 
-async fn count_users(admin: &Admin) -> Result<usize> {
+/// The names of the users with SCRAM passwords.
+pub async fn users(admin: &Admin) -> Result<BTreeSet<String>> {
     // The list is empty instead of null, because Kafka sends no response if it denies the latter.
     let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
     let response: DescribeUserScramCredentialsResponse = admin.send(request).await?;
     check_code(response.error_code, response.error_message.as_deref())?;
-    Ok(response.results.len())
+    Ok(response.results.into_iter().map(|result| result.user).collect())
 }
 
 /// Whether the cluster checks ACLs. This needs no right, because a refusal is an answer too.

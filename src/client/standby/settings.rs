@@ -53,6 +53,11 @@ impl StoredSettings {
         split_list(self.0.get(key).and_then(Option::as_deref).unwrap_or_default())
     }
 
+    /// The patterns of the topics that the mirror leaves out.
+    pub fn exclusions(&self) -> Vec<String> {
+        split_list(self.0.get(EXCLUDE).and_then(Option::as_deref).unwrap_or(INTERNAL_TOPICS))
+    }
+
     /// What has to change. `wanted` describes the connection completely, but a `mirror.` setting
     /// that it leaves out keeps its value.
     pub fn differences(&self, wanted: &Properties) -> Vec<Difference> {

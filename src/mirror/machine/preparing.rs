@@ -9,6 +9,7 @@ use super::{
     diverged, failed, keep,
 };
 use crate::epochs;
+use crate::removal::START_REFUSED_ADVICE;
 use crate::removal::StartPlan;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
@@ -172,11 +173,7 @@ fn refusal(phrases: &[String], has_open_transaction: bool) -> String {
         true => "; both abort an open transaction whose commit may have been acknowledged",
         false => "",
     };
-    format!(
-        "{}: --stop makes the topic writable again, --start with --discard-local-records removes \
-         them{warning}",
-        phrases.join(", and ")
-    )
+    format!("{}: {START_REFUSED_ADVICE}{warning}", phrases.join(", and "))
 }
 
 pub(super) fn on_source(

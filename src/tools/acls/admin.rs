@@ -34,6 +34,15 @@ pub async fn describe_all(admin: &Admin) -> Result<Acls> {
     Ok(acls)
 }
 
+/// A short phrase for each ACL of a type that Kafka knows.
+pub async fn summaries(admin: &Admin) -> Result<BTreeSet<String>> {
+    let mut summaries = BTreeSet::new();
+    for (resource, entries) in find(admin, ANY, None, ANY).await? {
+        summaries.extend(entries.iter().map(|entry| entry.summary(&resource)));
+    }
+    Ok(summaries)
+}
+
 async fn find(
     admin: &Admin,
     resource_type_filter: i8,

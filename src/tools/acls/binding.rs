@@ -109,6 +109,23 @@ impl Operation {
     }
 }
 
+impl Entry {
+    /// For example, "the ACL ALLOW User:alice READ on TOPIC orders".
+    pub fn summary(&self, resource: &Resource) -> String {
+        let is_prefix = resource.pattern_type == PatternType::Prefixed as i8;
+        let host = if self.host == "*" { String::new() } else { format!(" from {}", self.host) };
+        format!(
+            "the ACL {} {}{host} {} on {} {}{}",
+            name(self.permission, |permission: Permission| permission as i8),
+            self.principal,
+            name(self.operation, |operation: Operation| operation as i8),
+            name(resource.resource_type, |kind: ResourceType| kind as i8),
+            if is_prefix { "prefix " } else { "" },
+            resource.name
+        )
+    }
+}
+
 /// Reads `TYPE:NAME`.
 pub fn principal(text: &str) -> Result<String, &'static str> {
     text.contains(':').then(|| text.trim().to_owned()).ok_or("write TYPE:NAME, as in User:alice")

@@ -41,7 +41,7 @@ pub const QUOTA_TYPES: [QuotaType; 3] = [USERS, CLIENTS, IPS];
 /// One part of an entity. The name is empty for the default, and `None` for all.
 pub type Part = (QuotaType, Option<String>);
 
-/// A line for each entity that matches and has quotas.
+/// A line for each entity that matches and has quotas. Without `parts`, all match.
 pub async fn describe(admin: &Admin, parts: &[Part]) -> Result<String> {
     let mut lines: Vec<String> = entries(admin, parts).await?.iter().map(line).collect();
     lines.sort();
@@ -88,7 +88,10 @@ async fn entries(admin: &Admin, parts: &[Part]) -> Result<Vec<Described>> {
         };
         ComponentData { entity_type: kind.on_wire.to_owned(), match_type, r#match }
     });
-    let request = DescribeClientQuotasRequest { components: components.collect(), strict: true };
+    let request = DescribeClientQuotasRequest {
+        components: components.collect(),
+        strict: !parts.is_empty(),
+    };
     let response: DescribeClientQuotasResponse = call(admin, request).await?;
     check_code(response.error_code, response.error_message.as_deref())?;
     Ok(response.entries.unwrap_or_default())

@@ -1,15 +1,18 @@
 //! `standby failback`: takes the records and the groups back to Kafka, and makes the cluster its
 //! standby again. Where an earlier run has ended is read from the cluster.
 
+mod changes;
+mod new_topics;
 mod push;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use client::mirrors::admin::TopicPreview;
 use client::mirrors::request::LocalRecordsPolicy;
 use client::mirrors::start;
-use client::standby::failback::Failback;
+use client::standby::failback::{Choices, Failback};
 use config::schema::split_list;
 use protocol::error_code::ErrorCode;
 use wording::remedy::{Command, Side};
@@ -17,7 +20,7 @@ use wording::text::some_of;
 use wording::timestamp::utc;
 
 use self::push::Push;
-use super::connection::{self, Connection};
+use super::connection::{self, Connection, Kafka};
 use super::dialog::{self, Dialog, Halt, Step};
 use super::endpoint::Endpoint;
 use super::paste::Paste;
@@ -38,7 +41,8 @@ The command has four steps, and tells you when to stop and start applications:
   4. It makes the standby follow Kafka again.
 It deletes nothing on Kafka. If it is interrupted, run it again, on any machine:
 no record is copied twice. Topics that were created on the standby since the
-failover cannot be taken back yet; see --leave-behind.
+failover are created on Kafka too. Changed users, ACLs and settings are listed,
+but not copied.
 
 Exit codes:
   0  the standby follows Kafka again; also a dry run
@@ -55,6 +59,9 @@ pub struct Arguments {
     /// Topics that stay on the standby, and are no longer mirrored; names, comma-separated
     #[arg(long, value_name = "LIST")]
     leave_behind: Option<String>,
+    /// New topics to take to Kafka, although they do not match the --topics of `create`
+    #[arg(long, value_name = "LIST")]
+    take_along: Option<String>,
     #[command(flatten)]
     push: push::Options,
     #[command(flatten)]
@@ -70,34 +77,39 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let connection = &arguments.connection.connect().await?;
-    let left_behind = split_list(arguments.leave_behind.as_deref().unwrap_or_default());
-    let failback = &Failback::find(&connection.admin, &connection.mirror, &left_behind).await?;
+    let Connection { admin, mirror, .. } = connection;
+    let choices = Choices {
+        left_behind: split_list(arguments.leave_behind.as_deref().unwrap_or_default()),
+        taken_along: split_list(arguments.take_along.as_deref().unwrap_or_default()),
+    };
+    let find = || Box::pin(Failback::find(admin, mirror, &choices));
+    let failback = &find().await?;
     if failback.topics.literals.is_empty() {
         refuse_if_blocked(connection, failback)?;
         dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
         return Box::pin(super::create::finish(dialog, connection, &[])).await;
     }
-    let needs_push = failback.needs_push(&Box::pin(preview_start(connection, failback)).await?);
+    let previews = Box::pin(preview_start(connection, failback)).await?;
+    let needs_push = failback.needs_push(admin, &previews).await?;
     let is_direct = !failback.forwards_writes && !failback.turns_port;
     if needs_push {
         let export_path = dated_file("only-on-kafka");
         let push = Push { dialog, connection, failback, options: &arguments.push, export_path };
-        Box::pin(push.run(arguments.from.clone())).await?;
+        let kafka = Box::pin(connect_to_kafka(connection, arguments)).await?;
+        Box::pin(push.run(&kafka)).await?;
         if is_direct {
             dialog.say(&start_applications(connection, failback));
         }
     } else {
-        dialog.say(match failback.is_pushed {
-            true => "An earlier run has taken all records and groups to Kafka.",
-            false => {
-                "Nothing was written to these topics since the failover, so Kafka lacks nothing. \
-                 Stop the applications that use the standby."
-            }
-        });
-        dialog.confirm("Make the standby read-only, and let it follow Kafka again?").await?;
+        Box::pin(confirm_without_push(dialog, connection, failback, arguments)).await?;
+    }
+    // The new topics have joined the mirror meanwhile.
+    let failback = &find().await?;
+    if needs_push {
+        dialog.say_all(new_topics::remaining_line(failback));
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
-    if !needs_push && failback.needs_push(&previews) {
+    if !needs_push && failback.needs_push(admin, &previews).await? {
         let text = "Applications have just used the standby. Run the command again.";
         return Err(Halt::Refused(text.to_owned()));
     }
@@ -117,7 +129,45 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     Ok(())
 }
 
-/// Such topics look the same if Kafka has lost records, so the operator has to decide.
+/// A Kafka without security can be reached at the mirror's addresses.
+async fn connect_to_kafka(
+    connection: &Connection,
+    arguments: &Arguments,
+) -> anyhow::Result<Kafka> {
+    if let Some(endpoint) = arguments.from.clone().or_else(|| connection.remembered_kafka()) {
+        return Kafka::connect(endpoint).await;
+    }
+    let servers = Endpoint::Servers(connection.kafka_servers().to_owned());
+    let advice = "If Kafka needs TLS or a login, add --from with its client properties file.";
+    Kafka::connect(servers).await.map_err(|error| anyhow!("{error:#}\n{advice}"))
+}
+
+/// Asks whether to take the last step, which is all that is left to do.
+async fn confirm_without_push(
+    dialog: &Dialog,
+    connection: &Connection,
+    failback: &Failback,
+    arguments: &Arguments,
+) -> Step {
+    dialog.say_all(new_topics::remaining_line(failback));
+    if failback.is_pushed {
+        dialog.say("An earlier run has begun this failback. Only its last step is left.");
+    } else {
+        match Box::pin(connect_to_kafka(connection, arguments)).await {
+            Ok(kafka) => changes::show(dialog, connection, &kafka, &failback.stopped_topics).await,
+            Err(error) => {
+                dialog.say(&format!("Users, ACLs and settings were not compared. {error:#}"))
+            }
+        }
+        dialog.say(
+            "Nothing was written to the mirrored topics since the failover, so Kafka lacks no \
+             record. Stop the applications that use the standby.",
+        );
+    }
+    dialog.confirm("Make the standby read-only, and let it follow Kafka again?").await
+}
+
+/// Kafka has lost records that the standby has copied, so the operator has to decide.
 fn refuse_if_blocked(connection: &Connection, failback: &Failback) -> Step {
     if failback.blocked_topics.is_empty() {
         return Ok(());
@@ -165,7 +215,9 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
         start::is_incomparable(preview)
             || failback.topics.literals.contains(&preview.outcome.topic)
     });
-    // The push-back adds the partitions that Kafka lacks.
+    // The push-back adds the topics and the partitions that Kafka lacks.
+    let new_topics = &failback.new_topics.returning;
+    let blocking = blocking.filter(|preview| !new_topics.contains_key(&preview.outcome.topic));
     let blocking =
         blocking.filter(|preview| preview.outcome.code != ErrorCode::InvalidPartitions.code());
     let mut lines = Vec::from_iter(blocking.filter_map(|preview| preview.outcome.failure_line()));
@@ -202,7 +254,11 @@ async fn follow_kafka(
         let printout = Box::pin(export::start(admin, &request, &path)).await?;
         dialog.set("discardedFile", path.display().to_string());
         dialog.say_all(printout.output.lines().take(1).map(str::to_owned));
-        refuse_if_blocked(connection, &Failback::find(admin, mirror, &[]).await?)?;
+        let rest = Box::pin(Failback::find(admin, mirror, &Choices::default())).await?;
+        refuse_if_blocked(connection, &rest)?;
+        if !rest.topics.literals.is_empty() && !printout.failures.is_empty() {
+            return Err(Halt::failed(&printout.failures));
+        }
         printout
     } else {
         let outcome = start::run(admin, &request, LocalRecordsPolicy::Keep).await?;

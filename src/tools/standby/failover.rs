@@ -93,7 +93,7 @@ pub(super) async fn describe(connection: &Connection) -> Step<Standby> {
 }
 
 fn refusal(connection: &Connection, standby: &Standby) -> String {
-    let is_failing_back = standby.rows.iter().any(|row| row.push_back.is_some());
+    let is_failing_back = standby.rows.iter().any(|row| row.is_failing_back());
     let (advice, command) = match is_failing_back {
         true => ("A failback has begun. To finish it, run:", "failback"),
         false => ("For a planned move, which loses nothing, run:", "switchover"),

@@ -253,7 +253,7 @@ mod tests {
             is_internal: false,
             partitions,
         };
-        let setting = Setting { value: Some("2".into()), is_default: false };
+        let setting = Setting { value: Some("2".into()), is_default: false, is_explicit: true };
         let settings = BTreeMap::from([("min.insync.replicas".to_owned(), setting)]);
         let render = |set: fn(&mut Report)| {
             let mut report = Report::default();

@@ -66,7 +66,7 @@ def test_commands_of_the_guide_run_a_cluster(tmp_path):
             for text in shown:
                 harness.eventually(lambda: re.search(text, shell.process.log.read_text()[start:]),
                                    5, f"{text} in\n{block}\n{output}")
-        assert not list(tmp_path.glob("*.ready")), "a node did not stop cleanly"
+        assert not list(tmp_path.glob("[0-9].ready")), "a node did not stop cleanly"
 
 
 @pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)

@@ -4,10 +4,12 @@ secured Kafka that dies is in `mirroring/test_standby_guide.py`."""
 import json
 import os
 import pty
+import re
 import subprocess
 
 import harness
 import pytest
+from confluent_kafka import Producer
 from harness.confluent import commit, produce
 from harness.push_back import read
 
@@ -21,7 +23,7 @@ class Operator:
 
     def __init__(self, kafka, standby, directory, stem):
         self.kafka, self.standby, self.directory, self.stem = kafka, standby, directory, stem
-        self.orders = self.add_topic("orders")
+        self.orders = stem and self.add_topic("orders")
 
     def add_topic(self, name, **settings):
         topic = f"{self.stem}-{name}"
@@ -70,6 +72,12 @@ class Operator:
 
     def keys(self, cluster, topic=None):
         return [record.key.decode() for record in read(cluster, topic or self.orders, 1)]
+
+
+def tool(cluster, *arguments):
+    """The output of one of the built-in tools."""
+    command = [harness.heliograph_binary(), *arguments, "--bootstrap-server", cluster.bootstrap]
+    return subprocess.check_output(command, text=True, timeout=60)
 
 
 @pytest.fixture
@@ -156,6 +164,101 @@ def test_switchover_and_failback_keep_every_record_and_offset(operator, options,
              if "bootstrap" in row]
     assert ports == ["source"] * ("--bootstrap-port" in options)
     assert operator.verdict(code=0) == "ready"
+
+
+@pytest.mark.parametrize("options", [
+    [], pytest.param(["--forward", "--since", "latest"], marks=pytest.mark.long)], ids=str)
+def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, options, unique):
+    kafka, standby, group = operator.kafka, operator.standby, unique("audit")
+    operator.create(*options)
+    operator.run("failover", "--force", "--yes")
+    new, empty, unmatched = f"{operator.stem}-new", f"{operator.stem}-empty", unique("unmatched")
+    harness.create_topic(standby, new, 1, **{"cleanup.policy": "compact"})
+    harness.create_topic(standby, empty, 3)
+    harness.create_topic(standby, unmatched, 1)
+    produce(standby, unmatched, 1)
+    producer = Producer({"bootstrap.servers": standby.bootstrap, "transactional.id": group})
+    producer.init_transactions(60)
+    for key in "abc":
+        producer.begin_transaction()
+        producer.produce(new, key, key)
+        producer.commit_transaction(60)
+    commit(standby, group, new, [2])
+    tool(standby, "kafka-configs", "--alter", "--topic", operator.orders,
+         "--add-config", "retention.ms=123456789")
+
+    harness.create_topic(kafka, empty, 3)
+    refusal = operator.run("failback", "--yes", code=REFUSED)
+    assert f"same names: {empty}" in refusal and "--take-along" in refusal
+    assert list(operator.states()) == [operator.orders]
+    tool(kafka, "kafka-topics", "--delete", "--topic", empty)
+    failback = "failback", "--take-along", unmatched
+    harness.eventually(lambda: operator.run(*failback, "--dry-run"))
+    assert new not in tool(kafka, "kafka-topics", "--list")
+    before = read(standby, new, 1)
+    assert "retention.ms=123456789 on the standby" in operator.run(*failback, "--yes")
+
+    for topic in new, empty, unmatched:
+        described = [tool(cluster, "kafka-topics", "--describe", "--topic", topic)
+                     for cluster in (kafka, standby)]
+        assert len({re.search(r"TopicId: \S+\s+PartitionCount: \d+", text)[0]
+                    for text in described}) == 1
+        assert all(("cleanup.policy=compact" in text) == (topic == new) for text in described)
+    for cluster in kafka, standby:
+        assert read(cluster, new, 1) == before
+        offsets = tool(cluster, "kafka-consumer-groups", "--describe", "--group", group)
+        assert re.search(rf"{new} +0 +2 ", offsets)
+    produce(kafka, unmatched, 1, "later-")
+    harness.eventually(lambda: operator.keys(standby, unmatched)[-1:] == ["later-0"])
+    harness.eventually(lambda: operator.verdict(code=0))
+
+
+@pytest.mark.long
+def test_failback_moves_a_new_group_and_can_be_abandoned(operator, unique):
+    group = unique("reader")
+    operator.create()
+    operator.run("failover", "--force", "--yes")
+    commit(operator.standby, group, operator.orders, [7])
+    assert "moved 1 group" in operator.run("failback", "--yes")
+
+    operator.run("failover", "--force", "--yes")
+    produce(operator.standby, operator.orders, 1, "first-")
+    source = operator.directory / "source.properties"
+    source.write_text(f"bootstrap.servers={operator.kafka.bootstrap}\n")
+    operator.standby.mirrors().run("--push-back", "--mirror", "main", "--mirror-config", source)
+    assert operator.verdict(code=2) == "failing-back"
+    operator.run("failover", "--force", "--yes")
+    harness.eventually(lambda: operator.verdict(code=2) == "failed-over")
+    produce(operator.standby, operator.orders, 1, "second-")
+    operator.run("failback", "--yes")
+    assert operator.keys(operator.kafka)[10:] == ["first-0", "second-0"]
+
+
+@pytest.mark.long
+def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
+    arguments = ["--acls", "--user", "admin:secret"]
+    with (harness.Heliograph(1, arguments=[*arguments, "--topic", "wages:1"]) as kafka,
+          harness.Heliograph(1, arguments=arguments) as standby):
+        operator = Operator(kafka, standby, tmp_path, None)
+        files = {cluster: cluster.ready["users"]["admin"]["java"] for cluster in (kafka, standby)}
+
+        def administer(cluster, command):
+            tool(cluster, *command.split(), "--command-config", files[cluster])
+
+        reading = "--operation Read --topic wages --force --allow-principal"
+        administer(kafka, f"kafka-acls --add {reading} User:old")
+        operator.run("create", "--from", files[kafka], "--on", files[standby], "--yes")
+        operator.run("failover", "--force", "--yes")
+        assert "differences" not in operator.run("failback", "--dry-run")
+        administer(standby, f"kafka-acls --remove {reading} User:old")
+        administer(standby, f"kafka-acls --add {reading} User:new")
+        for setting in "SCRAM-SHA-256=[password=secret]", "producer_byte_rate=1000":
+            administer(standby, f"kafka-configs --user new --alter --add-config {setting}")
+        output = operator.run("failback", "--yes")
+        assert "Only the standby has the user new." in output
+        assert "Only the standby has the ACL ALLOW User:new READ on TOPIC wages." in output
+        assert "Only Kafka has the ACL ALLOW User:old READ on TOPIC wages." in output
+        assert "producer_byte_rate=1000" in output
 
 
 @pytest.mark.long

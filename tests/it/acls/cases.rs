@@ -503,6 +503,10 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
     let stop = StopMirroringRequest::from(commands::stop(&name(), TOPIC));
     let topics = stop.topics.clone();
     let lease = LeaseMirrorDrainRequest { mirror_name: name(), topics, ..Default::default() };
+    let attach = build(|request: &mut AttachMirrorTopicsRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
     let push_back = build(|request: &mut UpdatePushBackRequest| {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
@@ -520,6 +524,7 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         case(&to_stop, stop.clone().into_preview()),
         case(&to_stop, stop),
         case(&to_stop, lease),
+        case(&[(ClusterMirror, Alter), (Topic, AlterConfigs), (Cluster, Alter)], attach),
         case(&to_stop, push_back),
     ]
 }

@@ -2,21 +2,39 @@
 
 use std::collections::BTreeMap;
 
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
 use protocol::messages::update_push_back_response::StoredPushBack;
-use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
+use protocol::messages::{
+    AttachMirrorTopicsRequest, AttachMirrorTopicsResponse, UpdatePushBackRequest,
+    UpdatePushBackResponse,
+};
 
-use crate::Result;
 use crate::admin::offsets::by_topic;
 use crate::admin::{Admin, TIMEOUT};
 use crate::error::check_mirror;
 use crate::mirrors::admin::MirrorAdmin;
+use crate::{Result, only};
 
 /// Partitions in one request.
 pub const PARTITIONS_MAX: usize = 128;
 
 impl MirrorAdmin {
+    /// Adds a topic that was created on this cluster to the mirror, as a stopped topic. `source_id`
+    /// is zero as long as the source has no such topic.
+    pub async fn attach(&self, mirror: &str, topic: &str, source_id: TopicId) -> Result<()> {
+        let attached =
+            AttachedTopic { topic_name: topic.to_owned(), source_topic_id: source_id.0 };
+        let request =
+            AttachMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics: vec![attached] };
+        let patient = Admin::new(self.client().clone(), TIMEOUT);
+        let response: AttachMirrorTopicsResponse =
+            patient.retry(|| self.send(request.clone().into())).await?;
+        let result = only(topic, response.topics)?;
+        check_mirror(topic, result.error_code, result.error_message.as_deref())
+    }
+
     /// Stores each update whose version follows the stored one, and returns what is then stored
     /// for these partitions.
     pub async fn update_push_back(

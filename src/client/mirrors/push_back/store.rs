@@ -178,8 +178,10 @@ fn adopt(stored: Option<&StoredPushBack>, partition: &mut Partition) -> Result<(
     let id = &partition.id;
     partition.checkpoint = serde_json::from_str(&stored.checkpoint)
         .map_err(|cause| Error::MalformedCheckpoint { partition: id.clone(), cause })?;
-    partition.phase =
+    let phase =
         PushPhase::from_code(stored.phase).ok_or_else(|| Error::UnknownPhase(id.clone()))?;
+    // This run resumes a push-back that was abandoned.
+    partition.phase = if phase == PushPhase::Abandoned { PushPhase::Writable } else { phase };
     partition.version = stored.version;
     Ok(())
 }

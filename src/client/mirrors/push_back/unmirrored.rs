@@ -11,6 +11,7 @@ use super::PushBack;
 use super::error::{Error, Result};
 use super::refusal::StayingTopics;
 use super::report::Warning;
+use crate::admin::Admin;
 use crate::admin::offsets::{OffsetSpec, topic_names};
 use crate::admin::topics::TopicDescription;
 use crate::mirrors::rows::PartitionRow;
@@ -30,6 +31,23 @@ pub fn unselected(
     });
     let end = |row: &PartitionRow| row.failover.log_end_offset.max(0);
     others.map(|row| (TopicPartition::new(row.topic.as_str(), row.partition), end(row))).collect()
+}
+
+/// The partitions of `topics` that were written or created since the earliest of the `stop_times`,
+/// or may have been. Times are in ms since 1970, and negative if they are unknown.
+pub async fn changed_since(
+    here: &Admin,
+    topics: &[TopicDescription],
+    stop_times: impl Iterator<Item = i64>,
+) -> crate::Result<Vec<TopicPartition>> {
+    let mut ids = Vec::from_iter(topics.iter().flat_map(TopicDescription::topic_partitions));
+    if ids.is_empty() {
+        return Ok(ids);
+    }
+    let stop_ms = stop_times.filter(|time| *time >= 0).min().unwrap_or(0);
+    let last_writes = here.offsets(&ids, OffsetSpec::LastWrite).await?;
+    ids.retain(|id| last_writes.get(id).is_none_or(|&time| time < 0 || time >= stop_ms));
+    Ok(ids)
 }
 
 impl PushBack<'_> {
@@ -93,19 +111,9 @@ impl PushBack<'_> {
     /// The topics that were written or created since the stop, or may have been. An empty one
     /// counts only if the source has a topic of its name, whose records would take its place.
     async fn changed_since_stop(&self, topics: &[TopicDescription]) -> Result<Vec<String>> {
-        let mut ids = Vec::new();
-        for TopicDescription { name, partitions, .. } in topics {
-            let indexes = partitions.iter().map(|partition| partition.index);
-            ids.extend(indexes.map(|index| TopicPartition::new(name.as_str(), index)));
-        }
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let stops = self.partitions.iter().map(|partition| partition.failover.time_ms);
-        let stop_ms = stops.filter(|time| *time >= 0).min().unwrap_or(0);
-        let last_writes = Box::pin(self.here.offsets(&ids, OffsetSpec::LastWrite)).await?;
-        // A time that is missing or negative is unknown.
-        ids.retain(|id| last_writes.get(id).is_none_or(|&time| time < 0 || time >= stop_ms));
+        let partitions = self.partitions.iter().chain(&self.finished);
+        let stop_times = partitions.map(|partition| partition.failover.time_ms);
+        let mut ids = Box::pin(changed_since(&self.here, topics, stop_times)).await?;
         if ids.is_empty() {
             return Ok(Vec::new());
         }

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const ONLY_OURS: &[&str] = &[
     "ApplyDrainLeaseRequest",
     "ApplyDrainLeaseResponse",
+    "AttachMirrorTopicsRequest",
+    "AttachMirrorTopicsResponse",
     "AwaitTopicsRequest",
     "AwaitTopicsResponse",
     "BumpLeaderEpochsRequest",

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::push_back::{
     self, Cluster, Drain, Ending, Error, Event, PushBack, Refusal, Report, Right, Stage,
@@ -12,10 +12,12 @@ use client::mirrors::push_back::{
 use client::mirrors::request::TopicSelector;
 use client::standby::applications::SCHEMAS_TOPIC;
 use client::standby::failback::Failback;
+use client::standby::new_topics::Creation;
 use client::text::plural;
 use config::SaslConfig;
 use wording::remedy::{self, Command};
 
+use super::{changes, new_topics};
 use crate::mirrors::push_back::command::QUIET_PERIOD;
 use crate::mirrors::push_back::reasons::{open_transaction_advice, shift_reason, short_list};
 use crate::mirrors::push_back::view::View;
@@ -24,7 +26,6 @@ use crate::progress::with_spinner;
 use crate::standby::applications;
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, Halt, Step};
-use crate::standby::endpoint::Endpoint;
 use crate::standby::paste::Paste;
 
 /// The options that decide how records and groups are taken to Kafka.
@@ -55,14 +56,16 @@ pub struct Push<'a> {
 
 impl Push<'_> {
     /// Returns once Kafka has all records and groups, and the topics are read-only on the standby.
-    pub async fn run(&self, from: Option<Endpoint>) -> Step {
-        let kafka = &Box::pin(self.connect(from)).await?;
+    pub async fn run(&self, kafka: &Kafka) -> Step {
+        let Connection { admin, mirror, .. } = self.connection;
+        let Failback { stopped_topics, new_topics, left_behind, .. } = self.failback;
         let mut options = push_back::Options {
-            mirror: self.connection.mirror.clone(),
-            topics: Some(TopicSelector::names(self.failback.topics.literals.clone())),
+            mirror: mirror.clone(),
+            topics: Some(TopicSelector::names(stopped_topics.clone())),
             shifts_offsets: self.options.shift_offsets,
             preferred_offsets: None,
-            left_behind: self.failback.left_behind.clone(),
+            // The dry run cannot open the new topics, because Kafka does not have them yet.
+            left_behind: [left_behind.clone(), new_topics.names()].concat(),
             rate_mb: None,
             drain: Some(Drain { quiet_period: QUIET_PERIOD, timeout: Duration::MAX }),
         };
@@ -70,24 +73,23 @@ impl Push<'_> {
         let on_event = |event: Event<'_>| view.borrow_mut().show(event);
         let opened = self.open(kafka, &options, &on_event).await?;
         let plan = Box::pin(opened.dry_run(true)).await.map_err(explain)?;
-        self.refuse_if_unsafe(&plan, kafka)?;
+        let creation = Box::pin(new_topics.plan(admin, &kafka.admin, stopped_topics)).await?;
+        self.refuse_if_unsafe(&plan, &creation, kafka)?;
         self.show_plan(&plan, kafka);
+        Box::pin(changes::show(self.dialog, self.connection, kafka, stopped_topics)).await;
         self.dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await?;
+
+        let creating = Box::pin(creation.apply(admin, mirror, &kafka.admin));
+        let created = with_spinner("Creating the new topics on Kafka", creating).await;
+        created.context("The new topics are not ready on Kafka, so run the command again")?;
+        let all_topics = [stopped_topics.clone(), new_topics.names()].concat();
+        options.topics = Some(TopicSelector::names(all_topics));
+        options.left_behind.clone_from(left_behind);
         options.preferred_offsets = Some(match self.options.keep_kafka_offsets {
             true => Cluster::Source,
             false => Cluster::Standby,
         });
         Box::pin(self.execute(kafka, &options)).await
-    }
-
-    /// A Kafka without security can be reached at the mirror's addresses.
-    async fn connect(&self, from: Option<Endpoint>) -> Step<Kafka> {
-        if let Some(endpoint) = from.or_else(|| self.connection.remembered_kafka()) {
-            return Ok(Kafka::connect(endpoint).await?);
-        }
-        let servers = Endpoint::Servers(self.connection.kafka_servers().to_owned());
-        let advice = "If Kafka needs TLS or a login, add --from with its client properties file.";
-        Kafka::connect(servers).await.map_err(|error| anyhow!("{error:#}\n{advice}").into())
     }
 
     async fn open<'p>(
@@ -101,18 +103,20 @@ impl Push<'_> {
         with_spinner("Opening the topics", Box::pin(opening)).await.map_err(explain)
     }
 
-    fn refuse_if_unsafe(&self, plan: &Report, kafka: &Kafka) -> Step {
+    fn refuse_if_unsafe(&self, plan: &Report, creation: &Creation, kafka: &Kafka) -> Step {
         let refusals = match &plan.ending {
             Ending::Refused(refusals) => &refusals[..],
             Ending::Failed(error) => return Err(anyhow!(error_text(error)).into()),
             Ending::Complete | Ending::Undrained => &[],
         };
         // Offsets shift anyway where Kafka has records of its own.
-        let needs_fillers = plan.lacks_filler_right
-            && plan.partitions.iter().any(|partition| {
+        let could_keep_offsets = !self.failback.new_topics.returning.is_empty()
+            || plan.partitions.iter().any(|partition| {
                 partition.shift.is_none_or(|shift| shift == push_back::Shift::NoRight)
             });
-        let mut lines = self.refusal_lines(refusals, needs_fillers, kafka);
+        let needs_fillers = plan.lacks_filler_right && could_keep_offsets;
+        let mut lines = new_topics::refusal_lines(self.failback, creation);
+        lines.extend(self.refusal_lines(refusals, &creation.denied, needs_fillers, kafka));
         let has_conflicting_schemas = plan.partitions.iter().any(|partition| {
             let totals = partition.totals;
             partition.id.topic.as_str() == SCHEMAS_TOPIC
@@ -136,18 +140,21 @@ impl Push<'_> {
     fn refusal_lines(
         &self,
         refusals: &[Refusal],
+        denied_topics: &[String],
         needs_fillers: bool,
         kafka: &Kafka,
     ) -> Vec<String> {
         let principal = principal(kafka);
-        let mut grants = Vec::new();
+        let mut grants = Vec::from_iter(new_topics::grant(principal.as_deref(), denied_topics));
         let mut lines = Vec::new();
         for refusal in refusals {
             match refusal {
                 Refusal::MissingRight { right, names } => {
                     grants.push(grant(principal.as_deref(), *right, names));
                 }
-                Refusal::TopicsStayBehind(topics) => lines.push(self.staying_text(topics.names())),
+                Refusal::TopicsStayBehind(topics) => {
+                    lines.push(new_topics::staying_text(self.failback, topics.names()))
+                }
                 Refusal::OpenTransaction(partition) => {
                     lines.push(open_transaction_advice(partition))
                 }
@@ -173,16 +180,6 @@ impl Push<'_> {
             );
         }
         lines
-    }
-
-    fn staying_text(&self, topics: &[String]) -> String {
-        let left_behind = [self.failback.left_behind.as_slice(), topics].concat().join(",");
-        format!(
-            "These topics were created on the standby, and cannot be taken to Kafka: {}. \
-             Applications would resume on Kafka without those records. Copy them to Kafka \
-             yourself if you need them, and then add --leave-behind {left_behind}",
-            short_list(topics)
-        )
     }
 
     fn show_plan(&self, plan: &Report, kafka: &Kafka) {
@@ -214,6 +211,8 @@ impl Push<'_> {
                 shift_reason(shift).replace("the source", "Kafka")
             ));
         }
+        self.dialog.set("newTopics", self.failback.new_topics.names());
+        lines.extend(new_topics::plan_line(self.failback));
         lines.extend(self.conflict_line(plan));
         self.dialog.say_all(lines);
     }
@@ -266,7 +265,7 @@ impl Push<'_> {
                 return Ok(());
             }
             Ending::Failed(error) => vec![error_text(error)],
-            Ending::Refused(refusals) => self.refusal_lines(refusals, false, kafka),
+            Ending::Refused(refusals) => self.refusal_lines(refusals, &[], false, kafka),
             Ending::Undrained => unreachable!("the run has a drain"),
         };
         lines.push(format!(

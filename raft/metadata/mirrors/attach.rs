@@ -1,0 +1,114 @@
+//! Lets topics that were created here after a failover take part in a push-back.
+//!
+//! Such a topic joins the mirror as a stopped topic of which nothing was ever mirrored, just like
+//! a partition that is added after a stop. The topic that is created for it at the source has
+//! another id, so the next start replaces it with a mirror topic of that id.
+
+use std::collections::BTreeSet;
+
+use mirror::push_back::PushPhase;
+use protocol::ids::TopicId;
+use protocol::messages::attach_mirror_topics_request::AttachedTopic;
+use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
+use protocol::messages::{AttachMirrorTopicsRequest, AttachMirrorTopicsResponse};
+
+use super::topic_name;
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::{MetadataImage, MirrorRole, TopicImage};
+use crate::metadata::internal_topics::is_internal;
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{
+    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorSourceTopicId,
+    MirrorStop, MirrorTopicState,
+};
+use crate::metadata::topics::check_room;
+
+impl TopicImage {
+    /// Whether the topic was attached to `mirror`, has not been started since, and has all its
+    /// partitions in this phase of a push-back.
+    fn is_attached(&self, mirror: &str, phase: Option<PushPhase>) -> bool {
+        self.partitions.values().map(|partition| self.mirror_role(partition)).all(|role| {
+            let MirrorRole::Stopped { mirror: owner, stop } = &role else { return false };
+            **owner == *mirror && stop.failover == Failover::NONE && role.push_phase() == phase
+        })
+    }
+}
+
+impl MetadataImage {
+    /// Whether a start may replace the topic: it was attached to `mirror`, and has been pushed
+    /// back completely to the source's topic `source_id`.
+    pub fn is_replaceable(&self, mirror: &str, topic: &TopicImage, source_id: TopicId) -> bool {
+        !source_id.is_zero()
+            && source_id != topic.id
+            && source_id == self.mirrors.source_topic_id(topic.id)
+            && topic.is_attached(mirror, Some(PushPhase::Finished))
+    }
+
+    /// Attaches topics to a mirror; one result per topic. A repeated request succeeds.
+    ///
+    /// # Errors
+    /// No such mirror (137).
+    pub fn decide_attach_mirror_topics(
+        &self,
+        request: &AttachMirrorTopicsRequest,
+    ) -> Result<Decision<AttachMirrorTopicsResponse>, Error> {
+        self.check_mirroring_enabled()?;
+        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mut records = Vec::new();
+        let mut response = AttachMirrorTopicsResponse::default();
+        let mut seen = BTreeSet::new();
+        for requested in request.topics.iter().filter(|topic| seen.insert(&topic.topic_name)) {
+            let attached = check_room(records.len())
+                .and_then(|()| self.attach_topic(&mirror, requested))
+                .map(|new_records| records.extend(new_records));
+            response.topics.push(MirrorTopicResult {
+                name: requested.topic_name.clone(),
+                error_code: attached.as_ref().map_or_else(Error::code, |()| 0),
+                error_message: attached.err().map(|error| error.to_string()),
+            });
+        }
+        Ok(Decision::new(records, response))
+    }
+
+    fn attach_topic(
+        &self,
+        mirror: &MirrorName,
+        requested: &AttachedTopic,
+    ) -> Result<Vec<MetadataRecord>, Error> {
+        let name = topic_name(&requested.topic_name)?;
+        let unknown = || Error::UnknownTopic { topic: name.to_string() };
+        let topic = self.topics.by_name(&name).ok_or_else(unknown)?;
+        let source_id = TopicId(requested.source_topic_id);
+        let source_record = MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId {
+            topic_id: topic.id,
+            source_id,
+        });
+        if topic.is_attached(mirror, None) {
+            // A late request must not erase the id.
+            return Ok(Vec::from_iter((!source_id.is_zero()).then_some(source_record)));
+        }
+        if is_internal(&name) || topic.was_mirrored() {
+            let reason = format!("topic '{name}' is internal, or has been in a mirror before");
+            return Err(Error::InvalidRequest { reason });
+        }
+        let membership = MetadataRecord::MirrorTopicState(MirrorTopicState {
+            topic_id: topic.id,
+            mirror: mirror.clone(),
+            desired: MirrorDesired::Stopped,
+            adopted: true,
+            incarnation: self.mirrors.next_incarnation(),
+            log_incarnation: topic.log_incarnation,
+            keeps_local_records: true,
+            is_drained: false,
+        });
+        let stops = topic.partitions.keys().map(|&partition| {
+            MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {
+                topic_id: topic.id,
+                partition,
+                stop: MirrorStop::never_mirrored(mirror),
+            })
+        });
+        Ok([membership, source_record].into_iter().chain(stops).collect())
+    }
+}
