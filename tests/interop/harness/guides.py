@@ -28,14 +28,25 @@ class Shell:
 
     def run(self, commands, timeout=90):
         """Returns what the commands printed, with the output of the clusters in between."""
-        start = self.process.log.stat().st_size
+        self.block_start = self.process.log.stat().st_size
         self.process.child.stdin.write(f"{commands}\necho 'the end of a block'\n".encode())
         self.process.child.stdin.flush()
 
         def output():
-            text = self.process.log.read_bytes()[start:].decode()
+            text = self.output_of_block()
             return "the end of a block" in text and text
         return harness.eventually(output, timeout, f"the end of\n{commands}")
+
+    def output_of_block(self):
+        return self.process.log.read_bytes()[self.block_start:].decode()
+
+    def await_output(self, pattern):
+        """A cluster in the background may print only after the last block has ended."""
+        def check():
+            output = self.output_of_block()
+            assert re.search(pattern, output), output
+            return True
+        harness.eventually(check, what=f"the output {pattern}")
 
     def close(self):
         with contextlib.suppress(ProcessLookupError):

@@ -61,9 +61,9 @@ def follow(shell, guide, ports, expected):
     text = re.sub("9([01])92", lambda found: str(ports[int(found[1])]), text)
     blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
     for block, shown in zip(blocks, expected, strict=True):
-        output = shell.run(block)
+        shell.run(block)
         for pattern in shown:
-            assert re.search(pattern, output), f"{pattern} is missing in\n{block}\n{output}"
+            shell.await_output(pattern)
 
 
 @pytest.mark.promise_stop_never_needs_the_source

@@ -171,7 +171,8 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
 
     home, ordered = Site(kafka.listener("SASL"), tmp_path / "kafka-ca.pem"), []
     operator.next("User:mirror")
-    operator.next("ready in")
+    operator.next()
+    operator.await_output("ready in")
     ready = json.loads((tmp_path / "standby.ready").read_text())
     standby = Site(ready["bootstrap"], tmp_path / ready["ca_certificate"])
     with Billing(home, ordered) as billing:
