@@ -98,7 +98,9 @@ impl Watcher {
         self.host.image().mirror_topics(&self.shared.name).any(|topic| {
             let mut roles =
                 topic.partitions.values().map(|partition| topic.mirror_role(partition));
-            roles.any(|role| role.push_phase().is_some_and(|phase| phase != PushPhase::Finished))
+            roles.any(|role| {
+                matches!(role.push_phase(), Some(PushPhase::Writable | PushPhase::ReadOnly))
+            })
         })
     }
 

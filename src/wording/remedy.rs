@@ -4,6 +4,7 @@
 //! words, and a name that a tool would understand as something else is left out.
 
 use client::mirrors::check::Finding;
+use client::standby::settings::exact_pattern;
 use mirror::patterns::is_literal;
 use mirror::remedy::Remedy;
 
@@ -12,6 +13,9 @@ const COMMANDS_MAX: usize = 5;
 
 /// Stands for the mirror's user if the broker does not know it, or the caller may not see it.
 const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
+
+/// Stands for a user's password. `kafka-configs` refuses it, in case the command is pasted as it is.
+pub const PASSWORD_PLACEHOLDER: &str = "THEIR-PASSWORD";
 
 /// One of the two clusters of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,14 +142,18 @@ pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
 /// The setting that excludes `topics` in addition to what is `excluded` already.
 fn exclusion(excluded: Option<&str>, topics: &[&str]) -> Option<String> {
     let excluded = excluded.filter(|_| !topics.is_empty())?;
-    let list = format!("{excluded},{}", topics.join(","));
+    let list = format!(
+        "{excluded},{}",
+        Vec::from_iter(topics.iter().map(|name| exact_pattern(name))).join(",")
+    );
     Some(format!("mirror.topics.exclude=[{}]", list.trim_start_matches(',')))
 }
 
 /// `name` has the form "alice (SCRAM-SHA-256)".
 fn create_user(name: &str) -> Option<Command> {
     let (user, mechanism) = name.strip_suffix(')')?.rsplit_once(" (")?;
-    is_usable(user).then(|| alter("users", user, &format!("{mechanism}=[password=PASSWORD]")))
+    is_usable(user)
+        .then(|| alter("users", user, &format!("{mechanism}=[password={PASSWORD_PLACEHOLDER}]")))
 }
 
 /// `name` has the form "orders (max.message.bytes is 100 here, 200 there; …)".
@@ -214,8 +222,12 @@ mod tests {
     #[test]
     fn settings_are_made_from_the_names() {
         for (remedy, name, settings) in [
-            (Remedy::ExcludeTopics, "c", "'mirror.topics.exclude=[__.*,c]'"),
-            (Remedy::CreateUsers, "shop (SCRAM-SHA-256)", "'SCRAM-SHA-256=[password=PASSWORD]'"),
+            (Remedy::ExcludeTopics, "c.d", r"'mirror.topics.exclude=[__.*,c\.d]'"),
+            (
+                Remedy::CreateUsers,
+                "shop (SCRAM-SHA-256)",
+                "'SCRAM-SHA-256=[password=THEIR-PASSWORD]'",
+            ),
             (
                 Remedy::AlterTopics,
                 "t (a is 1 here, 2 there; b is x here, y there)",

@@ -11,7 +11,7 @@ use mirror::readiness::{
     Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_partitions,
     of_waiting_offsets,
 };
-use mirror::remedy::Argument;
+use mirror::remedy::{Argument, Remedy};
 use mirror::watermarks::OFFSETS_WAIT;
 use protocol::ids::{NodeId, PartitionIndex};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
@@ -155,6 +155,10 @@ pub fn readiness(
             findings.extend(offsets.and_then(|sync| of_offset_sync(sync, now_ms)));
         }
         findings.extend(obstacle_to_stop(host, &image, mirror));
+        findings.extend(too_few_replicas(host, &image, mirror));
+        if host.config.authorizer.is_some() {
+            findings.extend(closed_topics(&image, described, of_source));
+        }
         let interval_ms =
             i64::try_from(watch::check_interval(host).as_millis()).unwrap_or(i64::MAX);
         findings.extend(compared.as_ref().and_then(|last| last.staleness(interval_ms, now_ms)));
@@ -178,6 +182,40 @@ fn obstacle_to_stop(host: &Host, image: &raft::MetadataImage, mirror: &str) -> O
         return None;
     };
     Some(Subject::Copy.finding(Severity::Blocker, text).advise("Restart the nodes that are down."))
+}
+
+/// A blocker if topics could not accept writes after a failover. While they are only copied, one
+/// replica is enough, so nothing else shows that.
+fn too_few_replicas(host: &Host, image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
+    let settings = host.settings();
+    let topics = image.mirror_topics(mirror).chain(image.topics.by_name(raft::CONSUMER_OFFSETS));
+    let affected = topics.filter(|topic| {
+        topic.partitions.values().any(|partition| {
+            let in_sync = partition.isr.len();
+            in_sync < partition.replication_factor()
+                && in_sync < settings.topic(&topic.name).min_insync_replicas
+        })
+    });
+    Subject::Copy
+        .finding(Severity::Blocker, "topics have too few replicas in sync here to accept writes")
+        .advise("Restart the nodes that are down, or lower min.insync.replicas.")
+        .about(affected.map(|topic| topic.name.as_str()))
+}
+
+/// A blocker if topics stay closed to applications, because their ACLs cannot be copied.
+fn closed_topics(
+    image: &raft::MetadataImage,
+    described: &DescribedMirror,
+    of_source: &[Finding],
+) -> Option<Finding> {
+    let sync = described.syncs.iter().find(|sync| sync.name == Step::Acls.name())?;
+    sync.last_error.as_ref()?;
+    let text = "the source's ACLs cannot be copied, so only super users may use these topics here";
+    let mut remedies = of_source.iter().filter_map(|finding| finding.remedy);
+    let remedy = remedies.find(|remedy| *remedy == Remedy::AllowCluster);
+    let pending = image.acls.pending_topics(&described.mirror_name);
+    Finding { remedy, ..Subject::Acls.finding(Severity::Blocker, text) }
+        .about(pending.map(|name| name.as_str()))
 }
 
 /// The topics that leave out older records on purpose, which their lag does not show.

@@ -20,7 +20,7 @@ use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorSourceTopicId,
-    MirrorStop, MirrorTopicState,
+    MirrorStop, MirrorTopicState, ResourceKind,
 };
 use crate::metadata::topics::check_room;
 
@@ -38,8 +38,13 @@ impl TopicImage {
 impl MetadataImage {
     /// Whether a start may replace the topic: it was attached to `mirror`, and has been pushed
     /// back completely to the source's topic `source_id`.
+    ///
+    /// If the mirror forwards writes, the topic keeps its id, and only its records are copied again.
+    /// Its consumers stay on this cluster, and would skip records if they came back between the
+    /// deletion of their offsets and the next copy.
     pub fn is_replaceable(&self, mirror: &str, topic: &TopicImage, source_id: TopicId) -> bool {
         !source_id.is_zero()
+            && !config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror))
             && source_id != topic.id
             && source_id == self.mirrors.source_topic_id(topic.id)
             && topic.is_attached(mirror, Some(PushPhase::Finished))

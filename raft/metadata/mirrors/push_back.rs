@@ -9,7 +9,7 @@ use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartiti
 use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
 use protocol::messages::update_push_back_response::{PushBackResult, StoredPushBack};
 use protocol::messages::{UpdatePushBackRequest, UpdatePushBackResponse};
-use protocol::offset_origin::OffsetOrigin;
+use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -103,10 +103,13 @@ impl MetadataImage {
         let mirror = &self.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
         let partition = self.topics.partition(id)?;
         let push_back = partition.stop.last()?.push_back.as_ref()?;
+        // A partition that was created after the failover has no time of a stop to compare.
+        let predates_start = origin.author == OffsetAuthor::Client
+            || origin.stopped_at != partition.history.stopped_at;
         let is_owed = push_back.phase == PushPhase::Finished
             && !partition.history.has_copied_offsets
             && !origin.is_copy()
-            && origin.stopped_at != partition.history.stopped_at
+            && predates_start
             && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror));
         is_owed.then_some(mirror)
     }

@@ -1,5 +1,6 @@
 //! Describes, creates, grows and deletes topics.
 
+use config::Properties;
 use net::PeerVersions;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -89,15 +90,20 @@ impl Admin {
 
     /// Creates a topic. Its partitions may have no leaders yet.
     pub async fn create_topic(&self, topic: CreatableTopic) -> Result<()> {
-        self.request_creation(topic, false).await
+        self.request_creation(topic, false).await.map(drop)
     }
 
-    /// Fails if [`Admin::create_topic`] would, and creates nothing.
-    pub async fn validate_topic(&self, topic: CreatableTopic) -> Result<()> {
+    /// Fails if [`Admin::create_topic`] would, and creates nothing. Returns the settings that the
+    /// topic would have, as far as the cluster reports them.
+    pub async fn validate_topic(&self, topic: CreatableTopic) -> Result<Properties> {
         self.request_creation(topic, true).await
     }
 
-    async fn request_creation(&self, topic: CreatableTopic, validate_only: bool) -> Result<()> {
+    async fn request_creation(
+        &self,
+        topic: CreatableTopic,
+        validate_only: bool,
+    ) -> Result<Properties> {
         let name = topic.name.clone();
         let request = CreateTopicsRequest {
             topics: vec![topic],
@@ -106,7 +112,9 @@ impl Admin {
         };
         let response: CreateTopicsResponse = self.send(request).await?;
         let result = only(&name, response.topics)?;
-        check(name, result.error_code, result.error_message.as_deref())
+        check(name, result.error_code, result.error_message.as_deref())?;
+        let settings = result.configs.into_iter().flatten();
+        Ok(settings.filter_map(|setting| Some((setting.name, setting.value?))).collect())
     }
 
     /// Adds partitions, and returns a result for each topic.

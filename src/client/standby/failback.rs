@@ -8,8 +8,8 @@ use mirror::patterns::PatternSet;
 use mirror::push_back::PushPhase;
 use mirror::removal::START_REFUSED_ADVICE;
 
-use super::new_topics::NewTopics;
-use super::settings::{EXCLUDE, StoredSettings};
+use super::new_topics::{NewTopics, is_only_attached};
+use super::settings::{EXCLUDE, StoredSettings, exact_pattern};
 use crate::Result;
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::{MirrorAdmin, TopicPreview};
@@ -41,6 +41,8 @@ pub struct Failback {
     pub forwards_writes: bool,
     /// Whether the last step turns the bootstrap port back to the source.
     pub turns_port: bool,
+    /// The stopped topics with partitions that were neither mirrored nor pushed so far.
+    grown_topics: BTreeSet<String>,
     /// The topics that the operator leaves behind now, and that the last step excludes.
     newly_excluded: Vec<String>,
 }
@@ -66,6 +68,8 @@ impl Failback {
             rows.iter().filter(|row| is_restarting(row) && !left_behind.contains(&row.topic));
         let restarting = BTreeSet::from_iter(restarting.map(|row| row.topic.clone()));
         let restarting = &restarting - &blocked_topics;
+        let mut ports = rows.iter().flat_map(|row| &row.bootstrap);
+        let turns_port = ports.any(|port| port.leads_to == BootstrapTarget::Here);
         rows.retain(PartitionRow::has_left_source);
         let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
         let (staying, mut returning): (Vec<PartitionRow>, Vec<PartitionRow>) = rows
@@ -78,7 +82,7 @@ impl Failback {
         let names =
             |rows: &[PartitionRow]| BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
         let forwards_writes = config::forwards_writes(&settings.readable());
-        let mut ports = returning.iter().flat_map(|row| &row.bootstrap);
+        let unpushed = returning.iter().filter(|row| is_only_attached(row));
         let mut staying = names(&staying);
         staying.extend(left_behind.iter().cloned());
         Ok(Failback {
@@ -94,9 +98,25 @@ impl Failback {
             is_pushed: returning.iter().all(|row| row.push_back == Some(PushPhase::Finished)),
             forwards_writes,
             blocked_topics: Vec::from_iter(blocked_topics),
-            turns_port: ports.any(|port| port.leads_to == BootstrapTarget::Here),
-            newly_excluded: left_behind.to_vec(),
+            turns_port,
+            grown_topics: unpushed.map(|row| row.topic.clone()).collect(),
+            newly_excluded: left_behind.iter().map(|topic| exact_pattern(topic)).collect(),
         })
+    }
+
+    /// Whether the topic can be compared with the source's only once its push has begun.
+    pub fn has_new_partitions(&self, topic: &str) -> bool {
+        self.grown_topics.contains(topic) || self.new_topics.returning.contains_key(topic)
+    }
+
+    /// The topics that are no longer stopped, and so cannot be pushed, but have records that the
+    /// source lacks. An application may have written them just before an earlier run's last step.
+    pub fn unpushed_topics(&self, previews: &[TopicPreview]) -> Vec<String> {
+        let losing = previews.iter().filter(|preview| preview.records_to_truncate > 0);
+        let names = losing.map(|preview| preview.outcome.topic.clone());
+        names
+            .filter(|name| self.topics.literals.contains(name) && !self.is_stopped(name))
+            .collect()
     }
 
     /// The start that makes the cluster a standby again.

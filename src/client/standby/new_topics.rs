@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use config::Properties;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
-use protocol::messages::create_topics_request::CreatableTopic;
+use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use tokio::time::Instant;
 
 use super::settings::{EXCLUDE, StoredSettings};
@@ -27,6 +28,15 @@ use crate::{Error, Result};
 
 /// Polling interval until the brokers describe the attached topics.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The settings that decide which records a topic accepts and keeps, and with which timestamps.
+const DECISIVE_KEYS: [&str; 5] = [
+    "cleanup.policy",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "retention.bytes",
+    "retention.ms",
+];
 
 /// The topics that were never mirrored, and were created or written since the failover.
 #[derive(Debug, Default)]
@@ -46,6 +56,8 @@ pub struct Creation {
     pub denied: Vec<String>,
     /// Why the source refuses other topics.
     pub errors: Vec<Error>,
+    /// The number of offsets in the topics, which is at least that of their records.
+    pub records_max: i64,
     missing: Vec<CreatableTopic>,
     /// The topics that an earlier run has created.
     created: Vec<CreatableTopic>,
@@ -124,7 +136,9 @@ impl NewTopics {
         let mut settings = here.topic_settings(&self.names()).await?;
         let at_source = source.all_topics().await?;
         let replicas = usual_replicas(mirrored.iter().filter_map(|name| find(&at_source, name)));
-        for topic in here.topics(&self.names()).await? {
+        let topics = here.topics(&self.names()).await?;
+        creation.records_max = Box::pin(count_offsets(&here, &topics)).await?;
+        for topic in topics {
             let settings = settings.remove(&topic.name).unwrap_or_default();
             let definition = definition(&topic, &settings, replicas);
             if let Some(theirs) = find(&at_source, &topic.name) {
@@ -135,7 +149,9 @@ impl NewTopics {
                 continue;
             }
             match source.validate_topic(definition.clone()).await {
-                Ok(()) => creation.missing.push(definition),
+                Ok(theirs) => {
+                    creation.missing.push(with_our_defaults(definition, &settings, &theirs))
+                }
                 Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                     creation.denied.push(topic.name);
                 }
@@ -195,8 +211,15 @@ impl Creation {
 }
 
 /// Whether the partition is stopped without ever having been mirrored or pushed back.
-fn is_only_attached(row: &PartitionRow) -> bool {
+pub(super) fn is_only_attached(row: &PartitionRow) -> bool {
     row.is(MirroringState::Stopped) && row.failover.time_ms < 0 && row.push_back.is_none()
+}
+
+async fn count_offsets(here: &Admin, topics: &[TopicDescription]) -> Result<i64> {
+    let ids = Vec::from_iter(topics.iter().flat_map(TopicDescription::topic_partitions));
+    let starts = here.offsets(&ids, OffsetSpec::Earliest).await?;
+    let ends = here.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    Ok(ends.iter().map(|(id, end)| end - starts.get(id).unwrap_or(&0)).sum())
 }
 
 /// The median number of replicas of these topics.
@@ -224,4 +247,23 @@ fn definition(
         .collect();
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     new_topic(&topic.name, partitions, replicas.unwrap_or(-1), &explicit)
+}
+
+/// Adds the decisive settings for which the source has another default. With a shorter retention,
+/// for example, it would delete the records as soon as they have arrived.
+fn with_our_defaults(
+    mut topic: CreatableTopic,
+    ours: &BTreeMap<String, Setting>,
+    theirs: &Properties,
+) -> CreatableTopic {
+    for key in DECISIVE_KEYS {
+        if let Some(Setting { value, is_explicit: false, .. }) = ours.get(key)
+            && value.as_ref() != theirs.get(key)
+        {
+            topic
+                .configs
+                .push(CreatableTopicConfig { name: key.to_owned(), value: value.clone() });
+        }
+    }
+    topic
 }

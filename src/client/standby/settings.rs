@@ -86,6 +86,11 @@ impl StoredSettings {
     }
 }
 
+/// The pattern that matches only this topic. A dot in a name would otherwise match any character.
+pub fn exact_pattern(topic: &str) -> String {
+    topic.replace('.', r"\.")
+}
+
 fn is_equivalent(key: &str, old: &str, new: &str) -> bool {
     let ignores_case = key == "security.protocol";
     split_list(old) == split_list(new) || ignores_case && old.eq_ignore_ascii_case(new)

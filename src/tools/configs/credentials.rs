@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use client::admin::Admin;
 use client::check_code;
 use config::{SaltedPassword, ScramMechanism};
@@ -16,6 +16,7 @@ use protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
+use wording::remedy::PASSWORD_PLACEHOLDER;
 use wording::text::printable;
 
 use crate::cluster::call;
@@ -77,6 +78,9 @@ fn request(
         .with_context(|| format!("{key} cannot be changed together with SCRAM credentials"))?;
     let (name, mut request) = (user.to_owned(), AlterUserScramCredentialsRequest::default());
     if let Some(options) = options {
+        if options.contains(PASSWORD_PLACEHOLDER) {
+            bail!("replace {PASSWORD_PLACEHOLDER} with the password that {user} has on Kafka");
+        }
         let password = SaltedPassword::parse(mechanism, options, net::scram_salt())?;
         request.upsertions.push(ScramCredentialUpsertion {
             name,

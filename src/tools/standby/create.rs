@@ -281,10 +281,11 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
     lines
 }
 
-/// A change of settings alone exposes nothing that was not exposed before.
+/// Refuses a change that may open more topics, or Kafka itself, to everybody.
 fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
-    let widens =
-        !plan.new_topics.is_empty() || plan.differences.iter().any(|change| change.key == INCLUDE);
+    let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES];
+    let widens = !plan.new_topics.is_empty()
+        || plan.differences.iter().any(|change| widening_keys.contains(&change.key.as_str()));
     if plan.exposures.is_empty() || !widens || is_forced {
         return Ok(());
     }

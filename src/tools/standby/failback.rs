@@ -85,11 +85,12 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let find = || Box::pin(Failback::find(admin, mirror, &choices));
     let failback = &find().await?;
     if failback.topics.literals.is_empty() {
-        refuse_if_blocked(connection, failback)?;
+        refuse_if_blocked(connection, &failback.blocked_topics)?;
         dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
         return Box::pin(super::create::finish(dialog, connection, &[])).await;
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
+    refuse_if_blocked(connection, &failback.unpushed_topics(&previews))?;
     let needs_push = failback.needs_push(admin, &previews).await?;
     let is_direct = !failback.forwards_writes && !failback.turns_port;
     if needs_push {
@@ -167,20 +168,22 @@ async fn confirm_without_push(
     dialog.confirm("Make the standby read-only, and let it follow Kafka again?").await
 }
 
-/// Kafka has lost records that the standby has copied, so the operator has to decide.
-fn refuse_if_blocked(connection: &Connection, failback: &Failback) -> Step {
-    if failback.blocked_topics.is_empty() {
+/// Lets the operator decide about running topics that have records which Kafka lacks.
+fn refuse_if_blocked(connection: &Connection, topics: &[String]) -> Step {
+    if topics.is_empty() {
         return Ok(());
     }
     let command = Command::new(Side::Standby, "kafka-mirrors --start --discard-local-records")
         .with("--export", &dated_file("only-on-standby").display().to_string())
-        .with("--mirror", &failback.mirror)
-        .with("--topics", &failback.blocked_topics.join(","));
+        .with("--mirror", &connection.mirror)
+        .with("--topics", &topics.join(","));
     let commands = Paste { connection, is_kafka_secured: false }.lines(&[command]).join("\n");
     Err(Halt::Refused(format!(
-        "These topics do not follow Kafka, because they have records that Kafka lacks: {}. You \
-         can save those records to a file, and discard them.\n{commands}",
-        some_of(&failback.blocked_topics)
+        "These topics do not follow Kafka, because they have records that Kafka lacks: {}. To \
+         take those records to Kafka, fail over again, and then repeat the failback:\n{}\n\
+         Or save them to a file, and discard them.\n{commands}",
+        some_of(topics),
+        connection.command("failover --force")
     )))
 }
 
@@ -216,8 +219,7 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
             || failback.topics.literals.contains(&preview.outcome.topic)
     });
     // The push-back adds the topics and the partitions that Kafka lacks.
-    let new_topics = &failback.new_topics.returning;
-    let blocking = blocking.filter(|preview| !new_topics.contains_key(&preview.outcome.topic));
+    let blocking = blocking.filter(|preview| !failback.has_new_partitions(&preview.outcome.topic));
     let blocking =
         blocking.filter(|preview| preview.outcome.code != ErrorCode::InvalidPartitions.code());
     let mut lines = Vec::from_iter(blocking.filter_map(|preview| preview.outcome.failure_line()));
@@ -255,7 +257,7 @@ async fn follow_kafka(
         dialog.set("discardedFile", path.display().to_string());
         dialog.say_all(printout.output.lines().take(1).map(str::to_owned));
         let rest = Box::pin(Failback::find(admin, mirror, &Choices::default())).await?;
-        refuse_if_blocked(connection, &rest)?;
+        refuse_if_blocked(connection, &rest.blocked_topics)?;
         if !rest.topics.literals.is_empty() && !printout.failures.is_empty() {
             return Err(Halt::failed(&printout.failures));
         }

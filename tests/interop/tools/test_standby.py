@@ -167,7 +167,7 @@ def test_switchover_and_failback_keep_every_record_and_offset(operator, options,
 
 
 @pytest.mark.parametrize("options", [
-    [], pytest.param(["--forward", "--since", "latest"], marks=pytest.mark.long)], ids=str)
+    ["--since", "latest"], pytest.param(["--forward"], marks=pytest.mark.long)], ids=str)
 def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, options, unique):
     kafka, standby, group = operator.kafka, operator.standby, unique("audit")
     operator.create(*options)
@@ -186,6 +186,8 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     commit(standby, group, new, [2])
     tool(standby, "kafka-configs", "--alter", "--topic", operator.orders,
          "--add-config", "retention.ms=123456789")
+    tool(standby, "kafka-configs", "--alter", "--broker-defaults",
+         "--add-config", "log.retention.ms=987654321")
 
     harness.create_topic(kafka, empty, 3)
     refusal = operator.run("failback", "--yes", code=REFUSED)
@@ -201,14 +203,15 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     for topic in new, empty, unmatched:
         described = [tool(cluster, "kafka-topics", "--describe", "--topic", topic)
                      for cluster in (kafka, standby)]
-        assert len({re.search(r"TopicId: \S+\s+PartitionCount: \d+", text)[0]
-                    for text in described}) == 1
+        ids = {re.search(r"TopicId: (\S+)", text)[1] for text in described}
+        assert len(ids) == (2 if "--forward" in options else 1)
+        assert "retention.ms=987654321" in described[0], "the standby's default is lost"
         assert all(("cleanup.policy=compact" in text) == (topic == new) for text in described)
     for cluster in kafka, standby:
         assert read(cluster, new, 1) == before
         offsets = tool(cluster, "kafka-consumer-groups", "--describe", "--group", group)
         assert re.search(rf"{new} +0 +2 ", offsets)
-    produce(kafka, unmatched, 1, "later-")
+    produce(standby if "--forward" in options else kafka, unmatched, 1, "later-")
     harness.eventually(lambda: operator.keys(standby, unmatched)[-1:] == ["later-0"])
     harness.eventually(lambda: operator.verdict(code=0))
 

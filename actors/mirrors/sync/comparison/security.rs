@@ -202,6 +202,9 @@ impl Comparer<'_> {
                 && acl.operation != Operation::ClusterAction
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
+        // The remedy copies all ACLs, which must not replace a narrower choice of the operator.
+        let has_rules = !self.image.acl_rules(self.context.mirror()).is_empty();
+        let remedy = (!has_rules).then_some(Remedy::CopyAcls);
         let fault = |permission, severity, text| {
             let names = missing.iter().filter(|acl| acl.permission == permission).map(|acl| {
                 format!(
@@ -209,12 +212,10 @@ impl Comparer<'_> {
                     acl.principal, acl.operation, acl.resource_type, acl.name
                 )
             });
-            subject
-                .finding(severity, text)
+            Finding { remedy, ..subject.finding(severity, text) }
                 .advise(
                     "mirror.acl.include copies them, and lets the source decide who has access.",
                 )
-                .with_remedy(Remedy::CopyAcls)
                 .about(names)
         };
         let faults = [

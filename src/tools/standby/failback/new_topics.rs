@@ -1,18 +1,57 @@
-//! What a failback says about the topics that exist only on the standby.
+//! The part of a failback that concerns the topics which exist only on the standby.
 
+use anyhow::Context;
+use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::standby::failback::Failback;
 use client::standby::new_topics::Creation;
+use client::text::plural;
+use protocol::error_code::ErrorCode;
 use wording::remedy::{self, Command};
 use wording::text::some_of;
 
+use crate::progress::with_spinner;
+use crate::standby::connection::{Connection, Kafka};
+use crate::standby::dialog::{Halt, Step};
+
+/// Creates the topics on Kafka. Fails if the mirror could not copy them back, so that no
+/// application is stopped in vain.
+pub async fn create(
+    connection: &Connection,
+    kafka: &Kafka,
+    failback: &Failback,
+    creation: &Creation,
+) -> Step {
+    let Connection { admin, mirror, .. } = connection;
+    let topics = TopicSelector::names(failback.new_topics.names());
+    if topics.literals.is_empty() {
+        return Ok(());
+    }
+    let creating = Box::pin(creation.apply(admin, mirror, &kafka.admin));
+    let created = with_spinner("Creating the new topics on Kafka", creating).await;
+    created.context("The new topics are not ready on Kafka, so run the command again")?;
+    let mut previews = admin.preview_start(&TopicRequest::new(mirror, &topics)).await?;
+    previews.retain(|preview| preview.outcome.code == ErrorCode::TopicAuthorizationFailed.code());
+    let denied = Vec::from_iter(previews.into_iter().map(|preview| preview.outcome.topic));
+    if denied.is_empty() {
+        return Ok(());
+    }
+    Err(Halt::Refused(format!(
+        "On Kafka, give the mirror's user the rights Read and DescribeConfigs on the new topics, \
+         and run this command again: {}.",
+        some_of(&denied)
+    )))
+}
+
 /// The line of the plan, if there are such topics.
-pub fn plan_line(failback: &Failback) -> Option<String> {
+pub fn plan_line(failback: &Failback, creation: &Creation) -> Option<String> {
     let names = failback.new_topics.names();
     (!names.is_empty()).then(|| {
         format!(
-            "- These topics exist only on the standby: {}. They will be created on Kafka too, \
-             with their settings and records. The standby then replaces them with copies of \
-             Kafka's.",
+            "- These topics exist only on the standby, with up to {}: {}. They will be created on \
+             Kafka with their settings and records, and then be mirrored. If many of their \
+             records were deleted, the others get lower offsets. Groups that the mirror excludes \
+             lose their positions in them.",
+            plural(creation.records_max, "more record"),
             some_of(&names)
         )
     })

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::push_back::{
     self, Cluster, Drain, Ending, Error, Event, PushBack, Refusal, Report, Right, Stage,
@@ -76,12 +76,11 @@ impl Push<'_> {
         let creation = Box::pin(new_topics.plan(admin, &kafka.admin, stopped_topics)).await?;
         self.refuse_if_unsafe(&plan, &creation, kafka)?;
         self.show_plan(&plan, kafka);
+        self.dialog.say_all(new_topics::plan_line(self.failback, &creation));
         Box::pin(changes::show(self.dialog, self.connection, kafka, stopped_topics)).await;
         self.dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await?;
 
-        let creating = Box::pin(creation.apply(admin, mirror, &kafka.admin));
-        let created = with_spinner("Creating the new topics on Kafka", creating).await;
-        created.context("The new topics are not ready on Kafka, so run the command again")?;
+        Box::pin(new_topics::create(self.connection, kafka, self.failback, &creation)).await?;
         let all_topics = [stopped_topics.clone(), new_topics.names()].concat();
         options.topics = Some(TopicSelector::names(all_topics));
         options.left_behind.clone_from(left_behind);
@@ -212,7 +211,6 @@ impl Push<'_> {
             ));
         }
         self.dialog.set("newTopics", self.failback.new_topics.names());
-        lines.extend(new_topics::plan_line(self.failback));
         lines.extend(self.conflict_line(plan));
         self.dialog.say_all(lines);
     }
