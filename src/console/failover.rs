@@ -5,13 +5,14 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use actors::request::broker::Broker;
 use axum::Json;
 use axum::extract::State;
 use chaos::Error;
 use client::mirrors::count::Count;
 use client::mirrors::stop::report::Report;
 use client::mirrors::{bootstrap, stop};
-use config::{HostPort, ListenerConfig, ListenerKind};
+use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -36,16 +37,16 @@ pub struct FinishedFailover {
 }
 
 #[derive(Serialize, ToSchema)]
-struct ClientListener {
+pub struct ClientListener {
     name: String,
     /// Its `security.protocol`.
     protocol: &'static str,
     /// For `bootstrap.servers`.
-    servers: String,
+    pub servers: String,
 }
 
 /// What a failover leaves behind, or would.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 pub struct LossReport {
     /// The number of topics.
     total: usize,
@@ -60,14 +61,14 @@ pub struct LossReport {
     details: Vec<String>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 struct TopicLoss {
     name: String,
     partitions: usize,
     missing: RecordCount,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 struct RecordCount {
     /// Null if not even a minimum is known.
     at_least: Option<i64>,
@@ -99,16 +100,26 @@ pub async fn describe(
             [wording::report::warnings(&report), wording::report::loss_warnings(&report)].concat(),
         ),
         bootstrap_port: port.flatten().map(|port| port.servers),
-        listeners: client_listeners(&survey),
+        listeners: client_listeners(&survey.broker),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
         problems: survey.problems(),
     }))
 }
 
-fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
+/// The value of `--on` with which `heliograph standby` reaches this cluster. If that takes TLS or a
+/// login, it is a placeholder for the operator's file.
+pub fn standby_endpoint(broker: &Broker) -> String {
+    let listeners = client_listeners(broker);
+    let is_plain =
+        |listener: &&ClientListener| listener.protocol == SecurityProtocol::Plaintext.name();
+    let plain = listeners.iter().find(is_plain);
+    plain.map_or("STANDBY.properties", |listener| &listener.servers).to_owned()
+}
+
+pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
+    let image = broker.host.image();
     let describe = |listener: &ListenerConfig| {
-        let advertised =
-            survey.image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
+        let advertised = image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
         let servers = advertised
             .filter(|endpoint| endpoint.name == listener.name)
             .map(|endpoint| HostPort::new(&endpoint.host, endpoint.port).to_string());
@@ -118,7 +129,7 @@ fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
             servers: Vec::from_iter(servers).join(","),
         }
     };
-    let config = &survey.broker.host.config;
+    let config = &broker.host.config;
     let mut listeners: Vec<_> =
         config.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker).collect();
     // Offer the inter-broker listener to clients only if there is no other listener.

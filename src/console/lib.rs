@@ -3,13 +3,16 @@
 
 mod assets;
 mod cluster;
+mod failback;
 mod failover;
 mod groups;
 mod mirrors;
 mod protection;
 mod query;
 mod records;
+mod standby;
 mod survey;
+mod switchover;
 mod throughput;
 mod topics;
 mod tree;
@@ -28,6 +31,7 @@ use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use utoipa::{OpenApi, ToSchema};
 
+use self::switchover::Switchovers;
 use self::throughput::ThroughputMeter;
 
 /// The client id of its requests.
@@ -54,6 +58,7 @@ const TURN_DEADLINE: Duration = Duration::from_secs(10);
     mirrors::change,
     protection::latest_check,
     failover::describe,
+    standby::change,
 ))]
 struct Document;
 
@@ -85,6 +90,7 @@ struct Shared {
     reads: Semaphore,
     changes: Semaphore,
     throughput: Mutex<ThroughputMeter>,
+    switchovers: Switchovers,
 }
 
 type Reply<T> = Result<Json<T>, Refusal>;
@@ -96,12 +102,14 @@ pub fn new(siblings: Option<Siblings>) -> BuildConsole {
         reads: Semaphore::new(READS_MAX),
         changes: Semaphore::new(CHANGES_MAX),
         throughput: Mutex::default(),
+        switchovers: Switchovers::default(),
     });
     Arc::new(move |chaos: &Chaos| {
         let console = Console { chaos: chaos.clone(), shared: Arc::clone(&shared) };
         let api = Router::new()
             .route("/records", get(records::list))
             .route("/mirror", post(mirrors::change))
+            .route("/standby", post(standby::change))
             .with_state(console.clone());
         let viewer_api = Router::new()
             .route("/cluster", get(cluster::describe))

@@ -9,31 +9,27 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use chaos::{Error, ErrorKind};
 use client::mirrors::admin::{Description, MirrorAdmin};
-use client::mirrors::request::{TopicRequest, TopicSelector};
+use client::mirrors::request::TopicSelector;
 use client::mirrors::rows::{ListRow, PartitionRow};
-use client::mirrors::stop::Stopped;
-use client::mirrors::wait::WaitOptions;
-use client::mirrors::{check, pause, resume, stop};
+use client::mirrors::{check, pause, resume};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
-use mirror::push_back::PushPhase;
-use raft::MetadataImage;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use wording::notes::Mode;
 use wording::problems;
-use wording::table::aligned;
+use wording::remedy::shell_word;
 
-use crate::failover::LossReport;
+use crate::failback::FailbackProgress;
+use crate::failover::standby_endpoint;
 use crate::protection::{MirrorCheck, MirrorProtection};
 use crate::query::{Filter, Named, Paging, Parameters};
 use crate::survey::{Survey, abridged, best_broker, check_mirror_exists};
+use crate::switchover::{SwitchoverProgress, Switchovers};
 use crate::{CLIENT_ID, Console, Reply, now_ms, take_turn};
 
-/// How long a failover waits for its partitions.
-const STOP_DEADLINE: Duration = Duration::from_secs(30);
-/// Longer than that.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(40);
+/// Leaves a failover time to query Kafka, and then to wait for its partitions.
+const CHANGE_DEADLINE: Duration = Duration::from_secs(50);
 
 #[derive(Serialize, ToSchema)]
 pub struct MirrorList {
@@ -53,10 +49,12 @@ struct ListedMirror {
     protection: Option<MirrorProtection>,
     /// Where its bootstrap port leads, if it has one: `source`, `here` or `nowhere`.
     port_leads_to: Option<&'static str>,
-    /// Null before a push-back; then `writable`, `read-only` once a partition is, and `finished`
-    /// once all are.
-    #[schema(value_type = Option<String>)]
-    push_back: Option<PushPhase>,
+    /// The options that name this mirror in a `heliograph standby` command.
+    command_options: String,
+    /// The latest switchover that the console of this process has begun.
+    switchover: Option<SwitchoverProgress>,
+    /// Null unless a failback has begun.
+    failback: Option<FailbackProgress>,
     /// With the stopped ones.
     topics: usize,
     partitions: usize,
@@ -110,20 +108,15 @@ pub struct MirrorChange {
     /// Names or regular expressions, comma-separated; `.*` is all. A check takes none.
     #[serde(default)]
     topics: String,
-    /// For a failover and its dry run: also leads the mirror's bootstrap port to this cluster.
-    #[serde(default)]
-    redirect_clients: bool,
 }
 
-/// `--check`, `--pause`, `--resume`, `--stop --dry-run` and `--stop --wait` of `kafka-mirrors`.
+/// `--check`, `--pause` and `--resume` of `kafka-mirrors`.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MirrorAction {
     Check,
     Pause,
     Resume,
-    FailoverDryRun,
-    Failover,
 }
 
 /// What `kafka-mirrors` would print.
@@ -134,9 +127,7 @@ pub struct MirrorOutcome {
     output: String,
     notes: Vec<String>,
     errors: Vec<String>,
-    /// Of a failover or its dry run.
-    report: Option<LossReport>,
-    /// Of a check or a dry run.
+    /// Only for a check.
     check: Option<MirrorCheck>,
 }
 
@@ -160,7 +151,8 @@ pub async fn list(console: State<Console>) -> Reply<MirrorList> {
         .into_iter()
         .map(|row| {
             let state = states.remove(&row.mirror).map(MirrorProtection::from);
-            summary(take_mirror(&mut all, &row.mirror), state, row, &survey.image)
+            let description = take_mirror(&mut all, &row.mirror);
+            summary(description, state, row, &survey, &console.shared.switchovers)
         })
         .collect();
     mirrors.sort_by(|a, b| a.name.cmp(&b.name));
@@ -198,7 +190,7 @@ pub async fn describe(
     Ok(Json(MirrorDetails { name, total, partitions: partitions.collect() }))
 }
 
-/// Checks a mirror, pauses, resumes or fails over its topics, or shows what a failover would lose.
+/// Checks a mirror, or pauses or resumes its topics.
 #[utoipa::path(post, path = "/api/mirror", operation_id = "change_mirror",
     request_body = MirrorChange,
     responses(
@@ -214,22 +206,29 @@ pub async fn change(
     let Json(change) = change.map_err(|error| ErrorKind::Invalid.because(error.body_text()))?;
     let topics = selected_topics(&change)?;
     let _turn = take_turn(&console.shared.changes).await?;
-    check_mirror_exists(&best_broker(&console)?.host.image(), &change.name)?;
+    let admin = admin_for_change(&console, &change.name)?;
+    let performing = Box::pin(perform(&admin, &change.name, &topics, change.action));
+    Ok(Json(within_deadline(performing).await?))
+}
+
+/// A client with which to change a mirror. Fails if the mirror does not exist.
+pub fn admin_for_change(console: &Console, mirror: &str) -> Result<MirrorAdmin, Error> {
+    check_mirror_exists(&best_broker(console)?.host.image(), mirror)?;
     let client =
         internal_client::client(console.chaos.cluster(), CLIENT_ID, Routing::ToBestBroker);
-    let admin = MirrorAdmin::new(client);
-    let request = TopicRequest {
-        redirect_clients: change.redirect_clients,
-        ..TopicRequest::new(&change.name, &topics)
-    };
-    let performed = Box::pin(perform(&admin, &request, change.action));
+    Ok(MirrorAdmin::new(client))
+}
+
+/// Waits for a change, but not for so long that the page would give up first.
+pub async fn within_deadline<T>(
+    change: impl Future<Output = client::Result<T>>,
+) -> Result<T, Error> {
     let late = "the cluster did not respond in time, and may still carry this out: watch the \
                 mirror's states";
-    let outcome = tokio::time::timeout(CHANGE_DEADLINE, performed)
+    tokio::time::timeout(CHANGE_DEADLINE, change)
         .await
         .map_err(|_| ErrorKind::TimedOut.because(late))?
-        .map_err(|error| ErrorKind::Failed.because(format!("{error:#}")))?;
-    Ok(Json(outcome))
+        .map_err(|error| ErrorKind::Failed.because(format!("{error:#}")))
 }
 
 fn selected_topics(change: &MirrorChange) -> Result<TopicSelector, Error> {
@@ -244,43 +243,25 @@ fn selected_topics(change: &MirrorChange) -> Result<TopicSelector, Error> {
 
 async fn perform(
     admin: &MirrorAdmin,
-    request: &TopicRequest<'_>,
+    mirror: &str,
+    topics: &TopicSelector,
     action: MirrorAction,
 ) -> client::Result<MirrorOutcome> {
-    let TopicRequest { mirror, topics, .. } = *request;
-    let plain = |outcome| (String::new(), Stopped { outcome, ..Stopped::default() });
-    let mode =
-        if matches!(action, MirrorAction::FailoverDryRun) { Mode::Preview } else { Mode::Real };
-    let (below, stopped) = match action {
+    let outcome = match action {
         MirrorAction::Check => {
             let readiness = Box::pin(admin.check(mirror, check::TIMEOUT)).await?;
             let (output, check) = (wording::check::verdict(&readiness), Some(readiness.into()));
             return Ok(MirrorOutcome { ok: true, output, check, ..MirrorOutcome::default() });
         }
-        MirrorAction::Pause => plain(pause(admin, mirror, topics).await?),
-        MirrorAction::Resume => plain(resume(admin, mirror, topics).await?),
-        MirrorAction::FailoverDryRun => {
-            let stopped = Box::pin(stop::preview(admin, request)).await?;
-            (wording::stop::forecast(&stopped), stopped)
-        }
-        MirrorAction::Failover => {
-            let stopped = stop::run(admin, request, WaitOptions::silent(STOP_DEADLINE)).await?;
-            let (table, details) = wording::stop::summary(&stopped);
-            (aligned(&table) + &details, stopped)
-        }
+        MirrorAction::Pause => pause(admin, mirror, topics).await?,
+        MirrorAction::Resume => resume(admin, mirror, topics).await?,
     };
-    let mut notes = wording::stop::notes(&stopped, mode);
-    let Stopped { outcome, report, readiness, .. } = stopped;
-    // The findings have a field of their own.
-    let of_check = Vec::from_iter(readiness.iter().flat_map(wording::check::preview_notes));
-    notes.retain(|note| !of_check.contains(note));
     Ok(MirrorOutcome {
         ok: outcome.failures.is_empty(),
-        output: wording::outcome::text(&outcome, mirror) + &below,
+        output: wording::outcome::text(&outcome, mirror),
+        notes: wording::notes::lines(&outcome.notes, Mode::Real),
         errors: wording::outcome::failure_lines(&outcome, mirror),
-        notes,
-        report: report.as_ref().map(LossReport::from),
-        check: readiness.map(MirrorCheck::from),
+        check: None,
     })
 }
 
@@ -298,8 +279,10 @@ fn summary(
     description: Description,
     protection: Option<MirrorProtection>,
     listed: ListRow,
-    image: &MetadataImage,
+    survey: &Survey<'_>,
+    switchovers: &Switchovers,
 ) -> ListedMirror {
+    let image = &survey.image;
     let mut states: BTreeMap<String, usize> = BTreeMap::new();
     for row in &description.rows {
         *states.entry(row.state.clone()).or_default() += 1;
@@ -322,7 +305,13 @@ fn summary(
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
         protection,
         port_leads_to: description.ports.get(&listed.mirror).map(|port| port.leads_to.name()),
-        push_back: push_phase(&description.rows),
+        command_options: format!(
+            "--on {} --name {}",
+            shell_word(&standby_endpoint(&survey.broker)),
+            shell_word(&listed.mirror)
+        ),
+        switchover: switchovers.progress(&listed.mirror),
+        failback: FailbackProgress::of(&description.rows, image),
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,
@@ -335,15 +324,6 @@ fn summary(
         syncs: syncs.collect(),
         problems: abridged(current_problems(description)),
         name: listed.mirror,
-    }
-}
-
-fn push_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
-    let phases = || rows.iter().filter_map(|row| row.push_back);
-    let is_finished = rows.iter().all(|row| row.push_back == Some(PushPhase::Finished));
-    match phases().any(PushPhase::is_read_only) && !is_finished {
-        true => Some(PushPhase::ReadOnly),
-        false => phases().next(),
     }
 }
 

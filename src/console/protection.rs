@@ -14,7 +14,7 @@ use crate::query::{Named, Parameters};
 use crate::survey::{Survey, check_mirror_exists};
 use crate::{Console, Reply};
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 pub struct MirrorProtection {
     /// The verdict: `ready`, `not-ready`, `failed-over` or `failing-back`.
     #[schema(value_type = String)]
@@ -23,6 +23,8 @@ pub struct MirrorProtection {
     #[schema(value_type = Option<String>)]
     cause: Option<Cause>,
     reason: Option<String>,
+    /// What `heliograph standby status` says first, if Kafka is down or the standby took over.
+    headline: Option<String>,
     /// When copying ended, or the mirror failed over.
     since_ms: Option<i64>,
     /// Nothing older than this is missing here.
@@ -34,7 +36,7 @@ pub struct MirrorProtection {
 }
 
 /// Whether a failover would work now.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 pub struct MirrorCheck {
     /// False if a finding is a blocker.
     ready: bool,
@@ -49,7 +51,7 @@ pub struct MirrorCheck {
     findings: Vec<CheckFinding>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, ToSchema)]
 struct CheckFinding {
     subject: String,
     /// `blocker`, `unknown`, `warning` or `ok`.
@@ -82,6 +84,7 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
+        let headline = wording::check::headline(&protection);
         let recovery_point = wording::check::recovery_point(&protection);
         let zero_recovery_point =
             protection.forwarding.as_ref().map(|forwarding| forwarding.zero_recovery_point);
@@ -90,6 +93,7 @@ impl From<Protection> for MirrorProtection {
             state,
             cause,
             reason,
+            headline,
             since_ms,
             behind_ms,
             zero_recovery_point,

@@ -11,7 +11,6 @@ pub mod switchover;
 
 pub mod connection;
 
-mod applications;
 mod dialog;
 mod endpoint;
 mod memory;

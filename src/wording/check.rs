@@ -9,9 +9,8 @@ use crate::timestamp::utc;
 
 /// The sentence that must come before all others, if there is one: that Kafka is down and how
 /// complete the copy was, or when the mirror failed over.
-pub fn headline(readiness: &Readiness) -> Option<String> {
-    let protection = &readiness.protection;
-    if readiness.verdict.is_stopped() {
+pub fn headline(protection: &Protection) -> Option<String> {
+    if protection.state.is_stopped() {
         return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
     }
     let reason = protection.reason.as_deref().unwrap_or_default();

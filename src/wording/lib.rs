@@ -1,9 +1,11 @@
 //! Puts the results of the client's operations on mirrors into words, so that the tools, the
 //! console and the library say the same. It sends no request and prints nothing.
 
+pub mod applications;
 pub mod bootstrap;
 pub mod check;
 pub mod drain;
+pub mod failover;
 pub mod notes;
 pub mod outcome;
 pub mod problems;
@@ -11,6 +13,7 @@ pub mod remedy;
 pub mod report;
 pub mod start;
 pub mod stop;
+pub mod switchover;
 pub mod syncs;
 pub mod unmatched;
 pub mod wait;

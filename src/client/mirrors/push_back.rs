@@ -55,8 +55,8 @@ use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
 pub use self::activity::Activity;
-pub use self::checkpoint::Shift;
 use self::checkpoint::{Fillers, ProducerIds};
+pub use self::checkpoint::{Shift, pushed_offsets};
 use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;

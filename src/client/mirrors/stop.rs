@@ -53,6 +53,16 @@ pub struct Stopped {
     pub check_error: Option<Error>,
 }
 
+impl Stopped {
+    /// Whether a drain was cancelled or gave up, so that nothing was stopped.
+    pub fn is_drain_abandoned(&self) -> bool {
+        matches!(
+            self.outcome.failures[..],
+            [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)]
+        )
+    }
+}
+
 /// Stops topics at once, whether or not the source is alive.
 pub async fn run(
     admin: &MirrorAdmin,

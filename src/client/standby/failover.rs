@@ -11,8 +11,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::Result;
 use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::check::Verdict;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
+use crate::mirrors::stop::report::Report;
 use crate::mirrors::stop::{self, Stopped, source};
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
@@ -35,6 +37,27 @@ pub struct Assessment {
     /// Those that do not.
     pub unavailable: Vec<TopicPartition>,
     pub preview: Stopped,
+}
+
+impl Assessment {
+    /// A failover must be forced while the source serves every partition. No verdict prevents it.
+    pub fn allows_failover(&self, is_forced: bool) -> bool {
+        is_forced || !self.unavailable.is_empty()
+    }
+
+    /// What the standby would lack; `None` if all its topics have been stopped before.
+    pub fn report(&self) -> Option<&Report> {
+        self.preview.report.as_ref().filter(|_| self.preview.has_running_topics)
+    }
+}
+
+/// Whether a switchover may begin with this verdict.
+pub fn allows_switchover(verdict: Verdict, is_forced: bool) -> bool {
+    match verdict {
+        Verdict::Ready => true,
+        Verdict::NotReady => is_forced,
+        Verdict::FailedOver | Verdict::FailingBack => false,
+    }
 }
 
 impl Standby {

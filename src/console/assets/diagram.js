@@ -4,27 +4,27 @@ import { h } from "./dom.js";
 import { UNKNOWN, ago, compact, count, delay, plural } from "./format.js";
 import { pastOf } from "./history.js";
 import {
-  forwardsWrites, hasFailedOver, hasLostSource, isReturning, stateOf,
+  forwardsWrites, hasFailedOver, hasLostSource, isFailingBack, isReturning, stateOf,
 } from "./protection.js";
 import { badge, icon, name } from "./widgets.js";
 
 export function diagram(mirror, cluster) {
   const { cause } = mirror.protection ?? {};
-  const isOver = hasFailedOver(mirror) && !isReturning(mirror);
+  const isOver = hasFailedOver(mirror) && !isFailingBack(mirror);
   const isLost = hasLostSource(mirror);
   const clients = (side) =>
     mirror.port_leads_to === side && badge("Clients are sent here", "info");
   const size = `${plural(mirror.topics, "topic")}, ${plural(mirror.partitions, "partition")}`;
   const brokers = cluster.nodes.filter((node) => node.broker && node.address);
   return h("div.diagram",
-    site(isOver ? "Former source" : "Source", mirror.source.split(","),
+    site("Kafka", mirror.source.split(","),
       mirror.source_cluster_id ? `Cluster ${mirror.source_cluster_id}` : "Never reached",
       isOver ? "retired" : isLost && "bad",
       isLost && badge("Unavailable", "bad"),
       cause === "source-in-use" && badge("Still written to", "warn"),
       clients("source")),
     connection(mirror),
-    site(isOver ? "This cluster" : "Standby (this cluster)", brokers.map((node) => node.address),
+    site("Standby (this cluster)", brokers.map((node) => node.address),
       size, isOver && "good", access(mirror), clients("here")));
 }
 
@@ -40,7 +40,7 @@ function site(title, addresses, detail, look, ...badges) {
 
 function access(mirror) {
   const { protection, states, partitions } = mirror;
-  if (isReturning(mirror)) return badge("Read-only for a push-back");
+  if (isReturning(mirror)) return badge("Read-only");
   if (!protection || partitions === 0) return null;
   if (states.STOPPED === partitions) return badge("Writable", "good");
   if (states.STOPPED) return badge(`${count(states.STOPPED)} writable`, "warn");
@@ -49,7 +49,7 @@ function access(mirror) {
 
 function connection(mirror) {
   const { above, below, look, symbol } = flow(mirror);
-  const tone = hasFailedOver(mirror) ? "" : stateOf(mirror).tone;
+  const tone = mirror.protection?.state === "failed-over" ? "" : stateOf(mirror).tone;
   return h("div.flow", { class: `${tone} ${look ?? ""}`, role: "group", "aria-label": "Link" },
     h("strong", above),
     h("div.wire", symbol && h("span.emblem", icon(symbol))),
@@ -59,6 +59,11 @@ function connection(mirror) {
 function flow(mirror) {
   const { protection, lag, lag_ms, states } = mirror;
   if (!protection) return { above: "Unknown", look: "broken", symbol: "question" };
+  if (isFailingBack(mirror)) {
+    const left = mirror.failback.offsets_left;
+    const below = left !== null && `${plural(left, "offset")} left to copy`;
+    return { above: "Back to Kafka", below, look: "reversed" };
+  }
   if (hasFailedOver(mirror)) {
     return { above: "Stopped", below: "Nothing is copied any more", look: "broken" };
   }

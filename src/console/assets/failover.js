@@ -1,197 +1,243 @@
-// The commands that change a mirror. A failover is offered only for topics whose dry run is shown.
+// The dialogs of a failover and a switchover. Each shows its dry run, with the most important fact
+// first, and then asks. The server applies the rules of `heliograph standby`, and has the words.
 
-import { post } from "./api.js";
+import { watch } from "./api.js";
+import { changeStandby } from "./commands.js";
 import { announce, closeDialog, openDialog } from "./dialog.js";
 import { h, redraw } from "./dom.js";
-import { ago, plural } from "./format.js";
-import { now } from "./history.js";
+import { clock, sentence } from "./format.js";
 import {
-  banner, checkAge, findings, forwardsWrites, hasFailedOver, isReturning, watchMirrors,
+  banner, checkAge, findings, hasFailedOver, hasLostSource, watchMirror,
 } from "./protection.js";
 import { lossDetails, lossFigures } from "./report.js";
 import { address, button, card, checkbox, loading, notice } from "./widgets.js";
 
-const ALL_TOPICS = ".*";
-
 // After this, the lag or the topics may be quite different from those shown.
 const DRY_RUN_VALID_MS = 30_000;
 
-// The commands that are under way, each as its action and its mirror.
-const changing = new Set();
+const FAILOVER = {
+  action: "failover",
+  verb: "Fail over",
+  preparing: "Trying to reach Kafka…",
+  executing: "Failing over. Closing this dialog does not stop it.",
+  consent: "Fail over even though Kafka still works",
+  forecast: failoverForecast,
+};
 
-export function isChanging(mirror, ...actions) {
-  return actions.some((action) => changing.has(`${action} ${mirror}`));
+const SWITCHOVER = {
+  action: "switchover",
+  verb: "Switch over",
+  preparing: "Checking the standby…",
+  executing: "Beginning the switchover. Closing this dialog does not stop it.",
+  consent: "Move even though the standby is NOT READY",
+  forecast: switchoverForecast,
+};
+
+export function openFailover(mirror) {
+  openMove({ kind: FAILOVER, mirror });
 }
 
-/** The result of `api/mirror`; a request that fails as a whole gets one of the same shape. */
-async function send(mirror, action, topics, redirect_clients) {
-  changing.add(`${action} ${mirror}`);
-  try {
-    return await post("mirror", { name: mirror, action, topics, redirect_clients });
-  } catch (error) {
-    return { ok: false, output: "", notes: [], errors: [error.message] };
-  } finally {
-    changing.delete(`${action} ${mirror}`);
-  }
-}
-
-/** Checks a mirror, or pauses or resumes all its topics. */
-export async function changeMirror(mirror, action) {
-  const { ok, output, notes, errors, check } = await send(mirror, action, ALL_TOPICS);
-  const remarks = [output.trim(), check && checkAge(check), ...notes, ...errors];
-  const isGood = ok && check?.ready !== false && !check?.source_error;
-  announce(isGood ? "good" : "bad", remarks.filter(Boolean).join("\n"));
+export function openSwitchover(mirror) {
+  openMove({ kind: SWITCHOVER, mirror });
 }
 
 /** Turns the bootstrap port of a mirror that has failed over without that. */
 export function openRedirect(mirror) {
   const redirect = async () => {
     closeDialog();
-    const { ok, notes, errors } = await send(mirror, "failover", ALL_TOPICS, true);
-    announce(ok ? "good" : "bad", [...errors, ...notes].join("\n"));
+    const { ok, headline, lines } = await changeStandby(mirror, "redirect-clients");
+    announce(ok ? "good" : "bad", ok ? headline : [headline, ...lines].join("\n"));
   };
-  // The command is a stop, which would undo a start or a push-back that came in the meantime.
-  const isStopped = () => watchMirrors().data?.mirrors
-    .some((it) => it.name === mirror && hasFailedOver(it) && !isReturning(it));
   openDialog(() => ({
     title: `Redirect the clients of ${mirror}`,
-    body: h("p", "The bootstrap port will lead to this cluster. A source that is still alive " +
+    body: h("p", "The bootstrap port will lead to the standby. If Kafka is still running, it " +
       "keeps the clients that are connected to it."),
-    actions: [button("Cancel", closeDialog),
-      button("Redirect", redirect, { kind: "primary", disabled: !isStopped() })],
+    actions: [button("Cancel", closeDialog), button("Redirect", redirect, { kind: "primary" })],
   }));
 }
 
-export function openFailover({ name, port_leads_to }) {
-  const canRedirect = port_leads_to !== null && port_leads_to !== "here";
-  const failover = { mirror: name, topics: ALL_TOPICS, canRedirect, redirect: false };
-  openDialog(() => failoverDialog(failover));
-  dryRun(failover);
+/** A move is a failover or a switchover: `{kind, mirror}`, and the state of its dialog. */
+function openMove(move) {
+  show(move, questionDialog);
+  dryRun(move);
 }
 
-async function dryRun(failover, repeated = false) {
-  const { mirror, topics, redirect } = failover;
-  const run = { topics, redirect, repeated };
-  failover.dryRun = run;
-  run.result = await send(mirror, "failover-dry-run", topics, redirect);
-  Object.assign(run, { time: Date.now(), serverTime: now() });
-  if (failover.dryRun === run) failover.shown = run;
+/** Opens a new dialog, because the user may have closed the last, but must learn the result. */
+function show(move, describe) {
+  closeDialog();
+  openDialog(() => ({ title: `${move.kind.verb} ${move.mirror}`, wide: true, ...describe(move) }));
+}
+
+async function dryRun(move, isRepeated = false) {
+  move.waiting = move.kind.preparing;
+  setPlan(move, await changeStandby(move.mirror, `${move.kind.action}-dry-run`), isRepeated);
+}
+
+function setPlan(move, plan, isRepeated) {
+  Object.assign(move, { plan, plannedAt: Date.now(), isRepeated, isForced: false, waiting: null });
   redraw();
 }
 
-async function execute(failover) {
-  const { mirror, dryRun: { time, topics, redirect } } = failover;
-  if (Date.now() - time > DRY_RUN_VALID_MS) return dryRun(failover, true);
-  failover.isRunning = true;
-  const result = await send(mirror, "failover", topics, redirect);
-  // A new dialog: the user may have closed the first, but must still learn what was lost.
-  closeDialog();
-  openDialog(() => resultDialog(mirror, result));
+async function execute(move) {
+  if (Date.now() - move.plannedAt > DRY_RUN_VALID_MS) return dryRun(move, true);
+  move.waiting = move.kind.executing;
+  const outcome = await changeStandby(move.mirror, move.kind.action, move.isForced);
+  if (outcome.question) {
+    // It was refused, because things have changed since the dry run.
+    setPlan(move, outcome, true);
+    show(move, questionDialog);
+  } else if (outcome.switchover_began_ms) {
+    followSwitchover(move.mirror, outcome.switchover_began_ms);
+  } else {
+    show(move, () => resultDialog(move.mirror, outcome));
+  }
 }
 
-function losses({ report, notes, errors }) {
+function questionDialog(move) {
+  const { kind, mirror, plan, isForced } = move;
+  if (move.waiting) return { body: loading(move.waiting) };
+  const body = [
+    move.isRepeated && notice("warn", "Nothing was changed yet.",
+      "The dry run was out of date. Read this new one, and then confirm again."),
+    kind.forecast(mirror, plan),
+  ];
+  if (!plan.ok && !plan.needs_force) {
+    const actions = [button("Cancel", closeDialog), button("Try again", () => dryRun(move))];
+    return { body, actions };
+  }
+  const actions = [
+    h("p.question", plan.question),
+    plan.needs_force && checkbox(kind.consent, isForced, (checked) => (move.isForced = checked)),
+    button("Cancel", closeDialog),
+    button(kind.verb, () => execute(move), {
+      kind: kind === FAILOVER || plan.needs_force ? "primary danger" : "primary",
+      disabled: !plan.ok && !isForced,
+    }),
+  ];
+  return { body, actions };
+}
+
+function failoverForecast(mirror, { ok, needs_force, headline, lines, report }) {
+  const alternative = watchMirror(mirror)?.protection?.state === "failing-back"
+    ? ["A failback has begun. To finish it, run ", h("code.chip", "heliograph standby failback")]
+    : ["For a planned move, which loses nothing: ",
+      button("Switch over instead…", () => openSwitchover(mirror), { kind: "small" })];
+  const text = needs_force && alternative;
   return [
-    errors.map((text) => notice("bad", "", text)),
-    report
-      ? h("div.card", lossFigures(report), lossDetails(report, notes))
-      : notes.map((text) => notice("warn", "", text)),
+    banner({ label: headline, text, tone: ok ? "warn" : "bad", symbol: "alert" }),
+    paragraphs(lines),
+    applicationsCard(mirror, isAboutApplications),
+    report && h("div.card.bare", lossDetails(report, [])),
   ];
 }
 
-function resultDialog(mirror, result) {
-  const outcome = result.ok
-    ? { label: "FAILED OVER", tone: "good", symbol: "check",
-      text: `Clients can now write to ${plural(result.report?.total ?? 0, "topic")} here.` }
-    : { label: "The failover is not complete", tone: "bad", symbol: "alert",
-      text: "Check the states of the partitions." };
-  const show = () => {
+/** The forecast covers the copy, and it is too late for advice on the standby's own settings. */
+function isAboutApplications({ subject, severity }) {
+  return subject !== "Copy" && (subject !== "Standby" || severity === "blocker");
+}
+
+/** The latest check is read separately, so that it cannot delay a failover. */
+function applicationsCard(mirror, matters) {
+  const check = watch("mirror/check", { subject: { name: mirror } }).data;
+  const shown = check?.findings.filter(matters) ?? [];
+  return shown.length > 0 &&
+    card("Will applications work on the standby?", { note: checkAge(check) }, findings(shown));
+}
+
+function switchoverForecast(mirror, { ok, headline, lines, check }) {
+  const look = ok ? { tone: "good", symbol: "shield" } : { tone: "bad", symbol: "alert" };
+  const blockers = check?.findings.filter(({ severity }) => severity === "blocker") ?? [];
+  return [
+    kafkaDownBanner(mirror) || banner({ label: headline, ...look }),
+    blockers.length > 0 && h("div.card.bare", findings(blockers)),
+    paragraphs(lines),
+    check && h("p", "It cannot see a producer that is idle, or a consumer that joins no group, " +
+      "such as Flink's. Stop those before you begin."),
+  ];
+}
+
+/** If Kafka is down, that matters more than anything else about a switchover. */
+function kafkaDownBanner(mirror) {
+  const label = "The standby cannot read from Kafka, so a switchover cannot finish.";
+  const text = ["If Kafka is lost: ",
+    button("Fail over instead…", () => openFailover(mirror), { kind: "small" })];
+  return hasLostSource(watchMirror(mirror)) &&
+    banner({ label, text, tone: "bad", symbol: "alert" });
+}
+
+function followSwitchover(mirror, beganMs) {
+  let hasAppeared = false;
+  show({ kind: SWITCHOVER, mirror }, () => {
+    const switchover = watchMirror(mirror)?.switchover;
+    if (switchover?.began_ms !== beganMs) {
+      const gone = "This switchover is not running any more. The mirror's page has its state.";
+      return { body: hasAppeared ? h("p", gone) : loading(SWITCHOVER.executing) };
+    }
+    hasAppeared = true;
+    const { outcome } = switchover;
+    return outcome ? resultDialog(mirror, outcome) : progressDialog(mirror, switchover);
+  });
+}
+
+function progressDialog(mirror, { headline, lines, deadline_ms }) {
+  const text = `The switchover gives up at ${clock(deadline_ms)}, and leaves Kafka in charge. ` +
+    "Closing this page does not cancel it.";
+  const instruction = banner({ label: headline, text, tone: "info", symbol: "clock" });
+  return {
+    body: [kafkaDownBanner(mirror) || instruction, paragraphs(lines)],
+    actions: button("Cancel the switchover", () => cancelSwitchover(mirror), { key: "cancel" }),
+  };
+}
+
+async function cancelSwitchover(mirror) {
+  const { ok, headline } = await changeStandby(mirror, "cancel-switchover");
+  if (!ok) announce("bad", headline);
+}
+
+/** Tells everybody who opens the console that a switchover is waiting, or has not succeeded. */
+export function switchoverNotice(mirror, cluster) {
+  if (!mirror.switchover) return null;
+  const { began_ms, headline, outcome } = mirror.switchover;
+  const control = (label, onclick) =>
+    !cluster.read_only && [" ", button(label, onclick, { kind: "small" })];
+  const follow = () => followSwitchover(mirror.name, began_ms);
+  if (!outcome) {
+    return notice("info", "A switchover is waiting.", headline, control("Show progress", follow));
+  }
+  // Only a switchover that has stopped the topics has a report.
+  const isOutdated = hasLostSource(mirror) || hasFailedOver(mirror) !== Boolean(outcome.report);
+  return !outcome.ok && !isOutdated &&
+    notice("warn", `The switchover of ${clock(began_ms)} did not succeed.`,
+      control("Show why", follow), control("Dismiss", () => cancelSwitchover(mirror.name)));
+}
+
+function resultDialog(mirror, { ok, headline, lines, report, notes }) {
+  const leave = () => {
     closeDialog();
     location.hash = address("mirrors", mirror);
   };
-  const focus = (element) => element.focus();
-  const actions = button("Continue", show, { kind: "primary", mounted: focus });
-  const body = [banner(outcome), losses(result)];
-  return { title: `Fail over ${mirror}`, wide: true, body, actions };
-}
-
-/** What the user must know first: how old the copy is. */
-function recoveryPoint({ result: { check, report }, serverTime }) {
-  if (report.total === 0) return notice("info", "", "These topics have failed over already.");
-  const { cause, behind_ms = null } = check?.protection ?? {};
-  // A copy that has ended gets older while the dialog is open. One that still counts as running
-  // is no newer than the last contact with its source.
-  const age = cause === null && behind_ms !== null
-    ? Math.max(behind_ms, check.source_error ? now() - (report.source_heard_ms ?? serverTime) : 0)
-    : behind_ms + now() - serverTime;
-  // The age of a partly stopped mirror is that of the topics which have failed over already.
-  const label = behind_ms === null || cause === "partly-stopped"
-    ? "The copy may be incomplete; whatever it lacks stays behind"
-    : `Last copied ${ago(age)}; anything newer stays behind`;
-  const text = `A failover stops mirroring at once, and makes ${plural(report.total, "topic")} ` +
-    "writable here." + (forwardsWrites(check?.protection)
-      ? " Every forwarded write that was acknowledged with acks=all is here."
-      : "");
-  return banner({ label, text, tone: behind_ms === null ? "bad" : "warn", symbol: "clock" });
-}
-
-/** The recovery point covers the copy, and it is too late for advice on a standby's settings. */
-function applicationFindings(run) {
-  const matters = ({ subject, severity }) =>
-    subject !== "Copy" && (subject !== "Standby" || severity === "blocker");
-  return run?.result.check?.findings.filter(matters) ?? [];
-}
-
-function forecast(run) {
-  const { check, report } = run.result;
-  return [
-    run.repeated && notice("warn", "Not failed over yet.",
-      "The dry run was out of date. Read this new one, then confirm again."),
-    report && recoveryPoint(run),
-    check && card("Will applications work here?", { note: checkAge(check) },
-      findings(applicationFindings(run))),
-    losses(run.result),
-  ];
-}
-
-function topicsForm(failover) {
-  const onsubmit = (event) => {
-    event.preventDefault();
-    dryRun(failover);
-  };
-  const oninput = (event) => (failover.topics = event.target.value);
-  return [
-    h("form.failover", { key: "topics", onsubmit },
-      h("label", { for: "topics" }, "Topics"),
-      h("input.mono", { id: "topics", value: failover.topics, oninput, spellcheck: "false" }),
-      h("button.button", "Dry run")),
-    failover.topics === failover.dryRun.topics
-      ? h("p.note", "Names or regular expressions, separated by commas.")
-      : h("p.note.toned.warn", "See the dry run for these topics before you fail over."),
-  ];
-}
-
-function failoverDialog(failover) {
-  const { mirror, topics, dryRun: run, shown } = failover;
-  const frame = { title: `Fail over ${mirror}`, wide: true };
-  if (failover.isRunning) {
-    return { ...frame, body: loading("Failing over. Closing this dialog does not stop it.") };
-  }
+  // The other problems would be fixed on Kafka, or by copying more.
+  const blocksLogins = ({ subject, severity }) => subject === "Logins" && severity === "blocker";
   const body = [
-    // The previous dry run stays until the next has ended, so that the buttons do not move.
-    shown
-      ? h("div.forecast", { class: shown !== run && "stale" }, forecast(shown))
-      : loading("Working out what would happen…"),
-    topicsForm(failover),
+    banner(ok
+      ? { label: "FAILED OVER", text: headline, tone: "info", symbol: "check" }
+      : { label: headline, tone: "bad", symbol: "alert" }),
+    paragraphs(lines),
+    ok && applicationsCard(mirror, blocksLogins),
+    report && h("div.card", lossFigures(report), lossDetails(report, notes)),
   ];
-  const setRedirect = (redirect) => dryRun(Object.assign(failover, { redirect }));
-  const hasBlocker = applicationFindings(shown).some(({ severity }) => severity === "blocker");
-  const disabled = run.topics !== topics || !run.result?.ok;
-  const actions = [
-    failover.canRedirect &&
-      checkbox("Redirect the bootstrap port's clients here", failover.redirect, setRedirect),
-    button("Cancel", closeDialog),
-    button(hasBlocker ? "Fail over anyway" : "Fail over", () => execute(failover),
-      { kind: "primary danger", disabled }),
-  ];
-  return { ...frame, body, actions };
+  const focus = (element) => element.focus();
+  const label = ok ? "Continue" : "Back to the mirror";
+  return { body, actions: button(label, leave, { kind: "primary", mounted: focus }) };
+}
+
+/** Lays out the lines that the commands print: sentences, warnings, and the items of lists. */
+function paragraphs(lines) {
+  const paragraph = (line) => {
+    if (line.startsWith("Warning: ")) {
+      return notice("warn", "", sentence(line.slice("Warning: ".length)));
+    }
+    return line.startsWith("- ") ? h("p.item", line.slice("- ".length)) : h("p", line);
+  };
+  return lines.length > 0 && h("div.paragraphs", lines.map(paragraph));
 }

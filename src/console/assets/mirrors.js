@@ -2,15 +2,17 @@
 
 import { watch } from "./api.js";
 import { chart } from "./chart.js";
+import { changeMirror, isChanging } from "./commands.js";
 import { diagram } from "./diagram.js";
 import { h } from "./dom.js";
-import { changeMirror, isChanging, openFailover, openRedirect } from "./failover.js";
+import { failbackCard } from "./failback.js";
+import { openFailover, openRedirect, openSwitchover, switchoverNotice } from "./failover.js";
 import { ago, compact, count, delay, plural, sum, words } from "./format.js";
 import { pastOf } from "./history.js";
 import {
-  banner, checkAge, findings, hasFailedOver, hasLostSource, stateOf, watchMirrors,
+  banner, checkAge, findings, hasFailedOver, hasLostSource, isFailingBack, stateOf, watchMirrors,
 } from "./protection.js";
-import { failoverCards } from "./report.js";
+import { failoverCards, standbyCommand } from "./report.js";
 import { Paging, loaded, problems, table } from "./table.js";
 import {
   address, badge, button, card, empty, facts, heading, link, status,
@@ -31,7 +33,7 @@ function mirrorList(cluster) {
   const query = watchMirrors();
   const nothing = h("div.card", empty("No mirrors",
     "A mirror copies topics from another cluster into this one, until you fail over. " +
-    "This guide sets one up:", "heliograph guide failover"));
+    "To set one up, run:", "heliograph standby create --from KAFKA --on STANDBY"));
   const item = (mirror) =>
     h("section.card", { key: mirror.name, "aria-label": `Mirror ${mirror.name}` },
       h("header",
@@ -52,7 +54,7 @@ function mirrorDetails(mirrorName) {
     const all = watchMirrors();
     const mirror = all.data?.mirrors.find((mirror) => mirror.name === mirrorName);
     const query = watch("mirror", { subject: { name: mirrorName }, page: paging.page });
-    const nothing = empty("No topics", "Start some with kafka-mirrors --start.");
+    const nothing = empty("No topics", "Add some with heliograph standby create.");
     return [
       heading(mirrorName, {
         parent: "Mirrors", detail: mirror && states(mirror),
@@ -79,17 +81,23 @@ function states(mirror) {
 }
 
 function actions(mirror, cluster) {
-  if (cluster.read_only || hasFailedOver(mirror)) return null;
+  if (cluster.read_only || mirror.protection?.state === "failed-over") return null;
   const partitionsIn = (...states) => sum(states, (state) => mirror.states[state]);
   const paused = partitionsIn("PAUSING", "PAUSED");
   const unstopped = mirror.partitions - partitionsIn("STOPPING", "STOPPED");
-  const isBusy = isChanging(mirror.name, "pause", "resume", "failover");
-  const action = (label, isPossible, onclick, kind) =>
-    button(label, onclick, { kind, disabled: !isPossible || isBusy });
+  const isBusy = isChanging(mirror.name, "pause", "resume", "failover", "switchover") ||
+    mirror.switchover?.outcome === null;
+  const action = (label, isPossible, onclick) =>
+    button(label, onclick, { disabled: !isPossible || isBusy });
+  // No other command may hold up a failover. Kafka can also be lost during a failback.
+  const failOver = button("Fail over…", () => openFailover(mirror.name),
+    { kind: "danger", disabled: mirror.partitions === 0 || isChanging(mirror.name, "failover") });
+  if (isFailingBack(mirror)) return failOver;
   return [
     action("Pause", unstopped > paused, () => changeMirror(mirror.name, "pause")),
     action("Resume", paused > 0 || isUnknown(mirror), () => changeMirror(mirror.name, "resume")),
-    action("Fail over…", unstopped > 0, () => openFailover(mirror), "danger"),
+    action("Switch over…", unstopped > 0, () => openSwitchover(mirror.name)),
+    failOver,
   ];
 }
 
@@ -102,7 +110,7 @@ function lastSync({ name, last_success_ms, last_error }, now) {
 function overview(mirror, cluster) {
   // Without its source, everything else fails too, and the banner has said why.
   const isExplained = mirror.protection?.cause === "source-down";
-  return [banner(stateOf(mirror)), diagram(mirror, cluster),
+  return [banner(stateOf(mirror)), switchoverNotice(mirror, cluster), diagram(mirror, cluster),
     !isExplained && problems(mirror.problems)];
 }
 
@@ -112,33 +120,32 @@ function cards(mirror, cluster, now) {
     card(title, {}, chart({ title, series: [{ label, points }], format: compact, now }));
   const redirect = !cluster.read_only &&
     button("Redirect clients…", () => openRedirect(mirror.name), { kind: "small" });
+  const charts = h("div.columns", { key: "charts" },
+    plot("Throughput", "Records per second", rate), plot("Lag", "Lag in records", lag));
+  const hasProblems = mirror.protection?.state === "not-ready";
   return [
     h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster)),
+    isFailingBack(mirror) && failbackCard(mirror),
     mirror.states.STOPPED > 0 && !mirror.states.STOPPING && failoverCards(mirror, redirect),
     !hasFailedOver(mirror) && [
-      h("div.columns", { key: "charts" },
-        plot("Throughput", "Records per second", rate), plot("Lag", "Lag in records", lag)),
-      checkCard(mirror, cluster),
+      hasProblems ? [checkCard(mirror, cluster), charts] : [charts, checkCard(mirror, cluster)],
       mirror.syncs.length > 0 && card("Last syncs", {},
         h("div.prose.syncs", facts(...mirror.syncs.map((sync) => lastSync(sync, now))))),
     ],
   ];
 }
 
-function checkCard({ name }, cluster) {
+/** It has no verdict of its own: that comes from another query, and could differ for a moment. */
+function checkCard(mirror, cluster) {
+  const { name, protection } = mirror;
   const query = watch("mirror/check", { subject: { name } });
   const actions = !cluster.read_only && button("Check now", () => changeMirror(name, "check"),
     { kind: "small", disabled: isChanging(name, "check") });
-  const check = query.data;
-  const note = check &&
-    [h("strong.toned", { class: verdictTone(check) }, check.verdict), " ", checkAge(check)];
-  return card("Could we fail over now?", { actions, note },
-    loaded(query, () => findings(check.findings)));
-}
-
-function verdictTone({ ready, findings }) {
-  if (!ready) return "bad";
-  return findings.some(({ severity }) => severity === "unknown") ? "warn" : "good";
+  return card("Could we fail over now?", { actions, note: query.data && checkAge(query.data) },
+    loaded(query, (check) => findings(check.findings)),
+    protection?.state === "not-ready" && !hasLostSource(mirror) && h("div.checks", h("div.prose",
+      h("p", "To see the commands that fix these problems, run:"),
+      standbyCommand(mirror, "status"))));
 }
 
 function partitionTable(partitions, mirror) {
@@ -146,7 +153,7 @@ function partitionTable(partitions, mirror) {
   const isWaiting = (row) => row.state === "MIRRORING" && hasLostSource(mirror) &&
     (row.lag === null || mirror.protection.cause === "source-down");
   const state = (row) => (isWaiting(row)
-    ? status("Waiting for the source", "warn")
+    ? status("Waiting for Kafka", "warn")
     : status(words(row.state), toneOf(row.state)));
   // The source may have got further since it was last heard.
   const isLowerBound = (row) =>
@@ -155,7 +162,7 @@ function partitionTable(partitions, mirror) {
     ["Topic", (row) => link("topics", row.topic)],
     ["Partition", (row) => row.partition, "number"],
     ["State", (row) => [state(row), row.reason && h("p.note.wrapped", row.reason)]],
-    ["Source offset", (row) => count(row.source_offset), "number"],
+    ["Offset on Kafka", (row) => count(row.source_offset), "number"],
     ["Offset here", (row) => count(row.destination_offset), "number"],
     ["Lag", (row) => (isLowerBound(row) ? "at least " : "") + count(row.lag), "number"],
     ["Behind by", (row) => delay(isLowerBound(row) ? null : row.lag_ms), "number"]);

@@ -15,9 +15,10 @@ const NAMES_SHOWN = 8;
 const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", "catching-up"];
 
 const PUSH_PHASES = {
-  writable: "The topics are writable here, and a push-back has begun.",
-  "read-only": "Topics are read-only here, for a push-back that is not complete.",
-  finished: "The topics have been pushed back to the source, and are read-only here.",
+  writable: "Applications can still write to the standby, while its new records go to Kafka.",
+  "read-only": "The standby is read-only, while the last records and the groups go to Kafka.",
+  finished: "Kafka has all records and groups. The standby is read-only, and does not follow " +
+    "Kafka yet.",
 };
 
 const SEVERITIES = {
@@ -34,6 +35,10 @@ export function watchMirrors() {
   return { data: data && error ? { ...data, mirrors: data.mirrors.map(unknown) } : data, error };
 }
 
+export function watchMirror(name) {
+  return watchMirrors().data?.mirrors.find((mirror) => mirror.name === name);
+}
+
 export function hasLostSource(mirror) {
   return ["source-down", "source-silent"].includes(mirror?.protection?.cause);
 }
@@ -46,20 +51,23 @@ export function forwardsWrites(protection) {
   return typeof protection?.zero_recovery_point === "boolean";
 }
 
-/** Whether a push-back has made topics read-only again. */
-export function isReturning({ push_back }) {
-  return push_back === "read-only" || push_back === "finished";
+export function isFailingBack({ protection, failback }) {
+  return protection?.state === "failing-back" && failback !== null;
+}
+
+/** Whether a failback has made topics read-only again. */
+export function isReturning({ failback }) {
+  return ["read-only", "finished"].includes(failback?.phase);
 }
 
 /** `{label, when, text, tone, symbol}` for a mirror. */
 export function stateOf(mirror) {
-  const { protection, lag, push_back } = mirror;
+  const { protection, lag, failback } = mirror;
   if (!protection) {
     const text = "No broker has described this mirror in time.";
     return { label: "State unknown", text, tone: "warn", symbol: "question" };
   }
-  const { state, cause, reason, since_ms, behind_ms } = protection;
-  const when = (word) => since_ms !== null && `${word} ${dateTime(since_ms)}`;
+  const { state, cause, reason, headline, since_ms, behind_ms } = protection;
   if (state === "ready" && protection.recovery_point) {
     const text = sentence(protection.recovery_point);
     const tone = protection.zero_recovery_point ? "good" : "warn";
@@ -67,23 +75,25 @@ export function stateOf(mirror) {
   }
   if (state === "ready") {
     const text = lag === 0
-      ? "No record is known to be missing here."
-      : `Only records of the last ${delay(Math.max(behind_ms, 1))} may be missing here.`;
+      ? "You could fail over now. The standby has caught up with Kafka."
+      : `You could fail over now. The standby is up to ${delay(Math.max(behind_ms, 1))} behind.`;
     return { label: "READY", text, tone: "good", symbol: "shield" };
   }
-  if (hasFailedOver(mirror)) {
-    const text = [PUSH_PHASES[push_back] ?? "The topics are writable here.",
-      reason && cause !== "pushed-back" && ` ${sentence(reason)}`];
-    const look = cause || isReturning(mirror)
-      ? { tone: "warn", symbol: "alert" }
-      : { tone: "info", symbol: "check" };
-    return state === "failing-back"
-      ? { label: "FAILING BACK", when: when("after a failover at"), text, ...look }
-      : { label: "FAILED OVER", when: when("at"), text, ...look };
+  if (state === "failing-back") {
+    const text = PUSH_PHASES[failback?.phase];
+    return { label: "FAILING BACK", text, tone: "warn", symbol: "mirrors" };
+  }
+  if (state === "failed-over" && cause === "source-in-use") {
+    const text = `Applications have written to Kafka since the failover. Stop them. ${headline}`;
+    return { label: "FAILED OVER", text, tone: "warn", symbol: "alert" };
+  }
+  if (state === "failed-over") {
+    return { label: "FAILED OVER", text: headline, tone: "info", symbol: "check" };
   }
   const tone = DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";
-  const text = sentence(reason);
-  return { label: "NOT READY", when: when("since"), text, tone, symbol: "alert" };
+  const when = !headline && since_ms !== null && `since ${dateTime(since_ms)}`;
+  const text = headline ? `${headline} You can still fail over.` : sentence(reason);
+  return { label: "NOT READY", when, text, tone, symbol: "alert" };
 }
 
 /** The states of a cluster's mirrors, the worst first, each with the name of its `mirror`. */
@@ -115,8 +125,8 @@ export function statesCard(states) {
 export function checkAge({ checked_ms, source_error }) {
   const failure = source_error ? ` It cannot be compared now: ${source_error}` : "";
   return sentence(checked_ms === null
-    ? `Never compared with the source.${failure}`
-    : `Compared with the source ${ago(now() - checked_ms)}.${failure}`);
+    ? `Never compared with Kafka.${failure}`
+    : `Compared with Kafka ${ago(now() - checked_ms)}.${failure}`);
 }
 
 /** A line in a list of findings. */

@@ -5,7 +5,7 @@ import { announce } from "./dialog.js";
 import { h } from "./dom.js";
 import { ago, clock, count, plural } from "./format.js";
 import { now } from "./history.js";
-import { finding, hasFailedOver, isReturning } from "./protection.js";
+import { finding } from "./protection.js";
 import { loaded, table } from "./table.js";
 import { button, card, figures, icon, name } from "./widgets.js";
 
@@ -24,7 +24,7 @@ export function lossFigures(report) {
   return figures(
     { label: "Records left behind", value: missing(report.missing),
       note: `in ${plural(report.total, "topic")}`, tone: report.missing.at_least > 0 && "warn" },
-    time("Source last heard", report.source_heard_ms),
+    time("Kafka last responded", report.source_heard_ms),
     time("Group offsets as of", report.offsets_copied_ms));
 }
 
@@ -55,10 +55,10 @@ export function failoverCards(mirror, redirect) {
   const subject = { name: mirror.name };
   const query = watch("mirror/failover", { subject, revision, follow: false });
   return loaded(query, (failover) => [
-    hasFailedOver(mirror) && h("div.columns",
+    mirror.protection?.state === "failed-over" && h("div.columns",
       card("Address for clients", {}, h("div.prose", clients(mirror, failover, redirect))),
       card("Next step", {}, h("div.prose", nextStep(mirror, failover)))),
-    card("Failover report", { note: "Counted up to the last contact with the source" },
+    card("Failover report", { note: "Counted up to the last contact with Kafka" },
       lossFigures(failover.report), lossDetails(failover.report, failover.warnings)),
   ]);
 }
@@ -75,19 +75,12 @@ function copyable(text, label) {
 }
 
 function clients(mirror, { bootstrap_port, listeners }, redirect) {
-  if (mirror.push_back === "finished" && mirror.port_leads_to !== "here") {
-    return [h("p", "Restart the applications on the source:"),
-      copyable(mirror.source, "the address")];
-  }
-  if (isReturning(mirror)) {
-    return h("p", "Restart the applications of the read-only topics only after the next step.");
-  }
   if (mirror.port_leads_to === "here" && bootstrap_port) {
     return [
-      h("p", "The bootstrap port now leads to this cluster. Clients that use it keep their ",
+      h("p", "The bootstrap port now leads to the standby. Clients that use it keep their ",
         h("code", "bootstrap.servers"), ":"),
       copyable(bootstrap_port, "the address"),
-      h("p.note", "Restart clients that are still connected to the source. For those that " +
+      h("p.note", "Restart clients that are still connected to Kafka. For those that " +
         "follow by themselves, see ", h("code", "heliograph guide clients")),
     ];
   }
@@ -98,42 +91,21 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
       h("p.note", name === protocol ? `Listener ${name}` : `Listener ${name} (${protocol})`),
     ]),
     mirror.port_leads_to === "source" && h("div.actions",
-      h("p.toned.warn", "The bootstrap port still leads to the source."), redirect),
+      h("p.toned.warn", "The bootstrap port still leads to Kafka."), redirect),
   ];
 }
 
-function nextStep(mirror, { report, source_can_mirror, listeners: [listener] }) {
-  const server = listener.servers.split(",")[0];
-  const login = listener.protocol === "PLAINTEXT" ? "" : " --command-config LOGIN";
-  const command = (action, rest) => copyable("heliograph kafka-mirrors --bootstrap-server " +
-    `${server}${login} ${action} --mirror ${mirror.name} ${rest}`, "the command");
-  if (mirror.push_back === "finished") {
-    const names = report.topics.map((topic) => topic.name);
-    const topics = names.length === report.total ? names.join(",") : "TOPICS";
-    const redirect = mirror.port_leads_to === "here" ? " --redirect-clients" : "";
-    return [h("p", "Make this cluster the standby again:"),
-      command("--start", `--topics ${topics} --wait${redirect}`)];
-  }
-  if (mirror.push_back) {
-    return [h("p", "Stop the applications here, and complete the push-back:"),
-      command("--push-back --drain", "--mirror-config FILE")];
-  }
-  const pushBack = (opening) => [
-    h("p", `${opening}, push back what was written here:`),
-    command("--push-back", "--mirror-config FILE"),
-    h("p.note", "FILE has Kafka's address and login", login && ", and LOGIN your login here",
-      ". All steps: ", h("code", "heliograph guide standby")),
-  ];
-  const mirrorBack = (opening) => [
-    h("p", `${opening}, let it mirror this cluster, and then move the clients home. This guide ` +
-      "has the commands:"),
-    copyable("heliograph guide failover", "the guide's command"),
-  ];
+function nextStep(mirror, { source_can_mirror }) {
   return [
-    source_can_mirror === false && pushBack("When Apache Kafka is running again"),
-    source_can_mirror === true && mirrorBack("When the source is running again"),
-    source_can_mirror === null &&
-      [pushBack("If the source is Apache Kafka"), mirrorBack("If it is Heliograph")],
+    h("p", "To return to Kafka once it works, run:"),
+    standbyCommand(mirror, "failback"),
     h("p.note", "Keep this mirror until then: it records up to where both clusters are equal."),
+    source_can_mirror && h("p.note", "The other cluster could also mirror this one. See ",
+      h("code", "heliograph guide failover")),
   ];
+}
+
+/** A `heliograph standby` command for this mirror, which works on any machine. */
+export function standbyCommand(mirror, action) {
+  return copyable(`heliograph standby ${action} ${mirror.command_options}`, "the command");
 }

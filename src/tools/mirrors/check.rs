@@ -25,7 +25,7 @@ pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     let readiness = admin.check(mirror, check::TIMEOUT).await?;
     let width = terminal_width();
     // After a failover, the state already says what the headline would.
-    let headline = wording::check::headline(&readiness);
+    let headline = wording::check::headline(&readiness.protection);
     let mut above = Vec::from_iter(headline.filter(|_| !readiness.verdict.is_stopped()));
     above.push(wording::check::state_line(mirror, &readiness.protection));
     if let Some(error) = &readiness.source_error {

@@ -20,8 +20,8 @@ use wording::text::some_of;
 use super::connection::{self, Connection, Kafka};
 use super::dialog::{self, Dialog, Halt, Step};
 use super::endpoint::Endpoint;
+use super::memory;
 use super::status::{CHECK_TIMEOUT, Status};
-use super::{applications, memory};
 use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
 
@@ -238,7 +238,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         );
     }
     if !config::forwards_writes(&plan.settings) {
-        dialog.say_all(applications::risks(plan.new_topics.iter().map(String::as_str)));
+        dialog.say_all(wording::applications::risks(plan.new_topics.iter().map(String::as_str)));
     }
 }
 

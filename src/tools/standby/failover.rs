@@ -4,18 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use client::mirrors::check::{Subject, Verdict};
-use client::mirrors::rows::BootstrapPort;
 use client::mirrors::stop::{self, Stopped};
 use client::standby::failover::{Assessment, Standby};
-use client::text::plural;
-use mirror::bootstrap::BootstrapTarget;
-use protocol::ids::TopicPartition;
-use wording::text::places;
+use wording::failover::{REFUSAL, REQUESTED_EARLIER, question};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt, Step};
+use super::report;
 use super::status::Status;
-use super::{applications, report};
 use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
 
@@ -65,18 +61,11 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
     }
     let assessing = standby.assess(&connection.admin, arguments.force);
     let assessment = with_spinner("Trying to reach Kafka", assessing).await?;
-    if assessment.unavailable.is_empty() && !arguments.force {
+    if !assessment.allows_failover(arguments.force) {
         return Err(Halt::Refused(refusal(connection, &standby)));
     }
-    show_assessment(dialog, &assessment);
-    if standby.has_handed_back() {
-        dialog.say(
-            "Warning: a failback has moved the applications to Kafka. The standby lacks all that \
-             they have written there since, and their groups go back to where the failback left \
-             them.",
-        );
-    }
-    dialog.confirm(&question(connection, &standby)).await?;
+    show_assessment(dialog, &standby, &assessment);
+    dialog.confirm(&question(&standby, &connection.servers)).await?;
     let options = with_progress("Stopping", Duration::MAX);
     let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
     Box::pin(conclude(dialog, connection, &standby, &stopped)).await
@@ -99,44 +88,18 @@ fn refusal(connection: &Connection, standby: &Standby) -> String {
         false => ("For a planned move, which loses nothing, run:", "switchover"),
     };
     format!(
-        "Kafka still works, so a failover would leave two clusters that accept writes. Nothing \
-         was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
+        "{REFUSAL} Nothing was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
         connection.command(command)
     )
 }
 
-fn show_assessment(dialog: &Dialog, assessment: &Assessment) {
-    let Assessment { working, unavailable, preview } = assessment;
-    let list = |partitions: &[TopicPartition]| {
-        places(partitions.iter().map(|name| (name.topic.as_str(), name.partition.0)))
-    };
-    dialog.set("workingPartitions", working.len());
-    if unavailable.is_empty() {
-        dialog.say("Kafka still works. Whatever is written there from now on is not copied.");
-    } else if !working.is_empty() {
-        dialog.say(&format!(
-            "Kafka still serves some partitions, and whatever is written there from now on is \
-             not copied.\n- Working: {}\n- Not working: {}",
-            list(working),
-            list(unavailable)
-        ));
-    } else {
-        let errors = preview.report.iter().flat_map(|report| report.source.status.errors.first());
-        let reason =
-            String::from_iter(errors.map(|error| format!(" ({})", error.trim_end_matches('.'))));
-        dialog.say(&format!("The standby cannot read from Kafka{reason}."));
-    }
-    if let Some(report) = preview.report.as_ref().filter(|_| preview.has_running_topics) {
+fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) {
+    dialog.set("workingPartitions", assessment.working.len());
+    if let Some(report) = assessment.report() {
         dialog.set("report", report.json());
-        dialog.say("This is what the standby has:");
-        dialog.say_all(report::losses(report).into_iter().chain(report::warnings(report)));
     }
-}
-
-/// Asks whether all topics are to become writable.
-pub(super) fn question(connection: &Connection, standby: &Standby) -> String {
-    let topics = plural(standby.topics().len(), "topic");
-    format!("Make {topics} writable on the standby at {}?", connection.servers)
+    dialog.say(wording::failover::headline(assessment));
+    dialog.say_all(wording::failover::forecast(standby, assessment));
 }
 
 /// Finishes a stop that an earlier run has requested, and repeats its instructions, which that run
@@ -146,7 +109,7 @@ pub(super) async fn continue_stop(
     connection: &Connection,
     standby: &Standby,
 ) -> Step {
-    dialog.say("The failover was requested earlier.");
+    dialog.say(REQUESTED_EARLIER);
     if standby.changed_by_stop().next().is_none() {
         let report = stop::review(&connection.admin, &connection.mirror).await?;
         let stopped = Stopped { report: Some(report), ..Stopped::default() };
@@ -174,25 +137,9 @@ pub(super) async fn conclude(
         return Err(Halt::failed(&[failures, vec![advice]].concat()));
     }
     dialog.set("verdict", Verdict::FailedOver.name());
-    let forwards_writes = standby.rows.iter().all(|row| row.forwarding.is_some());
-    let servers = &connection.servers;
-    let leads_here = |port: &BootstrapPort| port.leads_to == BootstrapTarget::Here;
-    dialog.say(&if forwards_writes {
-        format!(
-            "\nFAILED OVER. Applications on the standby keep running. Point all others at \
-             {servers}."
-        )
-    } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
-        format!(
-            "\nFAILED OVER. The bootstrap port now leads to the standby. Restart the applications \
-             that are still connected to Kafka, and point all others at {servers}."
-        )
-    } else {
-        format!("\nFAILED OVER. Restart your applications with the address {servers}.")
-    });
-    if !report.is_complete() {
-        dialog.say_all(applications::before_start_on_standby(standby.topics()));
-    }
+    let next_step = wording::failover::next_step(standby, report, &connection.servers);
+    dialog.say(&format!("\nFAILED OVER. {next_step}"));
+    dialog.say_all(wording::failover::precautions(standby, report));
     let checking = Status::check(connection, Duration::ZERO);
     if let Ok(Ok(status)) = tokio::time::timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
         // The other problems would be fixed on Kafka, or by copying more.

@@ -138,7 +138,7 @@ impl Status<'_> {
         dialog.set("verdict", self.verdict().name());
         dialog.set("check", serde_json::to_value(&self.readiness)?);
         dialog.say(&self.heading());
-        dialog.say_all(wording::check::headline(&self.readiness));
+        dialog.say_all(wording::check::headline(&self.readiness.protection));
         if let Some(recovery_point) = wording::check::recovery_point(&self.readiness.protection) {
             dialog.say(&sentence(&recovery_point));
         }

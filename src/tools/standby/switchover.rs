@@ -3,10 +3,9 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use client::mirrors::check::Verdict;
-use client::mirrors::outcome::OperationError;
 use client::mirrors::stop::{self, drain::DrainProgress};
-use humantime::format_duration;
+use client::standby::failover::allows_switchover;
+use wording::switchover::{ABANDONED, FINISH_FAILBACK, FORWARDING, STOP_APPLICATIONS};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt, Step};
@@ -60,23 +59,16 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
         return Box::pin(failover::continue_stop(dialog, connection, &standby)).await;
     }
     Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
-    let timeout = format_duration(arguments.timeout);
-    dialog.say(&format!(
-        "This waits up to {timeout} for you to stop the applications that use Kafka. Once the \
-         standby has everything, it takes over."
-    ));
-    dialog.confirm(&failover::question(connection, &standby)).await?;
+    dialog.say(&wording::switchover::plan(arguments.timeout));
+    dialog.confirm(&wording::failover::question(&standby, &connection.servers)).await?;
     let draining = interruptible(arguments.timeout, show_drain);
     let stopping = with_progress("Stopping", Duration::MAX);
     let request = standby.stop_request();
     let stopped = stop::after_drain(&connection.admin, &request, None, draining, stopping).await?;
-    if let [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)] =
-        &stopped.outcome.failures[..]
-    {
+    if stopped.is_drain_abandoned() {
         let mut lines = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
         lines.push(format!(
-            "Kafka is still in charge, so your applications can run there. To move without \
-             waiting, and lose what was not copied, run:\n{}",
+            "{ABANDONED} To move without waiting, and lose what was not copied, run:\n{}",
             connection.command("failover --force")
         ));
         return Err(Halt::failed(&lines));
@@ -86,11 +78,12 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
 
 async fn refuse_unless_ready(dialog: &Dialog, connection: &Connection, is_forced: bool) -> Step {
     let status = Status::check(connection, CHECK_TIMEOUT).await?;
-    let refusal = match status.verdict() {
-        Verdict::Ready => return Ok(()),
-        Verdict::NotReady if is_forced => return Ok(()),
-        Verdict::NotReady => "Fix the problems first, or add --force.",
-        Verdict::FailedOver | Verdict::FailingBack => "Finish the failback first.",
+    if allows_switchover(status.verdict(), is_forced) {
+        return Ok(());
+    }
+    let refusal = match status.verdict().is_stopped() {
+        true => FINISH_FAILBACK,
+        false => "Fix the problems first, or add --force.",
     };
     status.show(dialog, false)?;
     Err(Halt::Refused(format!("\nThe standby is not ready, so nothing was changed. {refusal}")))
@@ -98,17 +91,9 @@ async fn refuse_unless_ready(dialog: &Dialog, connection: &Connection, is_forced
 
 fn show_drain(progress: DrainProgress) {
     let lines = match progress {
-        DrainProgress::Began => {
-            vec!["Stop the applications that use Kafka now, or cancel with Ctrl-C.".to_owned()]
-        }
-        DrainProgress::Forwards => {
-            vec!["Applications that use the standby can keep running.".to_owned()]
-        }
-        DrainProgress::WaitingFor(active) => {
-            let items =
-                active.iter().map(|activity| format!("- {}", wording::drain::activity(activity)));
-            ["Waiting for:".to_owned()].into_iter().chain(items).collect()
-        }
+        DrainProgress::Began => vec![format!("{STOP_APPLICATIONS}, or cancel with Ctrl-C.")],
+        DrainProgress::Forwards => vec![FORWARDING.to_owned()],
+        DrainProgress::WaitingFor(active) => wording::switchover::waiting_for(&active),
     };
     for line in lines {
         eprint!("{}", paragraph(&line, terminal_width()));

@@ -11,6 +11,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness import browser, load, servers
+from harness.push_back import read
 from harness.share_offsets import ShareGroup
 from playwright.sync_api import expect
 
@@ -78,6 +79,21 @@ def row(scope, text):
 
 def figure(page, label):
     return page.locator(".figure", has=page.get_by_text(label, exact=True)).locator(".value")
+
+
+def first_statement(dialog):
+    return dialog.locator(".body > :first-child strong")
+
+
+def expect_verdict_on_every_view(page, verdict):
+    """Ends on the page of the only mirror."""
+    for view in ("Actors", "Topics", "Groups", "Mirrors", "Cluster"):
+        link(page.get_by_label("Views"), view).click()
+        expect(page.locator("#worst-state")).to_have_text(verdict)
+        if view in ("Mirrors", "Cluster"):
+            expect(page.locator(".banner strong")).to_have_text(verdict)
+    card(page, "State of the mirrors").get_by_role("link").click()
+    expect(card(page, "Overview").locator(".banner strong")).to_have_text(verdict)
 
 
 def assert_fits(page):
@@ -179,7 +195,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         expect(row(page, "copied")).to_contain_text("Mirroring")
         expect(link(page.get_by_label("Views"), "Mirrors")).to_contain_text(READY)
         expect(card(page, "Could we fail over now?")).to_contain_text("mirror.deletion.delay.ms")
-        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
+        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with Kafka")
 
         button(page, "Pause").click()
         expect(row(page, "copied")).to_contain_text("Paused")
@@ -191,39 +207,37 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         link(page, "Cluster").click()
         expect(page.get_by_text("Healthy")).to_be_visible()
 
-    expect(card(page, "State of the mirrors")).to_contain_text("NOT READY since")
+    expect(card(page, "State of the mirrors")).to_contain_text("Kafka is down")
     expect(link(page, "Mirrors")).to_contain_text("NOT READY")
     expect(page.get_by_text("Healthy")).to_have_count(0)
     card(page, "State of the mirrors").get_by_role("link").click()
-    expect(page.get_by_role("group", name="Source")).to_contain_text("Unavailable")
-    button(page, "Fail over…").click()
+    expect(page.get_by_role("group", name="Kafka")).to_contain_text("Unavailable")
+    button(page, "Switch over…").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text(re.compile("Last copied .* ago; anything newer stays behind"))
-    expect(card(dialog, "Will applications work here?")).to_contain_text("forgotten")
-    dialog.get_by_label("Redirect").check()
+    expect(first_statement(dialog)).to_contain_text("a switchover cannot finish")
+    button(dialog, "Fail over instead…").click()
+    expect(first_statement(dialog)).to_have_text("The standby cannot read from Kafka.")
+    expect(dialog).to_contain_text("The standby lacks any later records")
+    expect(card(dialog, "Will applications work on the standby?")).to_contain_text("forgotten")
     assert_fits(page)
-    # The dry run changed nothing, and does not count for other topics.
+    # The dry run changed nothing, and does not count for long.
     assert produce(cluster, "copied", {"value": "too early"}, retries=0) != []
-    dialog.get_by_label("Topics").fill("copied")
-    expect(button(dialog, "Fail over")).to_be_disabled()
-    button(dialog, "Dry run").click()
-    # Nor does it count for long.
     expect(button(dialog, "Fail over")).to_be_enabled()
     page.evaluate("() => { const later = Date.now() + 60_000; Date.now = () => later; }")
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
-    expect(dialog).to_contain_text("Clients can now write to 1 topic here.")
+    expect(dialog).to_contain_text("The bootstrap port now leads to the standby.")
     button(dialog, "Continue").click()
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
     page.reload()
-    expect(card(page, "Overview").locator(".banner.info")).to_contain_text("FAILED OVER at")
+    expect(card(page, "Overview").locator(".banner.info")).to_contain_text("FAILED OVER")
     expect(figure(page, "Records left behind")).to_have_text("None known")
     port = cluster.mirrors().describe("standby")[0]["bootstrap"]
     assert port["leadsTo"] == "here"
     expect(card(page, "Address for clients").locator("pre")).to_have_text(port["servers"])
-    expect(card(page, "Next step").locator("pre")).to_have_text("heliograph guide failover")
+    expect(card(page, "Next step").locator("pre")).to_contain_text("heliograph standby failback")
     expect(page.locator(".notice")).to_have_count(0)
     assert_fits(page)
 
@@ -274,36 +288,88 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         card(page, "State of the mirrors").get_by_role("link").click()
         button(page, "Redirect clients…").click()
         button(page, "Redirect").click()
-        expect(clients).to_contain_text("now leads to this cluster")
+        expect(clients).to_contain_text("now leads to the standby")
+
+
+def test_working_kafka_leads_to_a_switchover_that_waits_and_survives_a_reload(cluster, page):
+    harness.create_topic(cluster, "moved", 1)
+    # An open transaction holds up the switchover for as long as the test needs.
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "moving",
+                         "transaction.timeout.ms": 600_000, "log_level": 0})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("moved", "last")
+    assert producer.flush(30) == 0
+    with harness.Heliograph(nodes=1) as standby, closing(page):
+        standby.mirrors().create("main", cluster.bootstrap)
+        standby.mirrors().start("main", "moved")
+        page.goto(f"{standby.http}/#/mirrors/main")
+        expect(card(page, "Overview")).to_contain_text(READY)
+        button(page, "Fail over…").click()
+        dialog = page.get_by_role("dialog")
+        expect(first_statement(dialog)).to_contain_text("Kafka still works")
+        expect(button(dialog, "Fail over")).to_be_disabled()
+        button(dialog, "Switch over instead…").click()
+        button(dialog, "Switch over").click()
+        expect(first_statement(dialog)).to_have_text("Stop the applications that use Kafka now.")
+
+        page.reload()
+        button(page, "Show progress").click()
+        expect(dialog).to_contain_text("open transactions: moved 0")
+        assert_fits(page)
+        producer.commit_transaction(60)
+        # The quiet period follows the gaps between writes, and can be as long as a minute.
+        expect(first_statement(dialog)).to_have_text("FAILED OVER", timeout=3 * WAIT_MS)
+        expect(dialog).to_contain_text(f"with the address {standby.bootstrap}")
+        assert [record.value for record in read(standby, "moved", 1)] == [b"last"]
 
 
 @pytest.mark.long
-def test_next_steps_lead_back_to_apache_kafka_and_to_protection(source, unique, page, tmp_path):
-    def run_next_step(action):
-        command = card(page, "Next step").locator("pre")
-        expect(command).to_contain_text(f"{action} --mirror kafka")
-        done = servers.run(*command.text_content().replace("FILE", str(login)).split()[1:])
+@pytest.mark.timeout(300)
+def test_forced_failover_is_undone_by_the_failback_that_the_page_shows(source, unique, page,
+                                                                       tmp_path, monkeypatch):
+    def run(*arguments):
+        done = servers.run(*arguments)
         assert done.returncode == 0, done
 
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
     login = tmp_path / "kafka.properties"
     login.write_text(f"bootstrap.servers={source.bootstrap}\n")
     topic = harness.create_topic(source, unique("home"), 1)
     assert produce(source, topic, {"value": "there"}) == []
-    with harness.Heliograph(nodes=1) as standby, closing(page):
-        standby.mirrors().create("kafka", source.bootstrap)
-        standby.mirrors().start("kafka", topic)
-        page.goto(f"{standby.http}/#/mirrors/kafka")
-        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
-        expect(card(page, "Overview")).to_contain_text(READY)
-        standby.mirrors().stop("kafka", topic)
-        assert produce(standby, topic, {"value": "here"}) == []
-        run_next_step("--push-back")
-        run_next_step("--push-back --drain")
-        expect(card(page, "Address for clients").locator("pre")).to_have_text(source.bootstrap)
-        expect(card(page, "Overview")).not_to_contain_text("writable", ignore_case=True)
-        expect(card(page, "Overview")).to_contain_text("FAILING BACK")
-        run_next_step("--start")
-        expect(card(page, "Overview")).to_contain_text(READY)
+    settings = {"mirror.metadata.refresh.interval.ms": 500}
+    with harness.Heliograph(nodes=1, overrides=settings) as standby, closing(page):
+        mirrors = standby.mirrors()
+        run("standby", "create", "--from", source.bootstrap, "--on", standby.bootstrap,
+            "--topics", f"{topic}.*", "--bootstrap-port", "0", "--yes")
+        page.goto(standby.http)
+        expect_verdict_on_every_view(page, "READY")
+        button(page, "Fail over…").click()
+        page.get_by_label("Fail over even though Kafka still works").check()
+        button(page, "Fail over").click()
+        button(page, "Continue").click()
+        expect_verdict_on_every_view(page, "FAILED OVER")
+        assert mirrors.describe("main")[0]["bootstrap"]["leadsTo"] == "here"
+
+        # This leaves the state of a failback that was interrupted in its second step.
+        assert produce(standby, topic, *[{"value": "copied"}] * 3) == []
+        mirrors.must("--push-back", "--mirror=main", f"--mirror-config={login}")
+        assert produce(standby, topic, *[{"value": "left"}] * 2) == []
+        expect_verdict_on_every_view(page, "FAILING BACK")
+        failback = card(page, "Failback")
+        expect(failback.locator("[aria-current=step]")).to_contain_text("Copy the new records")
+        expect(page.get_by_role("group", name="Link")).to_contain_text("2 offsets left to copy")
+        assert_fits(page)
+
+        run(*failback.locator("pre").text_content().split()[1:], "--yes")
+        expect_verdict_on_every_view(page, "READY")
+        assert len(read(source, topic, 1)) == 6
+        assert mirrors.describe("main")[0]["bootstrap"]["leadsTo"] == "source"
+        later = harness.create_topic(source, f"{topic}-later", 1)
+        expect(row(page, later)).to_contain_text("Mirroring")
+        button(page, "Pause").click()
+        expect_verdict_on_every_view(page, "NOT READY")
 
 
 def test_records_are_paged_from_an_offset_and_from_a_local_time(cluster, page):

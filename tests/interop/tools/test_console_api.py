@@ -21,7 +21,7 @@ JSON = {"Content-Type": "application/json"}
 READS = ["cluster", "actors", "topics", "topic?name=orders", "records?topic=orders", "groups",
          "group?name=nobody", "mirrors", "mirror?name=none", "mirror/check?name=none",
          "mirror/failover?name=none"]
-FAILOVER = {"name": "none", "action": "failover", "topics": ".*"}
+FAILOVER = {"name": "none", "action": "failover"}
 
 
 class Console:
@@ -113,8 +113,8 @@ def test_another_web_page_can_neither_read_nor_fail_over(console):
     for route in READS:
         assert console.status(route, Origin="http://attacker.example") == 403
         assert console.status(route, Host="attacker.example") == 403
-    assert console.status("mirror", FAILOVER, Origin="null") == 403
-    assert console.status("mirror", FAILOVER, **{"Content-Type": "text/plain"}) == 400
+    assert console.status("standby", FAILOVER, Origin="null") == 403
+    assert console.status("standby", FAILOVER, **{"Content-Type": "text/plain"}) == 400
 
 
 @pytest.mark.parametrize("route, status", [
@@ -246,6 +246,9 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     def change(action, topics=".*"):
         return console.get("mirror", {"name": "standby", "action": action, "topics": topics})
 
+    def move(action, **options):
+        return console.get("standby", {"name": "standby", "action": action, **options})
+
     assert reach("MIRRORING")["source"] == processes.bootstrap
     console.until("mirror", lambda it: it["partitions"][0]["destination_offset"] == 5,
                   name="standby")
@@ -257,15 +260,26 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     assert not console.get("mirror/check", name="standby")["ready"]
     write(processes, "copied", [b"x"] * 3)
     console.until("mirrors", lambda it: it["mirrors"][0]["lag"] == 3)
-    preview = change("failover-dry-run")
+    preview = move("failover-dry-run")
     assert preview["report"]["missing"] == {"at_least": 3, "is_exact": False}
-    of_tool = cluster.mirrors().must("--stop", "--dry-run", "--mirror=standby", "--topics=.*")
-    assert preview["output"].splitlines()[0] == of_tool.splitlines()[0]
+    refusal = move("switchover")
+    assert refusal["needs_force"] and refusal["switchover_began_ms"] is None
+    assert not move("redirect-clients")["ok"]
+    # A script that names some topics must not fail over all of them.
+    assert console.status("standby", {**FAILOVER, "name": "standby", "topics": "other"}) == 400
+    assert move("switchover", force=True)["ok"]
+    console.until("mirrors", lambda it: "PAUSED" in str(it["mirrors"][0]["switchover"]["lines"]))
+    move("cancel-switchover")
+    console.until("mirrors", lambda it: "Kafka is still in charge" in str(it))
     assert change("resume")["ok"] and not change("resume", "other.*")["ok"]
     reach("MIRRORING")
-    assert "RECORDS-LOST" in change("failover")["output"]
+    console.until("mirrors", lambda it: it["mirrors"][0]["protection"]["state"] == "ready")
+    refusal = move("failover")
+    of_tool = servers.run("standby", "failover", "--yes", "--on", cluster.bootstrap)
+    assert refusal["needs_force"] and refusal["headline"] in of_tool.stdout + of_tool.stderr
+    assert move("failover", force=True)["report"]["total"] == 1
     stopped = reach("STOPPED")
-    assert (stopped["lag"], stopped["problems"]) == (None, [])
+    assert (stopped["lag"], stopped["problems"], stopped["switchover"]) == (None, [], None)
     write(cluster, "copied", [b"written here"])
     assert "2 of 2 partitions" not in cluster.process.log.read_text()
 
@@ -305,7 +319,7 @@ def test_a_secured_dev_has_a_token_with_every_right(secured):
     url, token = secured.ready["console"].split("#token=")
     for route in READS:
         assert Console(url).status(route) == Console(url, token[:-1]).status(route) == 401
-    assert Console(url).status("mirror", FAILOVER) == 401 and Console(url).request("/")[0] == 200
+    assert Console(url).status("standby", FAILOVER) == 401 and Console(url).request("/")[0] == 200
     console = Console(url, token)
     assert console.get("cluster")["chaos"] == "allowed"
     assert console.get("records", topic="orders")["partitions_read"] == 1
@@ -339,7 +353,8 @@ def test_the_readonly_token_opens_only_the_listed_routes():
         assert admitted == {("get", route) for route in (
             "cluster", "actors", "topics", "topic", "groups", "group", "mirrors", "mirror",
             "mirror/check", "mirror/failover")}
-        assert {("get", "records"), ("post", "mirror"), ("post", "chaos")} < set(routes)
+        assert {("get", "records"), ("post", "mirror"), ("post", "standby"),
+                ("post", "chaos")} < set(routes)
         assert auditor.get("cluster")["read_only"]
         assert set(statuses(auditor, Origin="http://attacker.example").values()) == {403}
         # Leaving the token out gains nothing, although there is no console.token.

@@ -62,6 +62,12 @@ pub struct ProducerIds {
     pub fillers: i64,
 }
 
+/// The offsets of this cluster that a stored checkpoint counts as pushed; `None` if it is invalid.
+pub fn pushed_offsets(stored: &str) -> Option<std::ops::Range<i64>> {
+    let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
+    Some(checkpoint.start..checkpoint.next)
+}
+
 /// The progress of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {

@@ -23,7 +23,6 @@ use crate::mirrors::push_back::reasons::{open_transaction_advice, shift_reason, 
 use crate::mirrors::push_back::view::View;
 use crate::mirrors::push_back::{notes, report};
 use crate::progress::with_spinner;
-use crate::standby::applications;
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, Halt, Step};
 use crate::standby::paste::Paste;
@@ -297,7 +296,7 @@ impl Push<'_> {
         if !mapping.is_empty() {
             self.dialog.say(&report::mapping_text(&mapping));
             let topics = mapping.iter().map(|(partition, _)| partition.topic.as_str());
-            self.dialog.say_all(applications::after_shift(topics));
+            self.dialog.say_all(wording::applications::after_shift(topics));
             self.dialog.say("");
         }
         let records = plural(records, "record");

@@ -1,7 +1,8 @@
 //! What an operator must know about the applications that keep their state in topics.
 
 use client::standby::applications::{Application, among};
-use wording::text::some_of;
+
+use crate::text::some_of;
 
 /// The advice for one application, at each step of the round trip.
 struct Advice {

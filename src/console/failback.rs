@@ -1,0 +1,57 @@
+//! How far a failback has come. `heliograph standby failback` runs on the operator's machine, and
+//! stores its checkpoints in this cluster's metadata.
+
+use std::ops::Range;
+
+use client::mirrors::push_back::pushed_offsets;
+use client::mirrors::rows::PartitionRow;
+use mirror::push_back::PushPhase;
+use protocol::ids::PartitionIndex;
+use raft::MetadataImage;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+#[derive(Serialize, ToSchema)]
+pub struct FailbackProgress {
+    /// `writable` at first, `read-only` once a partition is, and `finished` once all are.
+    #[schema(value_type = String)]
+    phase: PushPhase,
+    /// The offsets that have been copied to Kafka. They include the markers of transactions.
+    offsets_copied: i64,
+    /// The offsets that are still to be copied; null while a partition has no leader.
+    offsets_left: Option<i64>,
+}
+
+impl FailbackProgress {
+    /// Returns `None` unless a failback of these partitions has begun.
+    pub fn of(rows: &[PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
+        let phase = overall_phase(rows)?;
+        let mut offsets_copied: i64 = 0;
+        let mut offsets_left = Some(0_i64);
+        for row in rows {
+            let Some(copied) = copied_range(row, image) else { continue };
+            offsets_copied =
+                offsets_copied.saturating_add(copied.end.saturating_sub(copied.start));
+            let left = row.high_watermark.saturating_sub(copied.end).max(0);
+            offsets_left = offsets_left
+                .filter(|_| row.high_watermark >= 0)
+                .map(|sum| sum.saturating_add(left));
+        }
+        Some(FailbackProgress { phase, offsets_copied, offsets_left })
+    }
+}
+
+fn overall_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
+    let phases = || rows.iter().filter_map(|row| row.push_back);
+    let is_finished = rows.iter().all(|row| row.push_back == Some(PushPhase::Finished));
+    match phases().any(PushPhase::is_read_only) && !is_finished {
+        true => Some(PushPhase::ReadOnly),
+        false => phases().find(|phase| *phase == PushPhase::Writable),
+    }
+}
+
+fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {
+    let topic = image.topics.by_name(&row.topic).filter(|_| row.push_back.is_some())?;
+    let stop = topic.partitions.get(&PartitionIndex(row.partition))?.stop.last()?;
+    pushed_offsets(&stop.push_back.as_ref()?.checkpoint)
+}

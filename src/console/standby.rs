@@ -1,0 +1,247 @@
+//! `/api/standby`: the failover and the switchover of a whole mirror, with the rules and the words
+//! of `heliograph standby`.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use chaos::{Error, ErrorKind};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::check::{self, Verdict};
+use client::mirrors::stop::{self, Stopped};
+use client::mirrors::wait::WaitOptions;
+use client::standby::failover::{Assessment, Standby, allows_switchover};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use wording::notes::Mode;
+
+use crate::failover::{LossReport, client_listeners};
+use crate::mirrors::{admin_for_change, within_deadline};
+use crate::protection::MirrorCheck;
+use crate::survey::{abridged, best_broker};
+use crate::switchover::{self, Switchovers};
+use crate::{Console, Reply, take_turn};
+
+/// How long a failover waits for its partitions.
+pub const STOP_DEADLINE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StandbyChange {
+    /// The name of the mirror.
+    name: String,
+    action: StandbyAction,
+    /// Fail over even though Kafka still works, or switch over to a standby that is NOT READY.
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+enum StandbyAction {
+    FailoverDryRun,
+    Failover,
+    SwitchoverDryRun,
+    /// Returns once the switchover has begun. `/api/mirrors` has its progress and its outcome.
+    Switchover,
+    /// Cancels a switchover that is waiting, or forgets the outcome of one that has ended.
+    CancelSwitchover,
+    /// Turns the bootstrap port after a failover that has left it leading to Kafka.
+    RedirectClients,
+}
+
+/// What `heliograph standby` would print.
+#[derive(Clone, Default, Serialize, ToSchema)]
+pub struct StandbyOutcome {
+    /// False if the action has failed, or was refused. For a dry run, false if it would be.
+    ok: bool,
+    /// Whether it was refused, and `force` would overrule that. Nothing was changed.
+    needs_force: bool,
+    /// The most important fact.
+    headline: String,
+    /// The rest of the text. The items of a list begin with `- `, and warnings with `Warning: `.
+    lines: Vec<String>,
+    /// What the operator has to confirm; only for a dry run or a refusal.
+    question: Option<String>,
+    /// What a failover has left behind, or would.
+    report: Option<LossReport>,
+    /// Remarks on the report.
+    notes: Vec<String>,
+    /// The check that has decided whether a switchover may begin.
+    check: Option<MirrorCheck>,
+    /// Identifies the switchover that has begun, or was running already.
+    switchover_began_ms: Option<i64>,
+}
+
+impl StandbyOutcome {
+    fn success(headline: &str) -> StandbyOutcome {
+        StandbyOutcome { ok: true, headline: headline.to_owned(), ..StandbyOutcome::default() }
+    }
+
+    pub fn failure(headline: &str, lines: Vec<String>) -> StandbyOutcome {
+        StandbyOutcome { headline: headline.to_owned(), lines, ..StandbyOutcome::default() }
+    }
+}
+
+/// Fails over or switches over all topics of a mirror, or shows what that would do.
+#[utoipa::path(post, path = "/api/standby", operation_id = "change_standby",
+    request_body = StandbyChange,
+    responses(
+        (status = 200, description = "The result, or the refusal", body = StandbyOutcome),
+        (status = "default", description = "Why it failed as a whole", body = Error),
+    )
+)]
+pub async fn change(
+    console: State<Console>,
+    change: Result<Json<StandbyChange>, JsonRejection>,
+) -> Reply<StandbyOutcome> {
+    // The extractor demands a JSON content type, which no HTML form can send.
+    let Json(change) = change.map_err(|error| ErrorKind::Invalid.because(error.body_text()))?;
+    let switchovers = &console.shared.switchovers;
+    // This needs neither a turn nor a broker, so that nothing can delay it.
+    if matches!(change.action, StandbyAction::CancelSwitchover) {
+        switchovers.cancel(&change.name);
+        return Ok(Json(StandbyOutcome::success("No switchover is waiting any more.")));
+    }
+    let _turn = take_turn(&console.shared.changes).await?;
+    let admin = admin_for_change(&console, &change.name)?;
+    let listener = client_listeners(&*best_broker(&console)?).into_iter().next();
+    let servers = listener.map(|listener| listener.servers).unwrap_or_default();
+    let performing = async {
+        let standby = Standby::describe(&admin, &change.name).await?;
+        let takeover = Takeover { admin, standby, servers, is_forced: change.force };
+        Box::pin(takeover.perform(change.action, switchovers)).await
+    };
+    Ok(Json(within_deadline(Box::pin(performing)).await?))
+}
+
+/// A standby that is about to take over from Kafka.
+pub struct Takeover {
+    pub admin: MirrorAdmin,
+    pub standby: Standby,
+    /// The standby's addresses for clients.
+    servers: String,
+    is_forced: bool,
+}
+
+impl Takeover {
+    async fn perform(
+        self,
+        action: StandbyAction,
+        switchovers: &Switchovers,
+    ) -> client::Result<StandbyOutcome> {
+        if self.standby.rows.is_empty() {
+            return Ok(StandbyOutcome::failure("The standby has no topics yet.", Vec::new()));
+        }
+        let has_stopped = self.standby.has_stopped();
+        match action {
+            StandbyAction::CancelSwitchover => unreachable!("the handler cancels by itself"),
+            StandbyAction::FailoverDryRun | StandbyAction::SwitchoverDryRun if has_stopped => {
+                Ok(StandbyOutcome::success(wording::failover::REQUESTED_EARLIER))
+            }
+            _ if has_stopped => self.stop().await,
+            StandbyAction::FailoverDryRun => Ok(self.forecast(&self.assess().await?)),
+            StandbyAction::Failover => self.fail_over(switchovers).await,
+            StandbyAction::SwitchoverDryRun => self.plan_switchover().await,
+            StandbyAction::Switchover => self.switch_over(switchovers).await,
+            StandbyAction::RedirectClients => Ok(StandbyOutcome::failure(
+                "Clients can be redirected only while the standby is FAILED OVER.",
+                Vec::new(),
+            )),
+        }
+    }
+
+    async fn assess(&self) -> client::Result<Assessment> {
+        Box::pin(self.standby.assess(&self.admin, self.is_forced)).await
+    }
+
+    fn forecast(&self, assessment: &Assessment) -> StandbyOutcome {
+        let is_allowed = assessment.allows_failover(self.is_forced);
+        let headline = match is_allowed {
+            true => wording::failover::headline(assessment),
+            false => wording::failover::REFUSAL,
+        };
+        StandbyOutcome {
+            ok: is_allowed,
+            needs_force: !is_allowed,
+            headline: headline.to_owned(),
+            lines: wording::failover::forecast(&self.standby, assessment),
+            question: Some(wording::failover::question(&self.standby, &self.servers)),
+            report: assessment.report().map(LossReport::from),
+            ..StandbyOutcome::default()
+        }
+    }
+
+    async fn fail_over(&self, switchovers: &Switchovers) -> client::Result<StandbyOutcome> {
+        // Kafka may have come back since the dry run.
+        if !self.is_forced {
+            let forecast = self.forecast(&self.assess().await?);
+            if !forecast.ok {
+                return Ok(forecast);
+            }
+        }
+        switchovers.forget(&self.standby.mirror);
+        self.stop().await
+    }
+
+    async fn stop(&self) -> client::Result<StandbyOutcome> {
+        let request = self.standby.stop_request();
+        let stopped = stop::run(&self.admin, &request, WaitOptions::silent(STOP_DEADLINE)).await?;
+        Ok(self.conclude(&stopped))
+    }
+
+    async fn plan_switchover(&self) -> client::Result<StandbyOutcome> {
+        let readiness = Box::pin(self.admin.check(&self.standby.mirror, check::TIMEOUT)).await?;
+        let headline = match readiness.verdict {
+            Verdict::Ready => "The standby is READY, and a switchover loses nothing.",
+            Verdict::NotReady => "The standby is NOT READY. Fix the problems first.",
+            Verdict::FailedOver | Verdict::FailingBack => wording::switchover::FINISH_FAILBACK,
+        };
+        let is_allowed = allows_switchover(readiness.verdict, self.is_forced);
+        Ok(StandbyOutcome {
+            ok: is_allowed,
+            needs_force: !is_allowed && allows_switchover(readiness.verdict, true),
+            headline: headline.to_owned(),
+            lines: vec![wording::switchover::plan(switchover::TIMEOUT)],
+            question: Some(wording::failover::question(&self.standby, &self.servers)),
+            check: Some(readiness.into()),
+            ..StandbyOutcome::default()
+        })
+    }
+
+    async fn switch_over(self, switchovers: &Switchovers) -> client::Result<StandbyOutcome> {
+        let plan = self.plan_switchover().await?;
+        if !plan.ok {
+            return Ok(plan);
+        }
+        Ok(StandbyOutcome {
+            switchover_began_ms: Some(switchovers.begin(self)),
+            ..StandbyOutcome::success(&switchover::instruction())
+        })
+    }
+
+    /// Says how a stop has ended, and what the operator must do next.
+    pub fn conclude(&self, stopped: &Stopped) -> StandbyOutcome {
+        let Takeover { standby, servers, .. } = self;
+        let failures =
+            abridged(wording::outcome::failure_lines(&stopped.outcome, &standby.mirror));
+        let outcome = match &stopped.report {
+            Some(report) if failures.is_empty() => StandbyOutcome {
+                lines: wording::failover::precautions(standby, report),
+                ..StandbyOutcome::success(&wording::failover::next_step(standby, report, servers))
+            },
+            None if stopped.is_drain_abandoned() => {
+                StandbyOutcome::failure(wording::switchover::ABANDONED, failures)
+            }
+            Some(_) | None => {
+                StandbyOutcome::failure("The move to the standby has had errors.", failures)
+            }
+        };
+        StandbyOutcome {
+            report: stopped.report.as_ref().map(LossReport::from),
+            notes: abridged(wording::stop::notes(stopped, Mode::Real)),
+            ..outcome
+        }
+    }
+}

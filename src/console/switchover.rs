@@ -1,0 +1,133 @@
+//! The switchovers that this process runs. One waits for minutes while the operator stops the
+//! applications, so it runs in a task of its own, and survives a reload of the page.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::mirrors::stop::{self, drain::DrainProgress};
+use client::mirrors::wait::WaitOptions;
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::oneshot;
+use utoipa::ToSchema;
+
+use crate::now_ms;
+use crate::standby::{STOP_DEADLINE, StandbyOutcome, Takeover};
+
+/// How long a switchover waits for the applications, as `heliograph standby switchover` does.
+pub const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The latest switchover of each mirror.
+#[derive(Default)]
+pub struct Switchovers(Mutex<BTreeMap<String, Switchover>>);
+
+struct Switchover {
+    progress: Arc<Mutex<SwitchoverProgress>>,
+    /// Dropping this cancels the wait. A stop that has been requested still finishes.
+    keep_waiting: Option<oneshot::Sender<()>>,
+}
+
+#[derive(Clone, Serialize, ToSchema)]
+pub struct SwitchoverProgress {
+    began_ms: i64,
+    /// When it gives up, and leaves Kafka in charge.
+    deadline_ms: i64,
+    /// What the operator must do now.
+    headline: String,
+    /// What it is waiting for.
+    lines: Vec<String>,
+    /// Null until it has ended.
+    outcome: Option<StandbyOutcome>,
+}
+
+impl Switchovers {
+    /// Begins a switchover, unless one is running for this mirror. Returns when it began.
+    pub fn begin(&self, takeover: Takeover) -> i64 {
+        let mut switchovers = self.0.lock();
+        let mirror = takeover.standby.mirror.clone();
+        if let Some(running) = switchovers.get(&mirror).filter(|earlier| earlier.is_running()) {
+            return running.progress.lock().began_ms;
+        }
+        let began_ms = now_ms();
+        let progress = Arc::new(Mutex::new(SwitchoverProgress {
+            began_ms,
+            deadline_ms: began_ms + TIMEOUT.as_secs().cast_signed() * 1_000,
+            headline: instruction(),
+            lines: Vec::new(),
+            outcome: None,
+        }));
+        let (keep_waiting, cancelled) = oneshot::channel();
+        tokio::spawn(run(takeover, Arc::clone(&progress), cancelled));
+        switchovers.insert(mirror, Switchover { progress, keep_waiting: Some(keep_waiting) });
+        began_ms
+    }
+
+    pub fn progress(&self, mirror: &str) -> Option<SwitchoverProgress> {
+        self.0.lock().get(mirror).map(|switchover| switchover.progress.lock().clone())
+    }
+
+    /// Cancels a running switchover, whose outcome then says whether that came in time. Forgets
+    /// one that has ended.
+    pub fn cancel(&self, mirror: &str) {
+        let mut switchovers = self.0.lock();
+        match switchovers.get_mut(mirror).filter(|switchover| switchover.is_running()) {
+            Some(running) => running.keep_waiting = None,
+            None => drop(switchovers.remove(mirror)),
+        }
+    }
+
+    /// Cancels a switchover, and discards its outcome.
+    pub fn forget(&self, mirror: &str) {
+        self.0.lock().remove(mirror);
+    }
+}
+
+impl Switchover {
+    fn is_running(&self) -> bool {
+        self.progress.lock().outcome.is_none()
+    }
+}
+
+impl SwitchoverProgress {
+    fn update(&mut self, drain: DrainProgress) {
+        match drain {
+            DrainProgress::Began => {}
+            DrainProgress::Forwards => {
+                self.headline = format!("{} {}", instruction(), wording::switchover::FORWARDING);
+            }
+            DrainProgress::WaitingFor(active) => {
+                self.lines = wording::switchover::waiting_for(&active);
+            }
+        }
+    }
+}
+
+/// What the operator must do once a switchover has begun.
+pub fn instruction() -> String {
+    format!("{}.", wording::switchover::STOP_APPLICATIONS)
+}
+
+async fn run(
+    takeover: Takeover,
+    progress: Arc<Mutex<SwitchoverProgress>>,
+    cancelled: oneshot::Receiver<()>,
+) {
+    let drain_progress = Arc::clone(&progress);
+    let draining = WaitOptions {
+        timeout: TIMEOUT,
+        on_progress: Box::new(move |drain| drain_progress.lock().update(drain)),
+        cancelled: cancelled.map(drop).boxed(),
+    };
+    let stopping = WaitOptions::silent(STOP_DEADLINE);
+    let request = takeover.standby.stop_request();
+    let switching = stop::after_drain(&takeover.admin, &request, None, draining, stopping);
+    let outcome = match Box::pin(switching).await {
+        Ok(stopped) => takeover.conclude(&stopped),
+        Err(error) => {
+            StandbyOutcome::failure("The switchover has failed.", vec![format!("{error:#}")])
+        }
+    };
+    progress.lock().outcome = Some(outcome);
+}

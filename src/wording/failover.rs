@@ -1,0 +1,153 @@
+//! What `heliograph standby failover` and the console say before and after a failover.
+
+use client::mirrors::count::Count;
+use client::mirrors::rows::BootstrapPort;
+use client::mirrors::stop::report::Report;
+use client::standby::failover::{Assessment, Standby};
+use client::text::plural;
+use mirror::bootstrap::BootstrapTarget;
+
+use crate::applications;
+use crate::text::partition_list;
+use crate::timestamp::utc;
+
+/// Why a failover is refused unless it is forced.
+pub const REFUSAL: &str =
+    "Kafka still works, so a failover would leave two clusters that accept writes.";
+/// For a failover that is repeated.
+pub const REQUESTED_EARLIER: &str = "The failover was requested earlier.";
+
+/// The most warnings before a failover. Its report has them all.
+const WARNINGS_MAX: usize = 3;
+
+/// Whether Kafka still works. The operator must read this before anything else.
+pub fn headline(assessment: &Assessment) -> &'static str {
+    if assessment.unavailable.is_empty() {
+        "Kafka still works. Whatever is written there from now on is not copied."
+    } else if assessment.working.is_empty() {
+        "The standby cannot read from Kafka."
+    } else {
+        "Kafka still serves some partitions, and whatever is written there from now on is not \
+         copied."
+    }
+}
+
+/// The lines below the [`headline`]: what does not work, the warnings, and what would be lost.
+pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
+    let Assessment { working, unavailable, preview } = assessment;
+    let mut lines = Vec::new();
+    if working.is_empty() {
+        let error = preview.report.as_ref().and_then(|report| report.source.status.errors.first());
+        lines.extend(error.map(|error| format!("The error is: {}.", error.trim_end_matches('.'))));
+    } else if !unavailable.is_empty() {
+        lines.push(format!("- Working: {}", partition_list(working)));
+        lines.push(format!("- Not working: {}", partition_list(unavailable)));
+    }
+    if standby.has_handed_back() {
+        lines.push(
+            "Warning: a failback has moved the applications to Kafka. The standby lacks all that \
+             they have written there since, and their groups go back to where the failback left \
+             them."
+                .to_owned(),
+        );
+    }
+    if let Some(report) = assessment.report() {
+        let mut copy = vec!["This is what the standby has:".to_owned()];
+        copy.extend(losses(report));
+        // While Kafka works, the warning that it is still written to matters more than the losses.
+        let sections = match working.is_empty() {
+            true => [copy, warnings(report)],
+            false => [warnings(report), copy],
+        };
+        lines.extend(sections.concat());
+    }
+    lines
+}
+
+/// Asks whether all topics are to become writable. `servers` are the standby's addresses.
+pub fn question(standby: &Standby, servers: &str) -> String {
+    let topics = plural(standby.topics().len(), "topic");
+    format!("Make {topics} writable on the standby at {servers}?")
+}
+
+/// Where the applications go once the standby has taken over.
+pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
+    let leads_here = |port: &BootstrapPort| port.leads_to == BootstrapTarget::Here;
+    if standby.rows.iter().all(|row| row.forwarding.is_some()) {
+        format!("Applications on the standby keep running. Point all others at {servers}.")
+    } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
+        format!(
+            "The bootstrap port now leads to the standby. Restart the applications that are still \
+             connected to Kafka, and point all others at {servers}."
+        )
+    } else {
+        format!("Restart your applications with the address {servers}.")
+    }
+}
+
+/// What some applications need before they start, if records may have been lost.
+pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
+    if report.is_complete() {
+        return Vec::new();
+    }
+    applications::before_start_on_standby(standby.topics())
+}
+
+/// Three lines on what the standby lacks: records, progress of groups, and transactions.
+fn losses(report: &Report) -> [String; 3] {
+    let rows = Vec::from_iter(&report.description.rows);
+    let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
+    let records = if rows.iter().all(|row| row.forwarding.is_some()) {
+        "Records: it has every write with acks=all that went through the standby. It may lack \
+         the last ones that went to Kafka directly."
+            .to_owned()
+    } else if report.losses.iter().all(|loss| loss.is_fresh) {
+        match uncopied {
+            Count::Exact(0) => "Records: it has all that Kafka has now.".to_owned(),
+            Count::Unknown => "Records: it is not known how many it lacks.".to_owned(),
+            Count::Exact(_) | Count::AtLeast(_) => {
+                format!("Records: it lacks {} that Kafka has.", plural(uncopied, "record"))
+            }
+        }
+    } else {
+        let earlier = match uncopied.minimum() {
+            0 => String::new(),
+            count => format!(", and at least {count} earlier ones"),
+        };
+        let heard = crate::problems::last_heard(&rows);
+        format!(
+            "Records: Kafka last responded {heard}. The standby lacks any later records{earlier}."
+        )
+    };
+    let groups = match rows.iter().map(|row| row.offsets_copied_ms).filter(|ms| *ms >= 0).min() {
+        Some(copied_ms) => {
+            format!("Groups: consumers repeat the work that they did after {}.", utc(copied_ms))
+        }
+        None => "Groups: consumers resume at the last copied offsets, and may repeat work.".into(),
+    };
+    let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
+        Count::Exact(0) => "Transactions: none is open.".to_owned(),
+        Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),
+        count @ (Count::Exact(_) | Count::AtLeast(_)) => {
+            format!("Transactions: the open ones get aborted, with {}.", plural(count, "record"))
+        }
+    };
+    [records, groups, transactions].map(|line| format!("- {line}"))
+}
+
+/// The first few warnings, and the number of the others.
+fn warnings(report: &Report) -> Vec<String> {
+    let incomplete = report.description.rows.iter().filter(|row| row.copy_incomplete);
+    let incomplete = Vec::from_iter(incomplete);
+    let mut warnings = Vec::from_iter((!incomplete.is_empty()).then(|| {
+        let places = crate::text::places_of(&incomplete);
+        format!("Warning: the first copy of these partitions is not complete: {places}.")
+    }));
+    warnings.extend(crate::report::warnings(report));
+    if warnings.len() > WARNINGS_MAX {
+        let more = plural(warnings.len() - WARNINGS_MAX, "more warning");
+        warnings.truncate(WARNINGS_MAX);
+        warnings.push(format!("The report of the failover will have {more}."));
+    }
+    warnings
+}
