@@ -104,6 +104,7 @@ fn losses(report: &Report) -> [String; 3] {
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
             Count::Exact(0) => "Records: it has all that Kafka has now.".to_owned(),
+            Count::AtLeast(0) => "Records: it may lack the newest ones that Kafka has.".to_owned(),
             Count::Unknown => "Records: it is not known how many it lacks.".to_owned(),
             Count::Exact(_) | Count::AtLeast(_) => {
                 format!("Records: it lacks {} that Kafka has.", plural(uncopied, "record"))
