@@ -16,3 +16,4 @@ mod endpoint;
 mod memory;
 mod paste;
 mod report;
+mod screen;

@@ -11,6 +11,9 @@ use mirror::remedy::Remedy;
 /// If each name needs its own command, the next check shows the remaining ones.
 const COMMANDS_MAX: usize = 5;
 
+/// Where a pattern has the same effect, it replaces a list of more topics than this.
+const LISTED_TOPICS_MAX: usize = 5;
+
 /// Stands for the mirror's user if the broker does not know it, or the caller may not see it.
 const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
 
@@ -60,6 +63,14 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
     let topics = Vec::from_iter(names.iter().copied().filter(|name| is_literal(name)));
     let argument = finding.remedy_argument.as_deref();
     let on_topics = |action: &str| change_topics(mirror, action, &topics);
+    // For actions that do nothing to a healthy topic. A start would also add topics to the mirror.
+    let on_affected_topics = |action: &str| {
+        if finding.count > topics.len().min(LISTED_TOPICS_MAX) {
+            change_topics(mirror, action, &[".*"])
+        } else {
+            on_topics(action)
+        }
+    };
     let set = |setting: &str| alter("mirrors", mirror, setting);
     let allow = |operations: &[&str], option: &str, resources: &[&str]| {
         let start = grant(argument, operations);
@@ -73,8 +84,8 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         vec![command]
     };
     match remedy {
-        Remedy::ResumeTopics => on_topics("--resume"),
-        Remedy::RecoverTopics => on_topics("--recover"),
+        Remedy::ResumeTopics => on_affected_topics("--resume"),
+        Remedy::RecoverTopics => on_affected_topics("--recover"),
         Remedy::StartTopics => on_topics("--start"),
         Remedy::ExcludeTopics => {
             Vec::from_iter(exclusion(argument, &topics).map(|setting| set(&setting)))
@@ -84,7 +95,9 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::CopyAcls => vec![set("mirror.acl.include=*")],
         Remedy::CopyQuotas => vec![set("mirror.quotas.include=.*")],
         Remedy::AllowReading => allow_reading(),
-        Remedy::AllowReadingAndRecover => [allow_reading(), on_topics("--recover")].concat(),
+        Remedy::AllowReadingAndRecover => {
+            [allow_reading(), on_affected_topics("--recover")].concat()
+        }
         Remedy::AllowWriting => allow(&["Write"], "--topic", &topics),
         Remedy::AllowGroups => allow(&["Describe"], "--group", &names),
         Remedy::AllowAllGroups => allow(&["Describe"], "--group", &["*"]),
@@ -92,6 +105,30 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::AllowCluster => allow_on_cluster("Describe"),
         Remedy::AllowClusterSettings => allow_on_cluster("DescribeConfigs"),
         Remedy::AllowTransactions => allow(&["Describe"], "--transactional-id", &["*"]),
+    }
+}
+
+/// For how many of the affected topics, groups or users the [`commands`] resolve a finding.
+pub fn coverage(finding: &Finding) -> usize {
+    let Some(remedy) = finding.remedy else { return 0 };
+    let names = finding.names.iter().filter(|name| is_usable(name)).count();
+    match remedy {
+        Remedy::AlterTopics | Remedy::CreateUsers => names.min(COMMANDS_MAX),
+        Remedy::StartTopics
+        | Remedy::ExcludeTopics
+        | Remedy::AllowReading
+        | Remedy::AllowReadingAndRecover
+        | Remedy::AllowWriting
+        | Remedy::AllowGroups
+        | Remedy::AllowGroupSettings => names,
+        Remedy::ResumeTopics
+        | Remedy::RecoverTopics
+        | Remedy::CopyAcls
+        | Remedy::CopyQuotas
+        | Remedy::AllowAllGroups
+        | Remedy::AllowCluster
+        | Remedy::AllowClusterSettings
+        | Remedy::AllowTransactions => finding.count,
     }
 }
 

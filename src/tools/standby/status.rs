@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context;
 use client::mirrors::check::{Cause, Finding, Readiness, Severity, Subject, Verdict};
 use client::standby::settings::StoredSettings;
 use client::text::plural;
@@ -15,14 +16,13 @@ use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt};
 use super::paste::Paste;
 use super::report;
+use super::screen::{Screen, Versions};
 use crate::interrupt::Interrupt;
 use crate::progress::with_spinner;
 
 /// How long Kafka gets for a new comparison. Without one, the last comparison counts.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
-/// The most warnings that are shown without `--all`.
-const WARNINGS_MAX: usize = 4;
 
 const HELP: &str = "\
 Examples:
@@ -34,7 +34,7 @@ a failover. This command works while Kafka is down.
 
 Exit codes:
   0  READY
-  1  invalid usage, or the standby does not respond
+  1  invalid usage, or the standby does not respond or refuses the request
   2  any other verdict";
 
 /// Show whether you could fail over now, and how to fix each problem
@@ -44,7 +44,7 @@ pub struct Arguments {
     /// Keep the status up to date until Ctrl-C
     #[arg(long)]
     watch: bool,
-    /// Also show all warnings, and everything that could not be checked
+    /// Show all problems and warnings with their commands, even if they need more than one screen
     #[arg(long)]
     all: bool,
     /// Show the report of the failover
@@ -90,7 +90,7 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
         }
         dialog.say(&utc(crate::now().0));
         if let Err(error) = status.and_then(|status| status.show(dialog, arguments.all)) {
-            let message = format!("The standby does not respond: {error:#}");
+            let message = format!("{error:#}");
             dialog.say(&message);
             dialog.set("message", message);
         }
@@ -116,7 +116,8 @@ impl Status<'_> {
             config::source_protocol(&settings.readable()) == SecurityProtocol::Plaintext
         });
         Ok(Status {
-            readiness: readiness?,
+            readiness: readiness
+                .with_context(|| format!("Cannot check the standby at {}", connection.servers))?,
             paste: Paste { connection, is_kafka_secured: !is_plain },
         })
     }
@@ -133,33 +134,90 @@ impl Status<'_> {
         })
     }
 
-    /// Prints the whole status.
+    /// Prints the status. Unless it `shows_all`, it fits one screen.
     pub fn show(&self, dialog: &Dialog, shows_all: bool) -> anyhow::Result<()> {
         dialog.set("verdict", self.verdict().name());
         dialog.set("check", serde_json::to_value(&self.readiness)?);
-        dialog.say(&self.heading());
-        dialog.say_all(wording::check::headline(&self.readiness.protection));
-        if let Some(recovery_point) = wording::check::recovery_point(&self.readiness.protection) {
-            dialog.say(&sentence(&recovery_point));
-        }
-        self.show_problems(dialog, self.problems());
-        if !self.verdict().is_stopped() {
-            dialog.say_all(self.remarks(shows_all));
-        }
-        dialog.say_all(self.next_step().map(|text| format!("\n{text}")));
+        let mut summary = vec![self.heading()];
+        summary.extend(wording::check::headline(&self.readiness.protection));
+        let recovery_point = wording::check::recovery_point(&self.readiness.protection);
+        summary.extend(recovery_point.as_deref().map(sentence));
+        let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
+        let findings = if shows_all {
+            let all = self.problems().chain(self.warnings()).zip(1..);
+            all.map(|(finding, number)| self.entry(finding, number)).collect()
+        } else {
+            self.findings_within(Screen::of_terminal().without(&summary).without(&next_step))
+        };
+        dialog.say_all([summary, findings, next_step].concat());
         Ok(())
     }
 
     /// Prints numbered problems, each with its commands.
     pub fn show_problems<'f>(&self, dialog: &Dialog, problems: impl Iterator<Item = &'f Finding>) {
-        for (problem, number) in problems.zip(1..) {
-            dialog.say(&format!("\n{number}. {}", sentence(&problem.to_string())));
-            dialog.say_all(self.commands(problem));
-        }
+        dialog.say_all(problems.zip(1..).map(|(problem, number)| self.entry(problem, number)));
     }
 
-    fn commands(&self, finding: &Finding) -> Vec<String> {
-        self.paste.lines(&remedy::commands(&self.paste.connection.mirror, finding))
+    /// The warnings, and what could not be checked. They no longer matter after a failover.
+    fn warnings(&self) -> impl Iterator<Item = &Finding> {
+        self.readiness.findings.iter().filter(|finding| {
+            matches!(finding.severity, Severity::Unknown | Severity::Warning)
+                && !self.verdict().is_stopped()
+        })
+    }
+
+    /// The problems or, if there are none, the warnings. Says how to see what is left out.
+    fn findings_within(&self, screen: Screen) -> Vec<String> {
+        let problems = self.problems().count();
+        let warnings = self.warnings().count();
+        let listed = self.problems().chain(self.warnings().filter(|_| problems == 0));
+        let entries = Vec::from_iter(
+            listed.zip(1..).map(|(finding, number)| self.versions(finding, number)),
+        );
+        let hint = |what: &str| {
+            format!("\nTo see {what}, run:\n{}", self.paste.connection.command("status --all"))
+        };
+        let mut complete = Vec::from_iter(entries.iter().map(|[.., complete]| complete.clone()));
+        if problems > 0 && warnings > 0 {
+            complete.push(hint(&format!("{} too", plural(warnings, "warning"))));
+        }
+        if screen.holds(&complete) {
+            return complete;
+        }
+        let all = plural(entries.len(), if problems > 0 { "problem" } else { "warning" });
+        let footer = vec![hint(&format!("the {all} in full"))];
+        [screen.without(&footer).abridge(&entries), footer].concat()
+    }
+
+    /// A finding with only its count, with one name as an example, and with all its names.
+    fn versions(&self, finding: &Finding, number: usize) -> Versions {
+        let briefest = match finding.count {
+            0 => finding.text.clone(),
+            count => format!("{} ({count} in all)", finding.text),
+        };
+        let mut example = finding.clone();
+        example.names.truncate(1);
+        // A warning may be intended, so only `--all` offers its commands.
+        let detailed = |finding: &Finding| match finding.severity == Severity::Blocker {
+            true => self.entry(finding, number),
+            false => labelled(finding.severity, number, &finding.to_string()),
+        };
+        [labelled(finding.severity, number, &briefest), detailed(&example), detailed(finding)]
+    }
+
+    /// A finding with its commands.
+    fn entry(&self, finding: &Finding, number: usize) -> String {
+        let commands = remedy::commands(&self.paste.connection.mirror, finding);
+        let mut lines = vec![labelled(finding.severity, number, &finding.to_string())];
+        lines.extend(self.paste.lines(&commands));
+        let coverage = remedy::coverage(finding);
+        if !commands.is_empty() && coverage < finding.count {
+            let count = finding.count;
+            lines.push(format!(
+                "  That fixes {coverage} of the {count}. Do the same for the rest."
+            ));
+        }
+        lines.join("\n")
     }
 
     fn heading(&self) -> String {
@@ -178,35 +236,6 @@ impl Status<'_> {
             first(&connection.servers),
             plural(protection.topics, "topic")
         )
-    }
-
-    /// The warnings, and what could not be checked. They give way to the problems.
-    fn remarks(&self, shows_all: bool) -> Vec<String> {
-        let remarks =
-            self.readiness.findings.iter().filter_map(|finding| match finding.severity {
-                Severity::Unknown => Some(("Not checked", finding)),
-                Severity::Warning => Some(("Warning", finding)),
-                Severity::Blocker | Severity::Ok => None,
-            });
-        let remarks = Vec::from_iter(remarks);
-        let shown = match self.verdict() {
-            _ if shows_all => remarks.len(),
-            Verdict::Ready => remarks.len().min(WARNINGS_MAX),
-            Verdict::NotReady | Verdict::FailedOver | Verdict::FailingBack => 0,
-        };
-        let mut lines = Vec::from_iter((!remarks.is_empty()).then(String::new));
-        for (label, finding) in &remarks[..shown] {
-            lines.push(format!("{label}: {finding}"));
-            lines.extend(self.commands(finding).into_iter().filter(|_| shows_all));
-        }
-        if shown < remarks.len() {
-            let hidden = plural(remarks.len() - shown, "more warning");
-            lines.push(format!(
-                "To see {hidden}, run:\n{}",
-                self.paste.connection.command("status --all")
-            ));
-        }
-        lines
     }
 
     fn next_step(&self) -> Option<String> {
@@ -237,6 +266,15 @@ impl Status<'_> {
                 command("failback")
             )),
         }
+    }
+}
+
+/// Begins a paragraph about a finding. Only problems show their `number`.
+fn labelled(severity: Severity, number: usize, phrase: &str) -> String {
+    match severity {
+        Severity::Blocker => format!("\n{number}. {}", sentence(phrase)),
+        Severity::Unknown => format!("\nNot checked: {phrase}"),
+        Severity::Warning | Severity::Ok => format!("\nWarning: {phrase}"),
     }
 }
 

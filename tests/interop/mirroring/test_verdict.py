@@ -1,5 +1,5 @@
 """Each fault turns a mirror NOT READY in every view without a check by the operator, and the
-commands that `kafka-mirrors --check` prints make it READY again."""
+commands that `heliograph standby status` prints make it READY again."""
 
 import json
 import re
@@ -11,6 +11,7 @@ import pytest
 from harness.confluent import commit
 from harness.metrics import Scrape, request
 from harness.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.terminal import paste, printed_commands
 from harness.users import User
 
 pytestmark = pytest.mark.mirroring
@@ -19,6 +20,11 @@ USER = "configs --alter --entity-type users --entity-name"
 PASSWORD = "--add-config SCRAM-SHA-256=[password=x]"
 MIRROR_MAY = "--allow-principal User:mirror --operation"
 READ = f"{MIRROR_MAY} Read --operation DescribeConfigs"
+
+
+def scram_login(user):
+    return ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-256",
+            f'sasl.jaas.config={SCRAM} username="{user}" password="x";']
 
 
 class Pair:
@@ -31,7 +37,8 @@ class Pair:
         return self.standby.mirrors().run("--command-config", self.admin.file, *arguments).stdout
 
     def verdicts(self):
-        """What each view says. None of these requests compares the clusters."""
+        """What the console, the metric of the alerts, and the tool say. None of these requests
+        compares the clusters."""
         url, token = self.standby.ready["console"].split("#token=")
         status, _, text = request(url.rstrip("/"), "/api/mirrors", Authorization=f"Bearer {token}")
         assert status == 200, text
@@ -47,25 +54,38 @@ class Pair:
             return True
         harness.eventually(reached, 60, verdict, interval=0.5)
 
-    def commands(self, problem):
-        """The commands of the blockers, once the only blocker is `problem`."""
-        text = self.mirrors("--check", "--mirror", "m")
-        entries = [it for it in re.split(r"\n(?=\S)", text) if it.startswith("BLOCKER")]
-        assert len(entries) == 1 and problem in entries[0], text
-        found = re.findall(r"On the (source|standby), run: (.*)", entries[0])
-        assert found, text
-        return found
+    def status(self, verdict):
+        """The texts of `standby status` and of `--check`, which both compare the clusters."""
+        command = [harness.heliograph_binary(), "standby", "status",
+                   "--on", self.standby.ready["users"]["admin"]["java"]]
+        done = subprocess.run(command, text=True, capture_output=True, timeout=60)
+        assert done.stdout.startswith(verdict), done
+        assert done.returncode == (0 if verdict == "READY" else 2), done
+        check = self.mirrors("--check", "--mirror", "m")
+        assert re.search("(NOT READY|READY) to fail over", check)[1] == verdict, check
+        return done.stdout, check
+
+    def diagnose(self, problem):
+        """Returns the status, if it and `--check` name only `problem`, with the same commands."""
+        status, check = self.status("NOT READY")
+        problems = re.findall(r"^\d+\. .*", status, re.MULTILINE)
+        assert len(problems) == 1 and problem.lower() in problems[0].lower(), status
+        entries = [it for it in re.split(r"\n(?=\S)", check) if it.startswith("BLOCKER")]
+        assert len(entries) == 1 and problem in entries[0], check
+        lines = re.findall(r"On the (source|standby), run: (.*)", entries[0])
+        for (side, line), command in zip(lines, printed_commands(status), strict=True):
+            action, connection = command.replace("\\\n", "").split("--bootstrap-server")
+            assert shlex.split(action) == ["heliograph", *shlex.split(line)], (status, check)
+            assert (self.standby.bootstrap in connection) == (side == "standby"), (status, check)
+        return status
 
     def repair(self, problem):
         self.reach("not-ready")
-        for side, line in harness.eventually(lambda: self.commands(problem), 60, interval=0.5):
-            connection = [self.kafka.bootstrap] if side == "source" else [
-                self.standby.bootstrap, "--command-config", self.admin.file]
-            done = subprocess.run(
-                [harness.heliograph_binary(), *shlex.split(line), "--bootstrap-server",
-                 *connection], text=True, capture_output=True, timeout=60)
-            assert done.returncode == 0, done
+        status = harness.eventually(lambda: self.diagnose(problem), 60, interval=0.5)
+        print(status)
+        paste(status, self.standby.directory)
         self.reach("ready")
+        harness.eventually(lambda: self.status("READY"), 60, interval=0.5)
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +93,7 @@ def clusters():
     with secured_kafka() as (kafka, address), harness.Heliograph(
             nodes=1, overrides={"mirror.metadata.refresh.interval.ms": "1000"},
             arguments=["--acls", "--user=admin:x"]) as standby:
-        for line in [f"{USER} mirror {PASSWORD}",
+        for line in [f"{USER} mirror {PASSWORD}", f"{USER} kafka-admin {PASSWORD}",
                      f"acls --add {MIRROR_MAY} Describe --cluster --topic * --group *",
                      f"acls --add {READ} --topic orders --topic wages --topic taken"]:
             at_source(kafka, line)
@@ -81,12 +101,12 @@ def clusters():
             harness.create_topic(kafka, topic, 1)
         commit(kafka, "audit", "orders", [0])
         pair = Pair(kafka, standby)
-        pair.admin.run(f"{USER} local {PASSWORD}")
+        pair.admin.run(f"{USER} kafka-admin {PASSWORD}")
+        administrator_file = standby.directory / "KAFKA-ADMIN.properties"
+        administrator_file.write_text("\n".join(scram_login("kafka-admin")))
         pair.admin.create("m", [
-            f"bootstrap.servers={address}", "security.protocol=SASL_PLAINTEXT",
-            "sasl.mechanism=SCRAM-SHA-256", "mirror.topics.include=.*",
-            "mirror.topic.properties.exclude=max.message.bytes,min.insync.replicas",
-            f'sasl.jaas.config={SCRAM} username="mirror" password="x";'])
+            f"bootstrap.servers={address}", *scram_login("mirror"), "mirror.topics.include=.*",
+            "mirror.topic.properties.exclude=max.message.bytes,min.insync.replicas"])
         yield pair
 
 
@@ -149,3 +169,10 @@ def test_groups_that_the_mirror_may_not_see(pair):
 def test_topic_that_would_refuse_writes_on_the_standby(pair):
     at_source(pair.kafka, "configs --alter --topic orders --add-config max.message.bytes=5000000")
     pair.repair("would refuse writes")
+
+
+@pytest.mark.long
+def test_forwarding_without_the_right_to_write(pair):
+    pair.admin.set("m", "mirror.writes=forward")
+    pair.repair("WRITE")
+    pair.admin.set("m", "mirror.writes=refuse")

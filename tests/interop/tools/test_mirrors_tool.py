@@ -1,20 +1,17 @@
 """The texts, columns, checks and exit codes of `heliograph kafka-mirrors`."""
 
-import contextlib
-import fcntl
 import json
 import os
 import re
 import signal
-import struct
 import subprocess
-import termios
 import time
 
 import harness
 import pytest
 from harness.configs_tool import must as configs
 from harness.dump_log import mirror_states
+from harness.terminal import Terminal
 from harness.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
@@ -150,22 +147,7 @@ def _config(source):
 
 def on_a_terminal(columns, *command):
     """The lines that a command writes to a terminal of this width."""
-    reader, terminal = os.openpty()
-    fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
-    subprocess.run([str(part) for part in command], stdout=terminal, timeout=30, check=True,
-                   start_new_session=True)
-    os.close(terminal)
-    return read_terminal(reader).splitlines()
-
-
-def read_terminal(reader):
-    """What was written to a terminal, once nobody has it open any more."""
-    text = b""
-    with contextlib.suppress(OSError):
-        while piece := os.read(reader, 65536):
-            text += piece
-    os.close(reader)
-    return text.decode()
+    return Terminal(*command, columns=columns).finish().splitlines()
 
 
 def test_names_are_shortened_on_a_narrow_terminal(cli):
@@ -400,14 +382,11 @@ def test_watch_works_on_a_pipe_and_on_a_terminal(cli, source, unique):
     assert len(blocks) >= 2 and blocks[0][1].split() == header, output
     assert sum(topic in line for line in blocks[-1]) == 30, output
 
-    reader, terminal = os.openpty()
-    fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
-    drawn = subprocess.Popen(command, stdout=terminal, env={**os.environ, "TERM": "xterm"})
-    os.close(terminal)
+    drawn = Terminal(*command)
     time.sleep(5)
-    drawn.send_signal(signal.SIGINT)
-    text = read_terminal(reader)
-    assert drawn.wait(10) == 0
+    drawn.child.send_signal(signal.SIGINT)
+    drawn.finish()
+    text = drawn.written.decode()
     assert "\x1b[" in text, "it is not drawn in place"
     lines = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", text).replace("\r", "").splitlines()
     assert max(map(len, lines)) <= 80, lines
