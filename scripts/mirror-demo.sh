@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Starts a real Apache Kafka and runs the demo against it: mirrors a topic, cuts the link and fails
-# over. The only argument is the number of Kafka nodes (default 1). Removes everything at the end.
+# Starts a real Apache Kafka and runs the demo against it: creates a standby, cuts the link, fails
+# over and fails back. The only argument is the number of Kafka nodes (default 1). Removes
+# everything at the end.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

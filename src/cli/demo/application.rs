@@ -1,8 +1,7 @@
 //! An idempotent producer and a group's consumer that know only the mirror's bootstrap port, and
-//! run through the failover. Neither is restarted: an error that ends one of them ends the demo.
+//! run through the failover. An error that ends one of them ends the demo.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -17,6 +16,7 @@ use client::settings::ClientSettings;
 use net::{BoxFuture, BoxedStream, Client, ClientOptions, Connector, TcpConnector};
 use protocol::compression::Compression;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::consumer::{Consumer, PollResult};
 use crate::workload;
@@ -46,13 +46,14 @@ pub struct Application<'a> {
     client: Client,
     firewall: Arc<Firewall>,
     progress: watch::Sender<Progress>,
+    stop: CancellationToken,
 }
 
 /// What the clients have done. Records are numbered from 0.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     /// How many records were acknowledged.
-    written: u64,
+    pub written: u64,
     /// The last record that the consumer has committed.
     pub committed: u64,
     /// The records that the consumer has read.
@@ -78,20 +79,31 @@ impl Pause {
 }
 
 impl<'a> Application<'a> {
-    pub fn new(bootstrap: &str, topic: &'a str) -> Application<'a> {
+    /// The producer continues after the records that an earlier one has `written`.
+    pub fn new(bootstrap: &str, topic: &'a str, written: u64) -> Application<'a> {
         let firewall = Arc::<Firewall>::default();
         let options = ClientSettings::plain("heliograph-demo").options(bootstrap);
         let client = Client::new(ClientOptions { connector: firewall.clone(), ..options });
-        Application { topic, client, firewall, progress: watch::Sender::default() }
+        let progress = watch::Sender::new(Progress { written, ..Progress::default() });
+        Application { topic, client, firewall, progress, stop: CancellationToken::new() }
     }
 
-    /// Runs both clients for as long as `steps` takes.
+    /// Runs both clients until `steps` ends or stops them.
     pub async fn during<T>(&self, steps: impl Future<Output = Result<T>>) -> Result<T> {
-        tokio::select! {
-            Err(error) = Box::pin(self.produce()) => Err(error).context("the producer failed"),
-            error = Box::pin(self.consume()) => Err(error).context("the consumer failed"),
-            outcome = steps => outcome,
-        }
+        let producer = async { Box::pin(self.produce()).await.context("the producer failed") };
+        let consumer = async { Box::pin(self.consume()).await.context("the consumer failed") };
+        let steps = async { steps.await.inspect(|_| self.stop()) };
+        let ((), (), outcome) = tokio::try_join!(producer, consumer, steps)?;
+        Ok(outcome)
+    }
+
+    /// Makes both clients end cleanly, after their current write or poll.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.progress.borrow().clone()
     }
 
     /// Waits until the consumer has committed a record that was sent after this call.
@@ -119,10 +131,10 @@ impl<'a> Application<'a> {
         self.client.disconnect();
     }
 
-    async fn produce(&self) -> client::Result<Infallible> {
+    async fn produce(&self) -> client::Result<()> {
         let admin = Admin::new(self.client.clone(), TIMEOUT);
         let mut producer = Producer::new(admin, self.topic, PRODUCER);
-        loop {
+        while !self.stop.is_cancelled() {
             let value = Some(workload::value(0, self.progress.borrow().written, 0).into());
             let timestamp = tools::now();
             let headers = Vec::new();
@@ -138,17 +150,25 @@ impl<'a> Application<'a> {
             });
             tokio::time::sleep(PERIOD).await;
         }
+        Ok(())
     }
 
-    async fn consume(&self) -> client::Error {
+    async fn consume(&self) -> client::Result<()> {
         // Every Kafka that --source may name has this protocol.
         let protocol = Protocol::Classic(classic::Settings {
-            session_timeout: Duration::from_secs(10),
+            // Kafka's minimum: the failback waits until the session on the source has expired.
+            session_timeout: Duration::from_secs(6),
             heartbeat_interval: Duration::from_millis(100),
             assignors: vec![Assignor::Range],
         });
         let admin = Admin::new(self.client.clone(), TIMEOUT);
-        let consumer = Consumer { admin, group: self.topic, topic: self.topic, period: PERIOD };
+        let consumer = Consumer {
+            admin,
+            group: self.topic,
+            topic: self.topic,
+            period: PERIOD,
+            stop: self.stop.clone(),
+        };
         consumer
             .run(protocol, |polled| {
                 self.progress.send_modify(|progress| progress.on_poll(&polled))
@@ -159,7 +179,10 @@ impl<'a> Application<'a> {
 
 impl Progress {
     fn on_poll(&mut self, polled: &PollResult) {
-        for (_, number) in polled.batches.iter().flat_map(|batch| workload::entries(0, 0, batch)) {
+        let entries = polled.batches.iter().flat_map(|(start, batch)| {
+            workload::entries(0, 0, batch).into_iter().filter(move |(offset, _)| offset >= start)
+        });
+        for (_, number) in entries {
             self.read.insert(number);
             if polled.is_committed {
                 self.committed = number;

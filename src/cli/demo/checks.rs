@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 
+use super::application::Progress;
 use super::load::Acknowledged;
 
 /// A promise and whether it was kept.
@@ -62,7 +63,7 @@ impl Verdict {
     }
 }
 
-/// The records of one partition of the standby: the number of each by its offset.
+/// The records of one partition: the number of each by its offset.
 pub type RecordNumbers = BTreeMap<i64, u64>;
 
 /// Checks that exactly the acknowledged records above the last mirrored offset are missing: the
@@ -155,7 +156,7 @@ pub fn new_writes_are_kept(
     Ok(format!("{} partitions have their new record", written.len()))
 }
 
-/// Checks that the standby has `stored` a producer's records once and in order, and that its
+/// Checks that a cluster has `stored` a producer's records once and in order, and that its
 /// consumer has `read` them all up to the `last` one that it committed.
 ///
 /// # Errors
@@ -165,12 +166,81 @@ pub fn clients_followed(stored: &[u64], read: &BTreeSet<u64>, last: u64) -> Resu
         bail!("record {} is stored after record {}", pair[1], pair[0]);
     }
     let Ok(end) = stored.binary_search(&last) else {
-        bail!("record {last} was not written to the standby");
+        bail!("record {last} is missing");
     };
     if let Some(number) = stored[..=end].iter().find(|number| !read.contains(number)) {
         bail!("the consumer skipped record {number}");
     }
     Ok(format!("{} records, none stored twice or skipped", end + 1))
+}
+
+/// Checks that the acknowledged records above the last mirrored offset are among the `saved`
+/// partitions and offsets.
+///
+/// # Errors
+/// The first record that was not saved.
+pub fn tail_is_saved(
+    acknowledged: &Acknowledged,
+    last_mirrored: &BTreeMap<i32, i64>,
+    saved: &BTreeSet<(i32, i64)>,
+) -> Result<String> {
+    for (partition, records) in acknowledged {
+        let last = last_mirrored.get(partition).copied().unwrap_or(-1);
+        for (offset, _) in records {
+            if *offset > last && !saved.contains(&(*partition, *offset)) {
+                bail!("{partition}: the record at offset {offset} was not saved");
+            }
+        }
+    }
+    let (_, missing) = total_and_missing(acknowledged, last_mirrored);
+    let others = u64::try_from(saved.len())?.saturating_sub(missing);
+    Ok(format!("{missing} acknowledged ones, {others} others"))
+}
+
+/// Checks that the source has the records that it `acknowledged` at their offsets, and those that
+/// were `written` to the standby at any offset: a failback may shift them.
+///
+/// # Errors
+/// The first missing record.
+pub fn source_has_everything(
+    acknowledged: &Acknowledged,
+    written: &BTreeMap<i32, (i64, u64)>,
+    source: &BTreeMap<i32, RecordNumbers>,
+) -> Result<String> {
+    for (partition, records) in acknowledged {
+        for (offset, number) in records {
+            if source.get(partition).and_then(|held| held.get(offset)) != Some(number) {
+                bail!("{partition}: the record at offset {offset} is missing");
+            }
+        }
+    }
+    for (partition, (offset, number)) in written {
+        if !source.get(partition).is_some_and(|held| held.values().any(|found| found == number)) {
+            bail!("{partition}: the standby's record at offset {offset} is missing");
+        }
+    }
+    let own: usize = acknowledged.values().map(Vec::len).sum();
+    Ok(format!("{own} of its own, {} of the standby", written.len()))
+}
+
+/// Checks that the source has `stored` every record from `first` on, once and in order, and that
+/// the consumer has continued `after` its restart where it had committed `before`.
+///
+/// # Errors
+/// The first record that is repeated, missing or skipped.
+pub fn clients_resumed(
+    stored: &[u64],
+    first: u64,
+    before: &Progress,
+    after: &Progress,
+) -> Result<String> {
+    if let Some(number) = (first..after.written).find(|number| !stored.contains(number)) {
+        bail!("record {number} is missing");
+    }
+    if let Some(number) = after.read.first().filter(|number| **number <= before.committed) {
+        bail!("the consumer read record {number} again");
+    }
+    clients_followed(stored, &(&before.read | &after.read), after.committed)
 }
 
 #[cfg(test)]
@@ -211,6 +281,35 @@ mod tests {
         let follows = |stored: &[u64]| clients_followed(stored, &[0, 1, 3].into(), 3).is_ok();
         assert!(follows(&[0, 3, 4]));
         assert!(!follows(&[0, 1, 1, 3]) && !follows(&[0, 1, 2, 3]) && !follows(&[0, 1]));
+    }
+
+    #[test]
+    fn failback_must_save_the_tail_and_leave_the_source_with_every_record() {
+        let acknowledged = one(vec![(0, 10), (1, 11)]);
+        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 1)].into()).is_ok());
+        assert!(tail_is_saved(&acknowledged, &one(0), &[(0, 0)].into()).is_err());
+        let is_complete = |numbers: &[u64]| {
+            let source = one((0..).zip(numbers.iter().copied()).collect());
+            source_has_everything(&acknowledged, &one((1, 70)), &source).is_ok()
+        };
+        assert!(is_complete(&[10, 11, 70]));
+        assert!(!is_complete(&[10, 11]) && !is_complete(&[10, 70]));
+    }
+
+    #[test]
+    fn restarted_clients_must_not_lose_repeat_or_skip_a_record() {
+        let progress = |read: &[u64], committed| Progress {
+            written: committed + 1,
+            committed,
+            read: read.iter().copied().collect(),
+            ..Progress::default()
+        };
+        let resumes = |stored: &[u64], read: &[u64]| {
+            clients_resumed(stored, 5, &progress(&[5], 5), &progress(read, 7)).is_ok()
+        };
+        assert!(resumes(&[5, 6, 7], &[6, 7]));
+        assert!(!resumes(&[6, 7], &[6, 7]) && !resumes(&[5, 5, 6, 7], &[6, 7]));
+        assert!(!resumes(&[5, 6, 7], &[5, 6, 7]) && !resumes(&[5, 6, 7], &[7]));
     }
 
     #[test]

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use client::Result;
 use client::admin::Admin;
 use client::admin::fetch::{FetchOptions, Isolation, Position};
 use client::admin::group::Group;
 use client::admin::group::commits::{Commit, Committer};
 use client::admin::offsets::OffsetSpec;
 use client::member::{GroupSettings, Member, Protocol, Subscription};
-use client::{Error, Result};
 use protocol::batch::RecordBatch;
 use protocol::ids::TopicPartition;
+use tokio_util::sync::CancellationToken;
 
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const FETCH: FetchOptions = FetchOptions {
@@ -27,18 +28,21 @@ pub struct Consumer<'a> {
     pub topic: &'a str,
     /// The pause between polls.
     pub period: Duration,
+    /// Makes the consumer finish its poll, and leave the group.
+    pub stop: CancellationToken,
 }
 
 /// What one poll has read.
 pub struct PollResult {
-    pub batches: Vec<RecordBatch>,
+    /// Each with the offset from which it was fetched, because a batch may begin before that.
+    pub batches: Vec<(i64, RecordBatch)>,
     /// Whether the commit succeeded. If not, the batches may be read again.
     pub is_committed: bool,
 }
 
 impl Consumer<'_> {
-    /// Joins the group, and polls until an error ends the membership.
-    pub async fn run(&self, protocol: Protocol, on_poll: impl Fn(PollResult)) -> Error {
+    /// Joins the group, and polls until it is stopped or an error ends the membership.
+    pub async fn run(&self, protocol: Protocol, on_poll: impl Fn(PollResult)) -> Result<()> {
         let subscription = Subscription::Topic { name: self.topic.to_owned(), auto_create: false };
         let id = self.group.to_owned();
         let settings = GroupSettings { id, rebalance_timeout: REBALANCE_TIMEOUT, protocol };
@@ -47,13 +51,13 @@ impl Consumer<'_> {
         let group = self.admin.group(self.group);
         let mut assigned = Vec::new();
         let read = async {
-            loop {
+            while !self.stop.is_cancelled() {
                 match tokio::time::timeout(self.period, assignments.recv()).await {
                     Ok(Some(Ok(assignment))) => {
                         assigned = assignment.partitions;
                         assignment.reply.send(()).ok();
                     }
-                    Ok(Some(Err(error))) => return error,
+                    Ok(Some(Err(error))) => return Err(error),
                     Ok(None) | Err(_) => {}
                 }
                 let committer = member.committer.borrow().clone();
@@ -62,13 +66,14 @@ impl Consumer<'_> {
                     Err(error) => tracing::debug!(%error, "a poll failed"),
                 }
             }
+            Ok(())
         };
-        let error = tokio::select! {
+        let outcome = tokio::select! {
             never = Box::pin(member.run()) => match never {},
-            error = Box::pin(read) => error,
+            outcome = Box::pin(read) => outcome,
         };
         Box::pin(member.leave()).await;
-        error
+        outcome
     }
 
     /// Fetches each partition once from its committed offset, and commits the new positions.
@@ -90,7 +95,7 @@ impl Consumer<'_> {
             let position = [Position { partition, topic_id: topic.id, offset }];
             for (position, fetched) in admin.fetch(leader, &position, FETCH).await? {
                 let fetched = fetched?;
-                batches.extend(fetched.batches);
+                batches.extend(fetched.batches.into_iter().map(|batch| (offset, batch)));
                 let commit = Commit { offset: fetched.next_offset, leader_epoch: -1 };
                 commits.insert(position.partition, commit);
             }

@@ -1,14 +1,13 @@
-//! The failover: stops the mirror while a client per partition keeps trying to write. Measures how
-//! long a user would have waited.
+//! Observes the failover: a client for each partition keeps trying to write to the standby, and
+//! measures how long a user would have waited.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::request::{TopicRequest, TopicSelector};
+use anyhow::{Result, bail};
 use client::mirrors::rows::PartitionRow;
 use client::topic::Topic;
+use futures_util::future::try_join_all;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use tools::now;
@@ -17,21 +16,17 @@ use super::load::VALUE_BYTES;
 use super::watch::Watch;
 use crate::workload::{Entry, Writer};
 
-/// How long writes may be refused after the stop request.
-const WRITE_DEADLINE: Duration = Duration::from_secs(30);
-/// Time limit for every partition to become STOPPED.
-const STOPPED_DEADLINE: Duration = Duration::from_secs(30);
+/// How long writes may be refused after the command has begun.
+const WRITE_DEADLINE: Duration = Duration::from_secs(60);
 /// Pause between attempts to write.
-const PAUSE: Duration = Duration::from_millis(2);
+const PAUSE: Duration = Duration::from_millis(10);
 /// The number of the first record after the failover, above all that the load has used.
 const FIRST_NUMBER: u64 = 1 << 62;
 
 /// The result of the failover.
 #[derive(Debug)]
 pub struct Failover {
-    /// From the stop request to the first accepted write on any partition.
-    pub first_write: Duration,
-    /// From the stop request until every partition had accepted a write.
+    /// From the start of the command until every partition had accepted a write.
     pub all_writable: Duration,
     /// The accepted writes, by partition.
     pub written: BTreeMap<i32, Entry>,
@@ -46,37 +41,27 @@ impl Failover {
     }
 }
 
-/// Stops the topics and redirects the mirror's clients. Writes to `standby` as soon as it may.
+/// Runs the `command` that fails over, and writes to `standby` as soon as it may.
 ///
 /// # Errors
-/// The stop is refused, or a partition does not become writable in time.
-pub async fn fail_over(
-    admin: &MirrorAdmin,
-    mirror: &str,
-    topics: &[&str],
+/// The command fails, or a partition does not become writable in time.
+pub async fn observe(
+    command: impl Future<Output = Result<()>>,
     standby: &Topic,
     watch: &Watch<'_>,
 ) -> Result<Failover> {
     let started = Instant::now();
-    let writers: Vec<_> = standby
-        .partitions()
-        .into_iter()
-        .map(|partition| {
-            tokio::spawn(first_write(Writer::new(standby, partition, VALUE_BYTES), started))
-        })
-        .collect();
-    stop(admin, mirror, topics).await?;
-    let mut first_write = Duration::MAX;
+    let write = |partition| first_write(Writer::new(standby, partition, VALUE_BYTES), started);
+    let writers = try_join_all(standby.partitions().into_iter().map(write));
+    let ((), writes) = tokio::try_join!(command, writers)?;
     let mut all_writable = Duration::ZERO;
     let mut written = BTreeMap::new();
-    for writer in writers {
-        let (partition, entry, after) = writer.await.context("a writer panicked")??;
-        first_write = first_write.min(after);
+    for (partition, entry, after) in writes {
         all_writable = all_writable.max(after);
         written.insert(partition, entry);
     }
-    let rows = watch.until_stopped(STOPPED_DEADLINE).await?;
-    Ok(Failover { first_write, all_writable, written, rows })
+    let rows = watch.until_stopped().await?;
+    Ok(Failover { all_writable, written, rows })
 }
 
 /// Checks that the standby refuses writes as it must for a mirror topic.
@@ -93,17 +78,6 @@ pub async fn read_only(standby: &Topic) -> Result<()> {
         }
     }
     Ok(())
-}
-
-async fn stop(admin: &MirrorAdmin, mirror: &str, topics: &[&str]) -> Result<()> {
-    let topics = TopicSelector::names(topics.iter().map(|name| (*name).to_owned()).collect());
-    let request = TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
-    let outcomes = admin.stop(&request).await.context("the mirror was not stopped")?;
-    match outcomes.iter().find_map(|outcome| outcome.failure.as_deref()) {
-        Some(failure) => bail!("the mirror was not stopped: {failure}"),
-        None if outcomes.is_empty() => bail!("the mirror was not stopped: it has no such topic"),
-        None => Ok(()),
-    }
 }
 
 /// Returns the partition, the accepted record, and how long after `started` that was.

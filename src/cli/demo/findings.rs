@@ -87,7 +87,7 @@ impl Findings {
         let kept = checks::new_writes_are_kept(&self.failover.written, &records, &last_mirrored);
         let checks = vec![
             Check { promise: "a mirrored topic refuses client writes", outcome: read_only },
-            Check { promise: "every mirrored batch equals the source's", outcome: identical },
+            Check { promise: "every mirrored batch equals Kafka's", outcome: identical },
             Check { promise: "nothing reported as mirrored is lost", outcome: reported.into() },
             Check { promise: "only records not yet mirrored are missing", outcome: tail.into() },
             Check { promise: "the standby keeps what it accepts", outcome: kept.into() },
@@ -99,20 +99,25 @@ impl Findings {
 /// Compares what the application has done with its topic on the standby.
 pub async fn check_application(stage: &Stage, topic: &str, progress: &Progress) -> Result<Check> {
     let topic = Topic::find(&stage::client(&stage.standby_bootstrap()), topic, 1).await?;
-    let batches = topic.read(0, topic.end(0, Isolation::Uncommitted).await?).await?;
-    let written = batches.iter().filter(|batch| !batch.header.is_control());
-    let entries = written.flat_map(|batch| workload::entries(0, 0, batch));
-    let stored: Vec<u64> = entries.map(|(_, number)| number).collect();
+    let stored = application_records(&topic).await?;
     let outcome = checks::clients_followed(&stored, &progress.read, progress.committed).into();
     Ok(Check { promise: "running clients follow the failover", outcome })
 }
 
-/// Reads every partition of the standby, as a client does.
-async fn read_back(standby: &Topic) -> Result<BTreeMap<i32, RecordNumbers>> {
+/// The numbers of the records in the application's topic, in their order.
+pub async fn application_records(topic: &Topic) -> Result<Vec<u64>> {
+    let batches = topic.read(0, topic.end(0, Isolation::Uncommitted).await?).await?;
+    let written = batches.iter().filter(|batch| !batch.header.is_control());
+    let entries = written.flat_map(|batch| workload::entries(0, 0, batch));
+    Ok(entries.map(|(_, number)| number).collect())
+}
+
+/// Reads every partition of the load's topic, as a client does.
+pub async fn read_back(topic: &Topic) -> Result<BTreeMap<i32, RecordNumbers>> {
     let mut records = BTreeMap::new();
-    for partition in standby.partitions() {
-        let log = workload::read_back(standby, partition, VALUE_BYTES, 0).await;
-        records.insert(partition, log.context("reading the standby back")?.into_iter().collect());
+    for partition in topic.partitions() {
+        let log = workload::read_back(topic, partition, VALUE_BYTES, 0).await;
+        records.insert(partition, log.context("reading the records back")?.into_iter().collect());
     }
     Ok(records)
 }

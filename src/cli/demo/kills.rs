@@ -1,16 +1,13 @@
 //! Kills actors of the standby under load, and shows each of them return.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use actors::process::chaos::Chaos;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use chaos::{ActorInfo, Command, NodeRef};
-use tools::say;
 
-use super::watch::Watch;
-
-const DEADLINE: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+use super::say;
+use super::watch::{Watch, eventually};
 
 /// Kills a partition leader, a mirror fetcher and the controller, one after the other.
 ///
@@ -30,14 +27,14 @@ pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Resul
         };
         let ActorInfo { path, restarts, .. } =
             eventually(find).await.with_context(|| format!("looking for {what}"))?;
-        say(&format!("Killing {what}: {path}\n"));
+        say(&format!("Killing {what} on the standby: {path}\n"));
         let began = Instant::now();
         chaos.execute(Command::Kill { actors: path.clone() }).await?;
         let is_back = |actor: &ActorInfo| actor.path == path && actor.restarts > restarts;
         let back = eventually(async || running(chaos, is_back).await.and(holder().await));
         back.await.with_context(|| format!("waiting for {what} to return"))?;
         let took = began.elapsed().as_millis();
-        watch.until_copying(DEADLINE).await?;
+        watch.until_copying().await?;
         say(&format!("  back after {took} ms; every partition is being copied\n"));
     }
     Ok(())
@@ -47,15 +44,4 @@ pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Resul
 async fn running(chaos: &Chaos, matches: impl Fn(&ActorInfo) -> bool) -> Option<ActorInfo> {
     let actors = chaos.tree().await.into_iter().filter(|actor| actor.uptime_ms.is_some());
     actors.filter(matches).min_by_key(|actor| actor.path.len())
-}
-
-async fn eventually<T>(check: impl AsyncFn() -> Option<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = check().await {
-            return Ok(found);
-        }
-        ensure!(began.elapsed() < DEADLINE, "timed out after {DEADLINE:?}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }

@@ -20,7 +20,7 @@ pub const VALUE_BYTES: usize = 1024;
 const BURST_RECORDS: u8 = 64;
 const STEADY_RECORDS: u8 = 16;
 /// Interval between batches of a partition under steady load.
-const STEADY_PERIOD: Duration = Duration::from_millis(20);
+const STEADY_PERIOD: Duration = Duration::from_millis(100);
 /// Pause after a failed write.
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -8,16 +8,17 @@ use anyhow::Result;
 use client::admin::Admin;
 use client::admin::topics::new_topic;
 use client::member::Protocol;
-use client::mirrors::admin::MirrorAdmin;
 use client::topic::Topic;
 use futures_util::future::join_all;
 use protocol::batch::BatchBuilder;
+use tokio_util::sync::CancellationToken;
 use tools::now;
 use tools::say;
 
+use super::MIRROR;
 use super::consumer::Consumer;
+use super::operator::Operator;
 use super::stage::{self, Stage};
-use super::{MIRROR, start_mirror};
 
 /// Names and numbers of partitions. The group reads the first.
 const TOPICS: [(&str, i32); 2] = [("orders", 6), ("payments", 3)];
@@ -32,14 +33,14 @@ const POLL_PERIOD: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
-pub async fn run(stage: &Stage) -> Result<Infallible> {
+pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
     let (source, mut topics) = (stage.source_bootstrap(), Vec::new());
-    let standby = MirrorAdmin::new(stage::client(&stage.standby_bootstrap()));
+    let standby = stage.standby_bootstrap();
     for (name, partitions) in TOPICS {
         let definition = new_topic(name, partitions, -1, &TOPIC_SETTINGS);
         topics.push(Topic::create(&stage::client(&source), definition).await?);
     }
-    start_mirror(&standby, &source, &TOPICS.map(|(name, _)| name), &[]).await?;
+    operator.run(&["create", "--from", &source, "--on", &standby, "--yes"]).await?;
     say(&format!(
         "Mirror '{MIRROR}' copies the primary's topics to the standby. Producers and the\n\
          group '{GROUP}' use the primary. Open a console, and break something:\n\n"
@@ -80,9 +81,14 @@ async fn produce(topic: &Topic, partition: i32) {
 /// Runs a member of the group, and replaces it when it fails.
 async fn consume(bootstrap: &str, topic: &Topic) {
     let admin = Admin::new(stage::client(bootstrap), DEADLINE);
-    let consumer = Consumer { admin, group: GROUP, topic: topic.name(), period: POLL_PERIOD };
-    loop {
-        let error = Box::pin(consumer.run(Protocol::Incremental(None), |_| {})).await;
+    let consumer = Consumer {
+        admin,
+        group: GROUP,
+        topic: topic.name(),
+        period: POLL_PERIOD,
+        stop: CancellationToken::new(),
+    };
+    while let Err(error) = Box::pin(consumer.run(Protocol::Incremental(None), |_| {})).await {
         tracing::debug!(%error, "a consumer has left its group");
         tokio::time::sleep(POLL_PERIOD).await;
     }

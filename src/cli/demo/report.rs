@@ -13,49 +13,31 @@ use super::segments::Equal;
 /// What was measured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// Records the source acknowledged, and the bytes of their batches.
-    pub acknowledged: (u64, u64),
-    /// How long the load ran.
-    pub load_took: Duration,
-    /// Records copied until the lag first reached zero, and how long that took.
-    pub caught_up: (i64, Duration),
-    /// Largest lag while catching up, and under the steady load, in records.
-    pub lags: (i64, i64),
+    /// Records the source acknowledged.
+    pub acknowledged: u64,
+    /// Largest lag under the steady load, in records.
+    pub lag_max: i64,
     /// What the standby does not have.
     pub missing: Missing,
     /// What was compared with the source.
     pub equal: Equal,
-    /// From the stop request to the first accepted write, and to one on every partition.
-    pub writable_after: (Duration, Duration),
+    /// From the start of the failover command to a write on every partition.
+    pub writable_after: Duration,
     /// How long the running producer and consumer stood still once the source was lost.
     pub pauses: (Duration, Duration),
 }
 
 impl Figures {
     fn rows(&self) -> Vec<(&'static str, String)> {
-        let (records, bytes) = self.acknowledged;
-        let (copied, copy_took) = self.caught_up;
-        // An average: records in burst batches take slightly fewer bytes than in steady ones.
-        let record_bytes = bytes.checked_div(records).unwrap_or(0);
-        let copied = u64::try_from(copied).unwrap_or(0);
-        let (lag_max, lag_steady) = self.lags;
-        let (first, all) = self.writable_after;
-
-        let flow = |records, bytes, took| {
-            format!("{} records, {}", thousands(records), rate(bytes, took))
-        };
         let Missing { before_the_loss, after_the_loss } = self.missing;
         let (batches, compared) = (thousands(self.equal.batches), thousands(self.equal.bytes));
         vec![
-            ("acknowledged by the source", flow(records, bytes, self.load_took)),
-            ("copied until the lag reached zero", flow(copied, copied * record_bytes, copy_took)),
-            ("largest lag while catching up", format!("{} records", thousands(lag_max))),
-            ("largest lag under steady load", format!("{} records", thousands(lag_steady))),
-            ("lag when the source was lost", format!("{} records", thousands(before_the_loss))),
-            ("written to the source after that", format!("{} records", thousands(after_the_loss))),
-            ("compared with the source", format!("{batches} batches, {compared} bytes")),
-            ("from stop to the first accepted write", millis(first)),
-            ("from stop to writes on every partition", millis(all)),
+            ("acknowledged by Kafka", format!("{} records", thousands(self.acknowledged))),
+            ("largest lag under steady load", format!("{} records", thousands(self.lag_max))),
+            ("lag when Kafka was lost", format!("{} records", thousands(before_the_loss))),
+            ("written to Kafka after that", format!("{} records", thousands(after_the_loss))),
+            ("compared after the failover", format!("{batches} batches, {compared} bytes")),
+            ("from the command to writable topics", millis(self.writable_after)),
             ("pause of the running producer", millis(self.pauses.0)),
             ("pause of the running consumer", millis(self.pauses.1)),
         ]
@@ -92,13 +74,6 @@ fn table() -> Table {
     table
 }
 
-/// Megabytes per second with one decimal, in integer arithmetic for exact digits.
-fn rate(bytes: u64, took: Duration) -> String {
-    let millis = took.as_millis().max(1);
-    let tenths = u128::from(bytes) / 100 / millis;
-    format!("{}.{} MB/s", tenths / 10, tenths % 10)
-}
-
 fn millis(span: Duration) -> String {
     let micros = span.as_micros();
     format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100)
@@ -109,9 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_and_durations_have_units() {
-        assert_eq!(rate(12_345_678, Duration::from_secs(1)), "12.3 MB/s");
-        assert_eq!(rate(0, Duration::ZERO), "0.0 MB/s");
+    fn durations_have_units() {
         assert_eq!(millis(Duration::from_micros(12_345)), "12.3 ms");
     }
 

@@ -30,6 +30,8 @@ const SOURCE_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Stage {
     source: Source,
+    /// Stored, because a cluster forgets its addresses when it crashes.
+    source_bootstrap: String,
     standby: DevCluster,
     directory: PathBuf,
     consoles: Consoles,
@@ -73,7 +75,11 @@ impl Stage {
             tokio::join!(source, start(&process, &directory, "standby", &consoles));
         let stage = match (source, standby) {
             (Ok(source), Ok(standby)) => {
-                Stage { source, standby, directory, consoles, _process: process }
+                let source_bootstrap = match &source {
+                    Source::Primary(primary) => primary.bootstrap(),
+                    Source::Elsewhere { bootstrap } => bootstrap.clone(),
+                };
+                Stage { source, source_bootstrap, standby, directory, consoles, _process: process }
             }
             (Err(error), Ok(mut started)) | (Ok(Source::Primary(mut started)), Err(error)) => {
                 started.crash().await;
@@ -120,10 +126,12 @@ impl Stage {
 
     /// Where the load writes, and the mirror reads.
     pub fn source_bootstrap(&self) -> String {
-        match &self.source {
-            Source::Primary(primary) => primary.bootstrap(),
-            Source::Elsewhere { bootstrap } => bootstrap.clone(),
-        }
+        self.source_bootstrap.clone()
+    }
+
+    /// Whether the source runs in this process.
+    pub fn has_primary(&self) -> bool {
+        self.primary().is_some()
     }
 
     /// Breaks the standby.
@@ -146,7 +154,7 @@ impl Stage {
         self.directory.join("standby")
     }
 
-    /// Makes the source unreachable for good: crashes all nodes of the primary, or cuts the link.
+    /// Makes the source unreachable: crashes all nodes of the primary, or cuts the link.
     pub async fn lose_source(&mut self) -> Result<()> {
         match &mut self.source {
             Source::Primary(primary) => primary.crash().await,
@@ -156,6 +164,13 @@ impl Stage {
                 self.standby.chaos().execute(cut).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Starts the nodes of the primary again and waits for its partitions, or repairs the link.
+    pub async fn restore_source(&self) -> Result<()> {
+        let broken = self.primary().unwrap_or(&self.standby);
+        broken.chaos().execute(Command::UndoAll { timeout_ms: None }).await?;
         Ok(())
     }
 

@@ -1,23 +1,19 @@
-//! Polls the mirror's description and shows its progress: while the lag falls to zero,
-//! under steady load, and until it has stopped.
+//! Polls the mirror's description: under steady load, after a kill, and after the failover.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
-use tools::progress::Progress;
-use tools::say;
-use wording::text::thousands;
 
-/// Time limit for the copy to catch up.
-const CATCH_UP_DEADLINE: Duration = Duration::from_secs(60);
-/// Polling interval.
+/// Time limit for each wait.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The interval between descriptions of the mirror.
 const PERIOD: Duration = Duration::from_millis(50);
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_millis(500);
+/// The interval of [`eventually`], which is short enough to time the restart of an actor.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A mirrored topic, seen from the standby.
 pub struct Watch<'a> {
@@ -27,24 +23,11 @@ pub struct Watch<'a> {
     partitions: usize,
 }
 
-/// How the copy caught up.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CaughtUp {
-    /// Records copied by the time every partition had reached zero lag.
-    pub records: i64,
-    /// How long that took, from the first poll.
-    pub took: Duration,
-    /// The largest lag seen, in records.
-    pub lag_max: i64,
-}
-
 /// How the copy kept up with a steady load.
 #[derive(Clone, Debug, Default)]
 pub struct KeptUp {
     /// The largest lag seen, in records.
     pub lag_max: i64,
-    /// The lag at the last poll, in records.
-    pub lag: i64,
     /// The end offset of each partition's copy at the last poll.
     pub ends: BTreeMap<i32, i64>,
 }
@@ -60,30 +43,6 @@ impl<'a> Watch<'a> {
         Watch { admin, mirror, topic, partitions }
     }
 
-    /// Polls until every partition has reached zero lag.
-    ///
-    /// # Errors
-    /// A partition failed, or it takes longer than a minute.
-    pub async fn until_caught_up(&self) -> Result<CaughtUp> {
-        let began = Instant::now();
-        let mut progress = Progress::new("copied", LINE_PERIOD, say);
-        let (mut caught_up, mut lag_max) = (BTreeSet::new(), 0);
-        let is_over = |rows: &[PartitionRow]| {
-            let lag = lag_of(check_not_failed(rows)?);
-            lag_max = lag_max.max(lag.unwrap_or(0));
-            show(&mut progress, lag, lag_max, rows);
-            let level =
-                rows.iter().filter(|row| row.is(MirroringState::Mirroring) && row.lag == 0);
-            caught_up.extend(level.map(|row| row.partition));
-            Ok(caught_up.len() == self.partitions)
-        };
-        let rows =
-            self.until("the copy did not catch up within", CATCH_UP_DEADLINE, is_over).await?;
-        progress.finish();
-        let records = rows.iter().map(|row| row.destination_offset.max(0)).sum();
-        Ok(CaughtUp { records, took: began.elapsed(), lag_max })
-    }
-
     /// Polls for `span`, under steady load.
     ///
     /// # Errors
@@ -91,20 +50,14 @@ impl<'a> Watch<'a> {
     pub async fn steady(&self, span: Duration) -> Result<KeptUp> {
         let began = Instant::now();
         let mut kept = KeptUp::default();
-        let mut next_line = LINE_PERIOD;
         while began.elapsed() < span {
             let rows = self.rows().await?;
             check_not_failed(&rows)?;
             if let Some(row) = rows.iter().find(|row| !row.is(MirroringState::Mirroring)) {
                 bail!("partition {} left MIRRORING: {}", row.partition, summary(&rows));
             }
-            kept.lag = lag_of(&rows).unwrap_or(kept.lag);
-            kept.lag_max = kept.lag_max.max(kept.lag);
+            kept.lag_max = kept.lag_max.max(lag_of(&rows).unwrap_or(0));
             kept.ends = rows.iter().map(|row| (row.partition, row.destination_offset)).collect();
-            if began.elapsed() >= next_line {
-                next_line += LINE_PERIOD;
-                say(&format!("  lag {} records\n", thousands(kept.lag)));
-            }
             tokio::time::sleep(PERIOD).await;
         }
         Ok(kept)
@@ -113,8 +66,8 @@ impl<'a> Watch<'a> {
     /// Polls until every partition is MIRRORING, and its copy has grown since this call.
     ///
     /// # Errors
-    /// A partition failed, or not within `deadline`.
-    pub async fn until_copying(&self, deadline: Duration) -> Result<()> {
+    /// A partition failed, or it takes too long.
+    pub async fn until_copying(&self) -> Result<()> {
         let mut first_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let is_over = |rows: &[PartitionRow]| {
             let growing = check_not_failed(rows)?.iter().filter(|row| {
@@ -125,26 +78,25 @@ impl<'a> Watch<'a> {
             });
             Ok(growing.count() == self.partitions)
         };
-        self.until("mirroring did not go on within", deadline, is_over).await.map(drop)
+        self.until("mirroring did not go on within", is_over).await.map(drop)
     }
 
     /// Polls until every partition is STOPPED, and returns the rows.
     ///
     /// # Errors
-    /// Not within `deadline`.
-    pub async fn until_stopped(&self, deadline: Duration) -> Result<Vec<PartitionRow>> {
+    /// It takes too long.
+    pub async fn until_stopped(&self) -> Result<Vec<PartitionRow>> {
         let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
         let is_over = |rows: &[PartitionRow]| {
             Ok(rows.len() == self.partitions && rows.iter().all(is_stopped))
         };
-        self.until("not all partitions are STOPPED after", deadline, is_over).await
+        self.until("not all partitions are STOPPED after", is_over).await
     }
 
     /// `failure` begins the error message, and ends in a preposition for the deadline.
     async fn until(
         &self,
         failure: &str,
-        deadline: Duration,
         mut is_over: impl FnMut(&[PartitionRow]) -> Result<bool>,
     ) -> Result<Vec<PartitionRow>> {
         let began = Instant::now();
@@ -153,7 +105,7 @@ impl<'a> Watch<'a> {
             if is_over(&rows)? {
                 return Ok(rows);
             }
-            ensure!(began.elapsed() <= deadline, "{failure} {deadline:?}: {}", summary(&rows));
+            ensure!(began.elapsed() <= DEADLINE, "{failure} {DEADLINE:?}: {}", summary(&rows));
             tokio::time::sleep(PERIOD).await;
         }
     }
@@ -190,13 +142,16 @@ fn summary(rows: &[PartitionRow]) -> String {
     rows.iter().map(row).collect::<Vec<_>>().join(", ")
 }
 
-fn show(progress: &mut Progress, lag: Option<i64>, lag_max: i64, rows: &[PartitionRow]) {
-    let copied = thousands(rows.iter().map(|row| row.destination_offset.max(0)).sum::<i64>());
-    let text = match lag {
-        Some(lag) => format!("lag {} records, {copied} copied", thousands(lag)),
-        None => format!("lag unknown yet, {copied} copied"),
-    };
-    progress.show(lag_max.saturating_sub(lag.unwrap_or(lag_max)), lag_max, &text);
+/// Repeats `check` until it finds something.
+pub async fn eventually<T>(check: impl AsyncFn() -> Option<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = check().await {
+            return Ok(found);
+        }
+        ensure!(began.elapsed() < DEADLINE, "timed out after {DEADLINE:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 #[cfg(test)]

@@ -1,30 +1,23 @@
 """`heliograph demo`, with its own primary and a real Kafka: keeps every promise, cleans up."""
 
-import contextlib
-import fcntl
 import os
-import pty
 import re
 import signal
-import struct
 import subprocess
-import termios
-import time
 
 import harness
 import pytest
+from harness.terminal import Terminal, too_wide
 
-pytestmark = pytest.mark.mirroring
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
 
 def demo(tmp_path, *arguments):
     command = [str(harness.heliograph_binary()), "demo", *arguments]
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
-    done = subprocess.run(command, text=True, capture_output=True, timeout=120, env=environment)
+    done = subprocess.run(command, text=True, capture_output=True, timeout=240, env=environment)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
-    assert "BROKEN" not in done.stdout and done.stdout.count("kept ") == 6, done.stdout
-    check_clients(done.stdout)
-    assert done.stdout.count("back after") == 3, done.stdout
+    check_story(done.stdout)
     assert done.stderr == "", done.stderr
     assert os.listdir(tmp_path) == []
     return done.stdout
@@ -34,7 +27,15 @@ def number(text, before):
     return int(re.search(rf"{before}\s+([\d,]+)", text).group(1).replace(",", ""))
 
 
-def check_clients(text):
+def check_story(text):
+    commands = re.findall(r"^\$ heliograph standby (\w+)", text, re.MULTILINE)
+    assert commands == ["create", "status", "failover", "failback"], text
+    # On an overloaded machine, an election can make the standby NOT READY for a moment.
+    assert "│ READY" in text, text
+    verdicts = re.findall(r"^│ (?:NOT )?(READY|FAILED OVER)", text, re.MULTILINE)
+    assert verdicts == ["READY", "READY", "FAILED OVER", "READY"], text
+    assert "BROKEN" not in text and text.count("│ kept ") == 10, text
+    assert text.count("back after") == 3, text
     assert "work on the standby, without a restart" in text, text
     for client in ("producer", "consumer"):
         assert number(text, f"pause of the running {client}") > 0, text
@@ -42,27 +43,12 @@ def check_clients(text):
 
 def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
     """The report separates records missing at the loss of the source from those written later."""
-    ours, theirs = pty.openpty()
-    fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
-    environment = {**os.environ, "TMPDIR": str(tmp_path), "TERM": "xterm"}
-    environment.pop("COLUMNS", None)
-    running = subprocess.Popen([str(harness.heliograph_binary()), "demo"], env=environment,
-                               stdin=theirs, stdout=theirs, stderr=theirs)
-    os.close(theirs)
-    shown = b""
-    with contextlib.suppress(OSError):  # the terminal is gone with its last user
-        while part := os.read(ours, 65536):
-            shown += part
-    os.close(ours)
-    assert running.wait(60) == 0, shown
-    text = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()).replace("\r", "")
-    assert "All nodes of the primary crashed" in text and text.count("kept ") == 6, text
-    check_clients(text)
-    # The progress bar returns to the start of its line to draw itself again.
-    lines = re.split(r"[\r\n]", re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()))
-    assert not [line for line in lines if len(line) > 80], text
-    missing = number(text, "lag when the source was lost") + number(
-        text, "written to the source after that")
+    text = Terminal(harness.heliograph_binary(), "demo", TMPDIR=str(tmp_path), HOME=str(tmp_path),
+                    XDG_CONFIG_HOME=str(tmp_path)).finish(timeout=240)
+    assert "all nodes of Kafka have crashed" in text and not too_wide(text), text
+    check_story(text)
+    assert os.listdir(tmp_path) == []
+    missing = number(text, "lag when Kafka was lost") + number(text, "written to Kafka after that")
     # The last word of the first column may come between the lines of the second.
     found = rf"are present, (missing )?{missing} (missing )?are missing"
     assert re.search(found, " ".join(text.replace("│", " ").split())), text
@@ -70,7 +56,7 @@ def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
 
 @pytest.mark.long
 def test_demo_with_a_real_kafka_cuts_the_link_to_it(tmp_path, source):
-    assert "The link to the source is cut" in demo(tmp_path, "--source", source.bootstrap)
+    assert "the link to Kafka is cut" in demo(tmp_path, "--source", source.bootstrap)
     assert source.alive()
     topics = harness.admin(source.bootstrap).list_topics(timeout=5).topics
     assert not [name for name in topics if name.startswith("heliograph-demo-")], topics
@@ -90,14 +76,13 @@ def test_demo_with_an_unreachable_source_fails_and_leaves_no_files(tmp_path):
         assert os.listdir(tmp_path) == []
 
 
-@pytest.mark.parametrize("after_s", [0.2, 3])
-def test_interrupted_demo_fails_and_leaves_no_files(tmp_path, after_s):
+@pytest.mark.parametrize("moment", ["ready", "$ heliograph standby create"])
+def test_interrupted_demo_fails_and_leaves_no_files(tmp_path, moment):
     command = [str(harness.heliograph_binary()), "demo"]
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                           env=environment) as running:
-        harness.eventually(lambda: os.listdir(tmp_path), 10, "the directory")
-        time.sleep(after_s)
+        assert any(line.startswith(moment) for line in running.stdout)
         running.send_signal(signal.SIGINT)
         _, errors = running.communicate(timeout=60)
     assert running.returncode == 1

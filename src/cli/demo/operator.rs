@@ -1,0 +1,98 @@
+//! Runs `heliograph standby` as an operator would, and shows each command with its output.
+
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use tokio::sync::mpsc;
+use tools::layout::fit;
+use tools::terminal_width;
+
+/// Time limit for one command. Some of them would otherwise wait forever.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// The exit code of `status` for another verdict than READY. It does not end the demo, because
+/// somebody else's Kafka may have users that the standby lacks.
+const NOT_READY: i32 = 2;
+/// Sets a command's output apart from the demo's own.
+const MARGIN: &str = "│ ";
+
+/// Runs commands as child processes.
+pub struct Operator {
+    /// The working and configuration directory, so that the user's own standbys are not touched.
+    directory: PathBuf,
+}
+
+impl Operator {
+    pub fn new(directory: &Path) -> Result<Operator> {
+        // The commands would ignore a relative XDG_CONFIG_HOME.
+        Ok(Operator { directory: std::path::absolute(directory)? })
+    }
+
+    /// Where the commands save their files.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Runs a subcommand of `standby`, and fails if that does.
+    pub async fn run(&self, arguments: &[&str]) -> Result<()> {
+        self.follow(arguments, |_| {}).await
+    }
+
+    /// Like [`Operator::run`], and calls `on_line` with each line of output as it appears.
+    pub async fn follow(&self, arguments: &[&str], on_line: impl Fn(&str)) -> Result<()> {
+        let command = format!("heliograph standby {}", arguments.join(" "));
+        let prompt = fit(&format!("$ {command}"), terminal_width());
+        tools::say(&format!("\n{}", terminal::style(prompt).bold()));
+        let status = tokio::time::timeout(DEADLINE, self.execute(arguments, on_line))
+            .await
+            .with_context(|| format!("`{command}` did not end within {DEADLINE:?}"))?
+            .with_context(|| format!("cannot run `{command}`"))?;
+        tools::say("\n");
+        ensure!(matches!(status.code(), Some(0 | NOT_READY)), "`{command}` failed ({status})");
+        Ok(())
+    }
+
+    async fn execute(&self, arguments: &[&str], on_line: impl Fn(&str)) -> Result<ExitStatus> {
+        // One pipe for both streams keeps their lines in order.
+        let (reader, writer) = std::io::pipe()?;
+        let child = Command::new(std::env::current_exe()?)
+            .arg("standby")
+            .args(arguments)
+            .current_dir(&self.directory)
+            .env("XDG_CONFIG_HOME", &self.directory)
+            .stdin(Stdio::null())
+            .stdout(writer.try_clone()?)
+            .stderr(writer)
+            .spawn()?;
+        let mut child = KillOnDrop(child);
+        let (sender, mut lines) = mpsc::unbounded_channel();
+        tokio::task::spawn_blocking(move || {
+            BufReader::new(reader).lines().try_for_each(|line| sender.send(line))
+        });
+        while let Some(line) = lines.recv().await.transpose()? {
+            show(&line);
+            on_line(&line);
+        }
+        // The child has closed its output by exiting, so this does not block for long.
+        Ok(child.0.wait()?)
+    }
+}
+
+fn show(line: &str) {
+    let width = terminal_width().map(|width| width.saturating_sub(MARGIN.chars().count()));
+    for part in fit(&format!("{line}\n"), width).lines() {
+        tools::say(&format!("{MARGIN}{part}\n"));
+    }
+}
+
+/// Ends the command of an interrupted demo before its directory is removed.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
