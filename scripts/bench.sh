@@ -3,7 +3,7 @@
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes 50 minutes; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 # replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale,
-# spring, round-trips, forwarding.
+# spring, round-trips, forwarding, failback.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -3,6 +3,7 @@
 
 mod leaders;
 mod markers;
+mod pipeline;
 mod reader;
 mod slots;
 
@@ -35,6 +36,7 @@ use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, TIMEOUT};
 use crate::{Error, Result, check, only};
 
+pub use self::pipeline::Pipeline;
 pub use self::reader::{LogMark, PartitionReader};
 pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;
@@ -157,24 +159,8 @@ impl Topic {
 
     /// Writes one batch with acks=all and returns the offset of its first record.
     pub async fn write(&self, partition: i32, batch: Bytes) -> Result<i64> {
-        self.write_within(partition, batch, DEADLINE).await
-    }
-
-    /// Like [`Topic::write`], for a large batch or a distant cluster.
-    pub async fn write_within(
-        &self,
-        partition: i32,
-        batch: Bytes,
-        deadline: Duration,
-    ) -> Result<i64> {
-        let timeout_ms = i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX);
-        let request =
-            ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms);
-        let response = self.call_leader(partition, request.into(), deadline).await?;
-        let topic = only(&self.name, ProduceResponse::try_from(response)?.responses)?;
-        let result = only(&self.name, topic.partition_responses)?;
-        let written = check("", result.error_code, result.error_message.as_deref());
-        written.map(|()| result.base_offset).map_err(|error| reworded("", error))
+        let request = self.produce_request(partition, batch, DEADLINE);
+        base_offset(&self.name, self.call_leader(partition, request, DEADLINE).await?)
     }
 
     /// The first offset of a partition.
@@ -233,6 +219,11 @@ impl Topic {
 
     fn partition(&self, index: i32) -> TopicPartition {
         TopicPartition::new(self.name(), index)
+    }
+
+    fn produce_request(&self, partition: i32, batch: Bytes, deadline: Duration) -> Request {
+        let timeout_ms = i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX);
+        ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms).into()
     }
 
     async fn offset(&self, partition: i32, spec: OffsetSpec) -> Result<i64> {
@@ -309,17 +300,33 @@ impl Topic {
         request: Request,
         deadline: Duration,
     ) -> Result<Response> {
+        let (leader, lane) = (self.leader(partition)?, self.lane(partition));
+        Ok(Box::pin(self.admin.client().call_on(leader, lane, request, deadline)).await?)
+    }
+
+    fn leader(&self, partition: i32) -> Result<i32> {
         let leader = self.leaders.borrow().get(&partition).copied();
-        let leader = leader.ok_or_else(|| {
+        leader.ok_or_else(|| {
             let text = format!("{} has no leader", self.partition(partition));
             Error::TopicRefused { code: ErrorCode::LeaderNotAvailable, text }
-        })?;
+        })
+    }
+
+    fn lane(&self, partition: i32) -> u16 {
         let lane = match &self.shared {
             Some((_, first)) => first.wrapping_add(partition.to_le_bytes()[0]) % SHARED_LANES,
             None => u8::try_from(partition).unwrap_or(u8::MAX),
         };
-        Ok(Box::pin(self.admin.client().call_on(leader, lane.into(), request, deadline)).await?)
+        lane.into()
     }
+}
+
+/// The offset at which the only batch of a Produce request was appended.
+fn base_offset(topic_name: &str, response: Response) -> Result<i64> {
+    let topic = only(topic_name, ProduceResponse::try_from(response)?.responses)?;
+    let result = only(topic_name, topic.partition_responses)?;
+    let written = check("", result.error_code, result.error_message.as_deref());
+    written.map(|()| result.base_offset).map_err(|error| reworded("", error))
 }
 
 /// The error code and the data of the only partition in a response. Returns `None` if the broker

@@ -4,7 +4,7 @@ The measurements of the broker run first, and those of mirroring after them. Cli
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips, forwarding.
+round-trips, forwarding, failback.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -199,7 +199,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "replication": bench_processes.measure_replication,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "distance": bench_distance.measure, "attacks": bench_attacks.measure,
-         "forwarding": bench_forwarding.measure,
+         "forwarding": bench_forwarding.measure, "failback": bench_distance.measure_failback,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}

@@ -12,8 +12,9 @@ import time
 import harness
 from bench_mirroring import LAG_METER_FLAGS
 from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
+from harness import transactions
 from harness.distance import DistantKafka
-from harness.push_back import ends
+from harness.push_back import RoundTrip, ends
 from measure import RECORD_BYTES, create, perf
 
 ROUND_TRIP_MS = 80
@@ -25,6 +26,7 @@ GAINS = {1: 10, 12: 3}
 FIXED_SIZES = {"mirror.fetch.max.bytes": 1 << 20, "mirror.fetch.response.max.bytes": 10 << 20}
 LAG_MB_PER_S = 50
 LAG_SECONDS = 24
+FAILBACK_TRANSACTIONS = 1000
 TUNED = {**TUNING, "from.consumer.max.partition.fetch.bytes": 50 << 20}
 
 
@@ -95,3 +97,23 @@ def measure(report):
         for partitions in GAINS:
             measure_catch_up(report, source, partitions)
         measure_lag(report, source)
+
+
+def measure_failback(report):
+    """The time is that of the whole push-back, including its start and its checks."""
+    with DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby:
+        trip = RoundTrip(kafka, standby, "failback", standby.directory)
+        trip.fail_over()
+        producer = transactions.producer(standby, trip.topic)
+        for _ in range(FAILBACK_TRANSACTIONS):
+            producer.begin_transaction()
+            trip.send(producer, 3)
+            producer.commit_transaction(30)
+        trip.wait_stable(standby)
+        trip.connect(kafka.far)
+        began = time.monotonic()
+        trip.cli.must(*trip.arguments(), timeout=600)
+        rate = FAILBACK_TRANSACTIONS / (time.monotonic() - began)
+        trip.assert_equal()
+    report.line(f"failback at {ROUND_TRIP_MS} ms with equal offsets", rate, "transactions/s",
+                target=40)

@@ -6,7 +6,7 @@
 //! 2. Compare the clusters, and find the reasons to refuse the run (`plan`).
 //! 3. Save the records that only the source has (`exports`).
 //! 4. Push the committed records (`pass`); in a drain, until the topics are read-only (`drain`).
-//!    `steps` plans the writes of each partition, and `writer` executes them.
+//!    `steps` plans the writes of each partition, `writer` sends them, and `window` checks them.
 //! 5. Commit the groups' translated offsets at the source (`group_moves`).
 //!
 //! Steps 4 and 5 move the positions of applications, so both are refused if a topic would stay
@@ -14,6 +14,7 @@
 //! A dry run makes the same plans, and reports them instead of executing them.
 
 mod activity;
+mod catch_up;
 mod checkpoint;
 mod concurrency;
 mod drain;
@@ -44,6 +45,7 @@ mod topic_pair;
 mod topics;
 mod translate;
 pub(crate) mod unmirrored;
+mod window;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +57,8 @@ use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
 pub use self::activity::Activity;
+use self::catch_up::AskOperator;
+pub use self::catch_up::{BacklogChoice, GrowingBacklog};
 use self::checkpoint::{Fillers, ProducerIds};
 pub use self::checkpoint::{Shift, pushed_offsets};
 use self::error::Result;
@@ -87,6 +91,7 @@ const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
 pub struct PushBack<'a> {
     options: &'a Options,
     events: Events<'a>,
+    ask_operator: Option<AskOperator<'a>>,
     admin: &'a MirrorAdmin,
     store: Store<'a>,
     /// A client of the destination cluster.
@@ -137,6 +142,7 @@ impl<'a> PushBack<'a> {
         Ok(PushBack {
             options,
             events: Events::new(on_event),
+            ask_operator: None,
             admin,
             store,
             here,

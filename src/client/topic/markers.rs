@@ -1,28 +1,25 @@
 //! Writes abort markers, as Kafka lets an operator do for a hanging transaction (KIP-664).
 
+use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::{READ_DEADLINE, Topic};
+use super::Topic;
 use crate::{Error, Result, check};
 
 impl Topic {
-    /// Appends `count` abort markers for a producer, with producer epoch 0. The request is not
-    /// retried, because it is not idempotent. Kafka merges the results of all markers, so a
-    /// successful response is conclusive only if `count` is 1.
-    pub async fn write_aborts(
+    /// The request must never be retried, because it is not idempotent.
+    pub(super) fn aborts_request(
         &self,
         partition: i32,
         producer_id: i64,
         coordinator_epoch: i32,
         count: usize,
-    ) -> Result<()> {
+    ) -> Request {
         let marker =
             WritableTxnMarker { producer_id, coordinator_epoch, ..self.abort_marker(partition) };
-        let request = WriteTxnMarkersRequest { markers: vec![marker; count] };
-        let response = self.call_leader(partition, request.into(), READ_DEADLINE).await?;
-        error_codes(response.try_into()?).try_for_each(|code| check("", code, None))
+        WriteTxnMarkersRequest { markers: vec![marker; count] }.into()
     }
 
     /// Whether the cluster accepts markers from this user. The probe writes nothing, because it
@@ -42,6 +39,10 @@ impl Topic {
         let topics = vec![WritableTxnMarkerTopic { name, partition_indexes }];
         WritableTxnMarker { topics, ..WritableTxnMarker::default() }
     }
+}
+
+pub(super) fn check_response(response: Response) -> Result<()> {
+    error_codes(response.try_into()?).try_for_each(|code| check("", code, None))
 }
 
 fn error_codes(response: WriteTxnMarkersResponse) -> impl Iterator<Item = i16> {

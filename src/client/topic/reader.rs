@@ -79,6 +79,16 @@ impl PartitionReader {
         PartitionReader { slot: slot.clone(), ..self }
     }
 
+    /// The topic that it reads.
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// The index of the partition that it reads.
+    pub fn partition(&self) -> i32 {
+        self.partition
+    }
+
     /// Bytes of all batches fetched so far.
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read

@@ -112,7 +112,7 @@ impl Dialog {
     }
 
     /// Whether the operator can answer questions, and wants to be asked.
-    fn is_interactive(&self) -> bool {
+    pub fn is_interactive(&self) -> bool {
         !self.options.yes && std::io::stdin().is_terminal()
     }
 

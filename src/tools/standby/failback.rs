@@ -1,6 +1,7 @@
 //! `standby failback`: takes the records and the groups back to Kafka, and makes the cluster its
 //! standby again. Where an earlier run has ended is read from the cluster.
 
+mod backlog;
 mod changes;
 mod new_topics;
 mod push;

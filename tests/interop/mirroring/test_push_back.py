@@ -702,6 +702,31 @@ def test_drain_waits_while_a_consumer_that_is_no_member_commits(trip, standby):
 
 
 @pytest.mark.long
+def test_no_filler_takes_the_offset_of_a_batch_that_is_too_large_for_kafka(trip):
+    trip.fail_over()
+    trip.transact(4)
+    trip.transact(1, size=20_000)
+    trip.transact(4)
+    alter(trip.kafka, trip.topic, max_message_bytes="10000")
+    harness.eventually(lambda: "max.message.bytes" in str(trip.push("--dry-run")))
+    assert "MessageTooLarge" in str(trip.push(code=1)["errors"])
+    alter(trip.kafka, trip.topic, max_message_bytes=None)
+    harness.eventually(lambda: "max.message.bytes" not in str(trip.push("--dry-run")))
+    trip.push(*DRAIN)
+    trip.assert_equal()
+
+
+@pytest.mark.long
+def test_offsets_stay_equal_if_the_source_is_heliograph(standby, unique, tmp_path):
+    with (harness.Heliograph(nodes=1) as source,
+          contextlib.closing(RoundTrip(source, standby, unique("back"), tmp_path)) as trip):
+        trip.fail_over()
+        trip.transact(30)
+        trip.push(*DRAIN)
+        trip.assert_equal()
+
+
+@pytest.mark.long
 def test_offsets_shift_on_request_without_any_filler(trip):
     trip.fail_over()
     trip.transact(6)

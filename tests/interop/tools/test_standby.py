@@ -6,12 +6,16 @@ import os
 import pty
 import re
 import subprocess
+import time
 
 import harness
 import pytest
 from confluent_kafka import Producer
+from harness import transactions
 from harness.confluent import commit, produce
+from harness.distance import DistantKafka
 from harness.push_back import read
+from harness.relay import WRITE_TXN_MARKERS, Relay
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -262,6 +266,40 @@ def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
         assert "Only the standby has the ACL ALLOW User:new READ on TOPIC wages." in output
         assert "Only Kafka has the ACL ALLOW User:old READ on TOPIC wages." in output
         assert "producer_byte_rate=1000" in output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [[], ["--yes"]], ids=["answered", "yes"])
+def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
+    with DistantKafka(0) as kafka, Relay() as relay, harness.Heliograph(1) as standby:
+        relay.target, kafka.relay.target = kafka.relay.target, relay.server_address[1]
+        operator = Operator(kafka, standby, tmp_path, "shop")
+        operator.create()
+        operator.run("switchover", "--yes")
+        producer = transactions.producer(standby, "shop")
+
+        def transact(count):
+            for _ in range(count):
+                producer.begin_transaction()
+                producer.produce(operator.orders, key=os.urandom(8).hex())
+                producer.commit_transaction(30)
+
+        def slow_down_filler():
+            time.sleep(0.7)
+            transact(next(new_transactions, 0))
+            relay.run_before(WRITE_TXN_MARKERS, 1, slow_down_filler)
+
+        # The first pass pushes 6 transactions, the second 30, and the third 3.
+        transact(6)
+        new_transactions = iter([30, *[0] * 10, 3])
+        # The dry run and the real run each test the right to write markers first.
+        relay.run_before(WRITE_TXN_MARKERS, 3, slow_down_filler)
+        output = operator.answer("y\ny", "failback", "--from", kafka.far, *options)
+        assert output.index("not catching up") < output.index("Stop your applications")
+        offsets = [record.offset for record in read(kafka, operator.orders, 1)]
+        assert len(offsets) == 10 + 39
+        has_filler = offsets[-1] - offsets[-2] == 2
+        assert has_filler == ("--yes" in options)
 
 
 @pytest.mark.long

@@ -1,15 +1,21 @@
 //! A proxy that understands requests. It can lose or delay single requests and responses, and make
 //! a simulated cluster look like Apache Kafka.
 
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actors::runtime::entropy::Entropy;
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response, SOFTWARE_NAME};
+use protocol::error_code::ErrorCode;
 use protocol::frame::{PREFIX_BYTES, read_response, request_frame, response_frame};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{
+    AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream,
+};
 use tokio::sync::{Notify, RwLock};
 use tokio::time::sleep;
 
@@ -18,14 +24,44 @@ use crate::harness::trace::Trace;
 /// Longer than a push-back waits for the last requests of an earlier run.
 const DELAY_MAX_MS: u64 = 4_500;
 
-/// What happens to one request. All faults but the slow response also break the connection.
+/// What happens to one request. A lost or late message also breaks the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     LostRequest,
-    /// The request reaches the broker this long after its client has seen the connection break.
+    /// The request reaches the broker this long after its client has seen the connection break. So do
+    /// the requests that were sent behind it.
     LateRequest(Duration),
     LostResponse,
     SlowResponse(Duration),
+    /// The broker seems to have too few replicas.
+    Refusal,
+}
+
+/// The faults that a test has planned for writes, and what the proxy has seen of them.
+#[derive(Default)]
+struct Writes {
+    refused_keys: Vec<ApiKey>,
+    refused_numbers: Range<usize>,
+    next_number: usize,
+    marker_delay: Option<Duration>,
+    has_refused_in_pipeline: bool,
+    most_batches_in_flight: usize,
+}
+
+impl Writes {
+    fn planned_fault(&mut self, call: &Call, behind: &VecDeque<Call>) -> Option<Fault> {
+        let batches = behind.iter().chain([call]).filter(|call| call.key == ApiKey::Produce);
+        self.most_batches_in_flight = self.most_batches_in_flight.max(batches.count());
+        if self.refused_keys.contains(&call.key) {
+            let number = self.next_number;
+            self.next_number += 1;
+            if self.refused_numbers.contains(&number) {
+                self.has_refused_in_pipeline |= !behind.is_empty();
+                return Some(Fault::Refusal);
+            }
+        }
+        self.marker_delay.filter(|_| call.key == ApiKey::WriteTxnMarkers).map(Fault::SlowResponse)
+    }
 }
 
 /// Chooses the faults on all connections of one client, and the moments at which it is killed.
@@ -33,6 +69,7 @@ pub struct RequestFaults {
     random: Entropy,
     trace: Trace,
     remaining: Mutex<u64>,
+    writes: Mutex<Writes>,
     late_apis: Mutex<Vec<ApiKey>>,
     /// Each late request holds a read lock until it has been served.
     late_requests: RwLock<()>,
@@ -46,6 +83,7 @@ impl RequestFaults {
             random,
             trace: trace.clone(),
             remaining: Mutex::default(),
+            writes: Mutex::default(),
             late_apis: Mutex::default(),
             late_requests: RwLock::default(),
             kill: Notify::new(),
@@ -61,6 +99,28 @@ impl RequestFaults {
     pub async fn end(&self) {
         self.allow(0);
         drop(self.late_requests.write().await);
+    }
+
+    /// Numbers the requests with these keys from 0, and refuses those with the given numbers.
+    pub fn refuse(&self, keys: &[ApiKey], numbers: Range<usize>) {
+        let mut writes = self.writes.lock().unwrap();
+        writes.refused_keys = keys.to_vec();
+        writes.refused_numbers = numbers;
+    }
+
+    /// Makes each request with markers take this much longer.
+    pub fn delay_markers(&self, delay: Duration) {
+        self.writes.lock().unwrap().marker_delay = Some(delay);
+    }
+
+    /// Whether a request was refused when another one had already been sent behind it.
+    pub fn has_refused_in_pipeline(&self) -> bool {
+        self.writes.lock().unwrap().has_refused_in_pipeline
+    }
+
+    /// The most Produce requests that one connection has had without a response.
+    pub fn most_batches_in_flight(&self) -> usize {
+        self.writes.lock().unwrap().most_batches_in_flight
     }
 
     /// Whether a request of this API has outlived its connection.
@@ -102,12 +162,24 @@ impl RequestFaults {
         Some(fault)
     }
 
-    async fn deliver_late(&self, call: &Call, delay: Duration, server: &mut DuplexStream) {
+    fn fault_for(&self, call: &Call, behind: &VecDeque<Call>) -> Option<Fault> {
+        let planned = self.writes.lock().unwrap().planned_fault(call, behind);
+        planned.or_else(|| self.choose(call.key))
+    }
+
+    async fn deliver_late(
+        &self,
+        calls: VecDeque<Call>,
+        delay: Duration,
+        server: &mut DuplexStream,
+    ) {
         let _under_way = self.late_requests.read().await;
-        self.late_apis.lock().unwrap().push(call.key);
+        self.late_apis.lock().unwrap().extend(calls.iter().map(|call| call.key));
         sleep(delay).await;
-        self.trace.note(&format!("proxy: the late {:?} arrives", call.key));
-        call.send(server).await;
+        for call in calls {
+            self.trace.note(&format!("proxy: the late {:?} arrives", call.key));
+            call.send(server).await;
+        }
     }
 }
 
@@ -123,24 +195,35 @@ impl Proxy {
     /// Relays one request at a time, as Kafka serves them, until the connection ends.
     pub async fn relay(
         self,
-        mut client: DuplexStream,
+        client: DuplexStream,
         mut server: DuplexStream,
         latency: Duration,
     ) -> Option<()> {
+        let mut client = BufReader::new(client);
+        let mut calls = VecDeque::new();
         loop {
-            let mut call = Call::new(read_frame(&mut client).await?);
-            if self.poses_as_kafka {
-                call.frame = call.as_kafka_reads_it()?;
+            while calls.is_empty() || has_input(&mut client) {
+                let mut call = Call::new(read_frame(&mut client).await?);
+                if self.poses_as_kafka {
+                    call.frame = call.as_kafka_reads_it()?;
+                }
+                calls.push_back(call);
             }
+            let call = calls.pop_front()?;
             let mut response_delay = latency;
-            match self.faults.as_ref().and_then(|faults| faults.choose(call.key)) {
+            match self.faults.as_ref().and_then(|faults| faults.fault_for(&call, &calls)) {
                 None => {}
                 Some(Fault::SlowResponse(delay)) => response_delay += delay,
+                Some(Fault::Refusal) => {
+                    client.write_all(&call.refusal()).await.ok()?;
+                    continue;
+                }
                 Some(Fault::LostRequest) => return None,
                 Some(Fault::LostResponse) => return call.send(&mut server).await.map(drop),
                 Some(Fault::LateRequest(delay)) => {
                     drop(client);
-                    self.faults?.deliver_late(&call, delay, &mut server).await;
+                    calls.push_front(call);
+                    self.faults?.deliver_late(calls, delay, &mut server).await;
                     return None;
                 }
             }
@@ -172,15 +255,24 @@ impl Call {
         read_frame(server).await
     }
 
+    fn request(&self) -> Request {
+        let mut input = Reader::new(self.frame.slice(PREFIX_BYTES..));
+        RequestHeader::decode(&mut input).unwrap();
+        Request::decode(self.key, self.header.api_version, &mut input).unwrap()
+    }
+
+    fn refusal(&self) -> Bytes {
+        let response = self.request().refused_whole(ErrorCode::NotEnoughReplicas.code(), "");
+        response_frame(&response, self.header.api_version, self.header.correlation_id).unwrap()
+    }
+
     /// The frame without what Kafka would ignore, or `None` if Kafka would close the connection.
     fn as_kafka_reads_it(&self) -> Option<Bytes> {
         let version = self.header.api_version;
         if version > last_version_in_kafka(self.key)? {
             return None;
         }
-        let mut input = Reader::new(self.frame.slice(PREFIX_BYTES..));
-        RequestHeader::decode(&mut input).unwrap();
-        let mut request = Request::decode(self.key, version, &mut input).unwrap();
+        let mut request = self.request();
         match &mut request {
             Request::ApiVersions(body) => body.client_software_name = "any-client".to_owned(),
             Request::OffsetFetch(body) => body.include_origins = false,
@@ -214,8 +306,12 @@ fn versions_of_kafka(frame: &Bytes, version: i16) -> Bytes {
     response_frame(&Response::ApiVersions(body), version, header.correlation_id).unwrap()
 }
 
+fn has_input(stream: &mut BufReader<DuplexStream>) -> bool {
+    matches!(stream.fill_buf().now_or_never(), Some(Ok([_, ..])))
+}
+
 /// Reads a frame together with its length prefix.
-async fn read_frame(stream: &mut DuplexStream) -> Option<Bytes> {
+async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Option<Bytes> {
     let length = stream.read_u32().await.ok()?;
     let mut frame = BytesMut::from(&length.to_be_bytes()[..]);
     frame.resize(PREFIX_BYTES + usize::try_from(length).unwrap(), 0);

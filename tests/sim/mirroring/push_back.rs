@@ -3,6 +3,7 @@
 //! then checks the records, the offsets and the groups.
 
 mod command;
+mod pipeline;
 mod promises;
 
 use std::collections::BTreeMap;
@@ -106,6 +107,19 @@ impl Story<'_> {
             deleted: BTreeMap::new(),
             pair,
         }
+    }
+
+    async fn after_planned_failover(pair: &mut Pair) -> Story<'_> {
+        let mut story = Story::new(pair);
+        story.plan = Plan {
+            failover: Failover::Planned,
+            copies_from_end: false,
+            changelog: None,
+            has_stray_writer: false,
+        };
+        Box::pin(story.start_mirror()).await;
+        Box::pin(story.fail_over()).await;
+        story
     }
 
     fn workloads(&self) -> [&Workload; 3] {
@@ -337,15 +351,7 @@ fn many_seeds_of_push_backs() {
 
 /// The standby loses pushed records, and applications write `rewritten` batches in their place.
 async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
-    let mut story = Story::new(pair);
-    story.plan = Plan {
-        failover: Failover::Planned,
-        copies_from_end: false,
-        changelog: None,
-        has_stray_writer: false,
-    };
-    Box::pin(story.start_mirror()).await;
-    Box::pin(story.fail_over()).await;
+    let mut story = Box::pin(Story::after_planned_failover(pair)).await;
     let write = async |pair: &Pair, values: Range<u64>| {
         for value in values {
             let partition = TopicPartition::new(TOPIC, 0);

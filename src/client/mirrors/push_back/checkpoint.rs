@@ -25,7 +25,8 @@ pub const SEQUENCES: i64 = 1 << 31;
 /// Why records get other offsets at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Shift {
-    /// The source has records or markers of its own at those offsets.
+    /// The source has records or markers of its own at those offsets, or it has refused a write
+    /// and accepted a later one.
     Occupied,
     /// The login at the source may not write the markers that serve as fillers.
     NoRight,
@@ -66,6 +67,17 @@ pub struct ProducerIds {
 pub fn pushed_offsets(stored: &str) -> Option<std::ops::Range<i64>> {
     let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
     Some(checkpoint.start..checkpoint.next)
+}
+
+/// What was sent to the source, but is not included in the checkpoint yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    pub records: i64,
+    pub fillers: i64,
+}
+
+impl Unconfirmed {
+    pub const NONE: Unconfirmed = Unconfirmed { records: 0, fillers: 0 };
 }
 
 /// The progress of one partition.
@@ -135,9 +147,10 @@ impl Checkpoint {
         self.shift.is_none() && self.next == self.source_end
     }
 
-    /// The sequence of the next record.
-    pub fn sequence(&self) -> Sequence {
-        Sequence(i32::try_from(self.records % SEQUENCES).expect("the remainder has 31 bits"))
+    /// The sequence of the record that follows the unconfirmed ones.
+    pub fn sequence(&self, unconfirmed: Unconfirmed) -> Sequence {
+        let records = self.records + unconfirmed.records;
+        Sequence(i32::try_from(records % SEQUENCES).expect("the remainder has 31 bits"))
     }
 
     /// Announces the offsets of the next records. Higher offsets that were announced earlier stay
@@ -158,17 +171,30 @@ impl Checkpoint {
     /// The number of fillers that give a record its `offset` at the source. If fillers cannot do
     /// that, the result is 0, and offsets shift from here on.
     pub fn fillers_before(&mut self, offset: i64, fillers: Fillers) -> i64 {
-        let gap = offset - self.source_end;
-        let fillers_total = offset - self.origin - self.records;
-        let fillers_max = FILLERS_FREE + FILLERS_PER_RECORD * self.records;
-        self.shift = self.shift.or(match fillers {
-            _ if gap < 0 => Some(Shift::Occupied),
-            _ if gap == 0 => None,
-            Fillers::Always => None,
-            Fillers::Limited => (fillers_total > fillers_max).then_some(Shift::LargeGaps),
-            Fillers::Never(shift) => Some(shift),
-        });
-        if self.shift.is_some() { 0 } else { gap }
+        let count = self.fillers_between(Unconfirmed::NONE, offset, fillers);
+        self.shift = self.shift.or(count.err());
+        count.unwrap_or(0)
+    }
+
+    /// The number of fillers between the unconfirmed writes and the record at `offset`, or the
+    /// reason why offsets begin to shift with that record.
+    pub fn fillers_between(
+        &self,
+        unconfirmed: Unconfirmed,
+        offset: i64,
+        fillers: Fillers,
+    ) -> Result<i64, Shift> {
+        let records = self.records + unconfirmed.records;
+        let gap = offset - self.source_end - unconfirmed.records - unconfirmed.fillers;
+        let fillers_total = offset - self.origin - records;
+        let fillers_max = FILLERS_FREE + FILLERS_PER_RECORD * records;
+        match fillers {
+            _ if self.shift.is_some() || gap == 0 => Ok(0),
+            _ if gap < 0 => Err(Shift::Occupied),
+            Fillers::Limited if fillers_total > fillers_max => Err(Shift::LargeGaps),
+            Fillers::Always | Fillers::Limited => Ok(gap),
+            Fillers::Never(shift) => Err(shift),
+        }
     }
 
     /// Whether a batch at the source has the producer id of the pushed records.
@@ -309,7 +335,7 @@ mod tests {
     fn sequences_wrap_around() {
         let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..planned(10, &[10, 11, 12]) };
         assert!(checkpoint.confirm(&batch(10, i32::MAX, 3)));
-        assert_eq!((checkpoint.next, checkpoint.sequence()), (13, Sequence(2)));
+        assert_eq!((checkpoint.next, checkpoint.sequence(Unconfirmed::NONE)), (13, Sequence(2)));
     }
 
     #[test]

@@ -20,28 +20,7 @@ use super::options::Drain;
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Clients are asked to leave once a pass over the partitions takes less time than this.
-const SHORT_PASS: Duration = Duration::from_secs(3);
-
 impl PushBack<'_> {
-    /// Pushes while the clients still work, until little is left or the backlog stops shrinking.
-    pub(super) async fn catch_up(&mut self) -> Result<()> {
-        let mut previous = Duration::MAX;
-        loop {
-            let began = Instant::now();
-            self.push_all().await?;
-            let took = began.elapsed();
-            if took < SHORT_PASS {
-                return Ok(());
-            }
-            if took >= previous {
-                self.events.send(Event::NotCatchingUp { last_pass: took });
-                return Ok(());
-            }
-            previous = took;
-        }
-    }
-
     /// Returns once the topics are read-only and the source has all their records.
     pub(super) async fn drain(&mut self, drain: Drain) -> Result<()> {
         let Drain { quiet_period, timeout } = drain;

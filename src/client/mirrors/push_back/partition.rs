@@ -7,10 +7,10 @@ use protocol::ids::TopicPartition;
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use tokio::time::Instant;
 
-use super::checkpoint::{Checkpoint, Fillers};
-use super::error::Result;
+use super::checkpoint::{Checkpoint, Fillers, ProducerIds};
+use super::error::{Error, Result};
 use super::meter::Meter;
-use super::records::LocalRecord;
+use super::records::BatchSize;
 use super::topic_pair::TopicPair;
 use crate::mirrors::rows::PartitionRow;
 
@@ -97,22 +97,27 @@ impl Partition {
     /// The number of fillers that the source needs below `offset`. If they cannot be written,
     /// the result is 0, and the checkpoint notes that offsets shift.
     pub fn fillers_before(&mut self, offset: i64) -> i64 {
-        let fillers = match self.topic.fillers {
+        self.checkpoint.fillers_before(offset, self.fillers())
+    }
+
+    pub fn fillers(&self) -> Fillers {
+        match self.topic.fillers {
             Fillers::Always if self.checkpoint.expired > 0 => Fillers::Limited,
             fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
-        };
-        self.checkpoint.fillers_before(offset, fillers)
+        }
+    }
+
+    pub fn producer_ids(&self) -> Result<ProducerIds> {
+        self.checkpoint.producer_ids.ok_or(Error::NoProducerIds)
     }
 
     /// Advances past a batch that was appended where the checkpoint expected it.
-    pub fn advance_past(&mut self, batch: &[LocalRecord], meter: &Meter<'_>) -> Result<()> {
+    pub fn advance_past(&mut self, batch: BatchSize, meter: &Meter<'_>) -> Result<()> {
         let Checkpoint { next: previous_next, source_end, .. } = self.checkpoint;
-        let count = i64::try_from(batch.len())?;
-        self.checkpoint.advance(count, source_end, source_end + count);
-        let bytes = batch.iter().map(LocalRecord::content_bytes).sum();
-        meter.add(self.checkpoint.next - previous_next, bytes);
-        self.totals.records += batch.len();
-        self.totals.bytes += bytes;
+        self.checkpoint.advance(batch.records, source_end, source_end + batch.records);
+        meter.add(self.checkpoint.next - previous_next, batch.content_bytes);
+        self.totals.records += usize::try_from(batch.records)?;
+        self.totals.bytes += batch.content_bytes;
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
-use protocol::ids::{ProducerEpoch, ProducerId};
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use protocol::record::{Record, Records};
 
 use super::checkpoint::Checkpoint;
@@ -42,10 +42,22 @@ impl LocalRecord {
     }
 }
 
+/// What a batch adds to the progress.
+#[derive(Clone, Copy)]
+pub struct BatchSize {
+    pub records: i64,
+    pub content_bytes: usize,
+}
+
+impl BatchSize {
+    pub fn of(batch: &[LocalRecord]) -> Result<BatchSize> {
+        let content_bytes = batch.iter().map(LocalRecord::content_bytes).sum();
+        Ok(BatchSize { records: batch.len().try_into()?, content_bytes })
+    }
+}
+
 /// The committed records at some offsets, a bounded chunk at a time.
 pub struct Chunks {
-    topic: Topic,
-    partition: i32,
     reader: PartitionReader,
     /// The furthest batch that was read, here or by an earlier reader.
     furthest: Option<LogMark>,
@@ -64,15 +76,7 @@ struct OpenBatch {
 impl Chunks {
     pub fn new(topic: &Topic, partition: i32, offsets: Range<i64>) -> Chunks {
         let reader = PartitionReader::new(topic, partition, offsets.clone(), Isolation::Committed);
-        Chunks {
-            topic: topic.clone(),
-            partition,
-            reader,
-            furthest: None,
-            checked: None,
-            offsets,
-            batch: None,
-        }
+        Chunks { reader, furthest: None, checked: None, offsets, batch: None }
     }
 
     /// Fails later if the log has lost what an earlier reader has read, up to `furthest`.
@@ -124,7 +128,7 @@ impl Chunks {
         if let Some(furthest) = self.furthest
             && furthest.leader_epoch != fetched.leader_epoch
             && !is_checked
-            && !self.topic.has_kept(self.partition, furthest).await?
+            && !self.reader.topic().has_kept(self.reader.partition(), furthest).await?
         {
             return Err(Error::StandbyLostRecords);
         }
@@ -156,12 +160,12 @@ pub fn next_batch<'a>(
     batches.next().unwrap_or_default()
 }
 
-/// Encodes the records that follow the checkpoint. They are compressed if any of them was.
-pub fn encode(records: &[LocalRecord], producer_id: i64, checkpoint: &Checkpoint) -> RecordBatch {
+/// Encodes records as one batch. They are compressed if any of them was.
+pub fn encode(records: &[LocalRecord], producer_id: i64, sequence: Sequence) -> RecordBatch {
     let compressed = records.iter().find(|record| record.compression != Compression::None);
     let mut batch = BatchBuilder::new()
         .compression(compressed.map_or(Compression::None, |record| record.compression))
-        .producer(ProducerId(producer_id), ProducerEpoch(0), checkpoint.sequence());
+        .producer(ProducerId(producer_id), ProducerEpoch(0), sequence);
     for LocalRecord { record, .. } in records {
         let Record { timestamp, key, value, headers, .. } = record;
         batch.append(*timestamp, key.as_deref(), value.as_deref(), headers);

@@ -1,15 +1,16 @@
 //! Plans the writes that push one partition. A run executes the steps, and a dry run counts them.
 //!
-//! The steps are planned one at a time, because a log does not fit into memory, and because each
-//! step depends on where the source has put the previous one.
+//! The steps are planned one at a time, because a log does not fit into memory. Within a chunk,
+//! each step assumes that the unconfirmed writes before it will land where they should.
 
+use super::checkpoint::Unconfirmed;
 use super::error::Result;
 use super::meter::Meter;
 use super::partition::Partition;
-use super::records::{self, Chunks, LocalRecord};
+use super::records::{self, BatchSize, Chunks, LocalRecord};
 use crate::topic::ReadSlot;
 
-/// The maximum number of fillers in one request.
+/// The maximum number of fillers in flight.
 const FILLERS_MAX: i64 = 1_000;
 /// With more offsets than this, a partition will probably need a read slot.
 const READ_SLOT_THRESHOLD: i64 = 2_000;
@@ -22,6 +23,8 @@ pub enum Step<'a> {
     Fill(i64),
     /// Append these records at the source, as one batch.
     Write(&'a [LocalRecord]),
+    /// Wait until the checkpoint includes all writes, because the next step depends on them.
+    Confirm,
     /// Advance to this offset, below which no committed record is left.
     SkipTo(i64),
 }
@@ -62,9 +65,16 @@ impl Steps {
         Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
     }
 
-    /// The next step, or `None` after the last. The caller must have advanced the partition's
-    /// checkpoint past the previous step.
-    pub async fn next(&mut self, partition: &mut Partition) -> Result<Option<Step<'_>>> {
+    /// The next step, or `None` after the last. Each earlier write must be either in the
+    /// partition's checkpoint or in `unconfirmed`.
+    pub async fn next(
+        &mut self,
+        partition: &mut Partition,
+        unconfirmed: Unconfirmed,
+    ) -> Result<Option<Step<'_>>> {
+        if unconfirmed != Unconfirmed::NONE {
+            return self.next_behind(partition, unconfirmed).map(Some);
+        }
         let step = match self.state {
             State::Records => return self.next_for_records(partition).await.map(Some),
             State::AfterRecords => self.begin_filling_end(partition),
@@ -74,13 +84,31 @@ impl Steps {
         Ok(step)
     }
 
-    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<Step<'_>> {
+    /// The next step while writes are in flight.
+    fn next_behind(&self, partition: &Partition, unconfirmed: Unconfirmed) -> Result<Step<'_>> {
+        let checkpoint = &partition.checkpoint;
+        let rest = &self.unpushed(partition)[usize::try_from(unconfirmed.records)?..];
+        let Some(first) = rest.first() else { return Ok(Step::Confirm) };
+        Ok(match checkpoint.fillers_between(unconfirmed, first.offset(), partition.fillers()) {
+            Ok(0) => {
+                Step::Write(records::next_batch(rest, checkpoint, partition.topic.batch_bytes_max))
+            }
+            Ok(count) if unconfirmed.fillers + count <= FILLERS_MAX => Step::Fill(count),
+            Ok(_) | Err(_) => Step::Confirm,
+        })
+    }
+
+    /// The records of the chunk that the checkpoint does not include.
+    fn unpushed(&self, partition: &Partition) -> &[LocalRecord] {
         let next_offset = partition.checkpoint.next;
-        let pushed = self.chunk.partition_point(|record| record.offset() < next_offset);
-        if pushed == self.chunk.len() {
+        &self.chunk[self.chunk.partition_point(|record| record.offset() < next_offset)..]
+    }
+
+    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<Step<'_>> {
+        if self.unpushed(partition).is_empty() {
             return self.read_chunk(partition).await;
         }
-        let rest = &self.chunk[pushed..];
+        let rest = self.unpushed(partition);
         if let Some(fill) = fill_towards(partition, rest[0].offset()) {
             return Ok(fill);
         }
@@ -130,14 +158,14 @@ fn fill_towards(partition: &mut Partition, offset: i64) -> Option<Step<'static>>
 pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
     let slot = partition.topic.here.read_slot();
     let mut steps = Steps::open(partition, end, &slot).await?;
-    while let Some(step) = steps.next(partition).await? {
+    while let Some(step) = steps.next(partition, Unconfirmed::NONE).await? {
         match step {
-            Step::SaveCheckpoint => {}
+            Step::SaveCheckpoint | Step::Confirm => {}
             Step::Fill(count) => {
                 partition.checkpoint.source_end += count;
                 partition.totals.fillers += count;
             }
-            Step::Write(batch) => partition.advance_past(batch, meter)?,
+            Step::Write(batch) => partition.advance_past(BatchSize::of(batch)?, meter)?,
             Step::SkipTo(offset) => partition.skip_to(offset, meter),
         }
     }

@@ -1,7 +1,7 @@
 //! Finds where the two logs of a partition diverge, and what the source has beyond that point.
 //! Nothing here writes to either cluster.
 
-use protocol::batch::BatchHeader;
+use protocol::batch::{BatchHeader, RecordBatch};
 
 use super::checkpoint::{Checkpoint, Verified};
 use super::error::{Error, Result};
@@ -54,6 +54,19 @@ pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
     Ok(end)
 }
 
+/// Advances the checkpoint to the source's end. Fails if another writer has added records there.
+pub async fn reconcile(partition: &mut Partition) -> Result<()> {
+    let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?;
+    let scan = Box::pin(scan_source(partition, end)).await?;
+    if scan.foreign_records > 0 {
+        return Err(Error::ForeignWriter { records: scan.foreign_records });
+    }
+    let arrived = scan.checkpoint.records - partition.checkpoint.records;
+    partition.totals.records += usize::try_from(arrived)?;
+    partition.checkpoint = scan.checkpoint;
+    Ok(())
+}
+
 /// Reads the source's log from the checkpoint to `end`.
 pub async fn scan_source(partition: &Partition, end: i64) -> Result<SourceScan> {
     let tail = source_tail(partition, end).await?;
@@ -77,9 +90,41 @@ pub async fn scan_tail(
 ) -> Result<SourceScan> {
     let mut checkpoint = partition.checkpoint.clone();
     let source_end = tail.end();
-    let foreign_records = tail.save(|_, batch| !checkpoint.confirm(batch), sink).await?;
+    let mut records_found = 0;
+    let is_foreign = |_: &LostRecords, batch: &BatchHeader| {
+        let is_pushed = checkpoint.confirm(batch);
+        if is_pushed {
+            records_found += batch.next_offset().0 - batch.base_offset.0;
+        }
+        !is_pushed
+    };
+    let foreign_records = tail.save(is_foreign, sink).await?;
+    if records_found < checkpoint.records - partition.checkpoint.records {
+        Box::pin(check_skipped_sequences(partition, &checkpoint)).await?;
+    }
     checkpoint.source_end = source_end;
     Ok(SourceScan { checkpoint, foreign_records })
+}
+
+/// Sequences are missing at the source if it has cleaned their records up, which leaves their
+/// offsets unused. But they are also missing if it has refused a batch, forgotten the producer at
+/// that moment, and so accepted the next batch. Such records must not count as pushed.
+async fn check_skipped_sequences(partition: &Partition, advanced: &Checkpoint) -> Result<()> {
+    let source = &partition.topic.source;
+    let first = partition.checkpoint.source_end;
+    let retained = source.start(partition.index()).await?.max(first)..advanced.after_last;
+    let mut reader =
+        PartitionReader::new(source, partition.index(), retained, Isolation::Uncommitted);
+    let mut offsets_available = advanced.after_last - first;
+    while let Some(RecordBatch { header, .. }) = reader.next().await? {
+        if !advanced.is_pushed(&header) {
+            offsets_available -= header.next_offset().0 - header.base_offset.0.max(first);
+        }
+    }
+    if offsets_available < advanced.records - partition.checkpoint.records {
+        return Err(Error::SourceLostRecords);
+    }
+    Ok(())
 }
 
 /// Whether the source still has the records that were verified, unless retention has deleted them.

@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
+use tokio::time::Instant;
 
 use super::checkpoint::Fillers;
 use super::error::{Error, Result};
+use super::records::LocalRecord;
 use crate::admin::configs::Setting;
 use crate::topic::Topic;
 
 /// Kafka's default for `max.message.bytes`, roughly. Larger batches would gain little.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Allows for the source's clock, and for the time until a batch arrives there.
+const TIMESTAMP_MARGIN_MS: i64 = 60_000;
 /// The settings that decide which records a topic keeps.
 const COMPARED_KEYS: [&str; 4] =
     ["cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];
@@ -29,8 +33,11 @@ pub struct TopicPair {
     pub fillers: Fillers,
     /// The compared settings that have other values at the source.
     pub different_settings: Vec<&'static str>,
-    /// The oldest timestamp that the source accepts.
+    /// The oldest timestamp that the source accepted at `opened_at`.
     timestamp_min: i64,
+    /// The newest such timestamp.
+    timestamp_max: i64,
+    opened_at: Instant,
     requires_keys: bool,
 }
 
@@ -43,6 +50,7 @@ pub struct Side {
 impl TopicPair {
     pub fn new(here: Side, source: Side, now: TimestampMs) -> TopicPair {
         let age_max = source.value("message.timestamp.before.max.ms").parse().unwrap_or(i64::MAX);
+        let lead_max = source.value("message.timestamp.after.max.ms").parse().unwrap_or(i64::MAX);
         let differs = |key: &&str| here.value(key) != source.value(key);
         TopicPair {
             is_compacted: here.is_compacted(),
@@ -51,6 +59,8 @@ impl TopicPair {
             fillers: if here.is_compacted() { Fillers::Limited } else { Fillers::Always },
             different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
             timestamp_min: now.0.saturating_sub(age_max),
+            timestamp_max: now.0.saturating_add(lead_max),
+            opened_at: Instant::now(),
             requires_keys: source.is_compacted(),
             here: here.topic,
             source: source.topic,
@@ -73,6 +83,17 @@ impl TopicPair {
             return Err(Error::RecordWithoutKey { offset });
         }
         Ok(())
+    }
+
+    /// Whether a batch is near or beyond the source's limits for sizes and timestamps.
+    pub fn may_refuse(&self, batch: &[LocalRecord], encoded_bytes: usize) -> bool {
+        let elapsed_ms = i64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let oldest =
+            self.timestamp_min.saturating_add(elapsed_ms).saturating_add(TIMESTAMP_MARGIN_MS);
+        let newest = self.timestamp_max.saturating_add(elapsed_ms - TIMESTAMP_MARGIN_MS);
+        let is_safe = |local: &LocalRecord| (oldest..=newest).contains(&local.record.timestamp.0);
+        encoded_bytes > self.batch_bytes_max
+            || !(self.has_append_time || batch.iter().all(is_safe))
     }
 
     /// Whether partitions were added here.

@@ -5,19 +5,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::checkpoint::ProducerIds;
-use super::error::{Error, Result};
+use super::error::Result;
 use super::meter::Meter;
 use super::partition::Partition;
-use super::records::{self, LocalRecord};
+use super::records::{self, BatchSize, LocalRecord};
 use super::steps::{Step, Steps};
 use super::store::Store;
 use super::survey;
+use super::window::Window;
 use crate::admin::TIMEOUT;
-use crate::topic::{Isolation, ReadSlot};
+use crate::topic::ReadSlot;
 
-/// Leaves time for a quota's delay, and for other partitions' batches on a slow link.
-const WRITE_DEADLINE: Duration = Duration::from_secs(45);
 /// Lets a request whose response was lost arrive before the log is read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -50,7 +48,7 @@ impl Writer<'_> {
         let slot = self.partition.topic.here.read_slot();
         let mut last_failure = None;
         let mut stuck_since = Instant::now();
-        while let Err(error) = Box::pin(self.execute_steps(end, &slot)).await {
+        while let Err(error) = Box::pin(self.attempt(end, &slot)).await {
             let source_end = self.partition.checkpoint.source_end;
             let failure = FailurePoint { source_end, has_slot: slot.try_acquire() };
             if last_failure != Some(failure) {
@@ -61,81 +59,65 @@ impl Writer<'_> {
                 return Err(error);
             }
             self.meter.report_retry(&self.partition.id, &error);
-            tokio::time::sleep(RETRY_PAUSE).await;
-            self.store.save_one(self.partition).await?;
-            self.partition.topic.source.refresh().await;
-            reconcile(self.partition).await?;
+            self.wait_for_late_writes().await?;
         }
         Ok(())
     }
 
-    async fn execute_steps(&mut self, end: i64, slot: &ReadSlot) -> Result<()> {
+    /// Reads the source's log until it stops growing. A broker goes on serving the requests that it
+    /// has received on a connection that is now broken.
+    async fn wait_for_late_writes(&mut self) -> Result<()> {
+        loop {
+            let previous_end = self.partition.checkpoint.source_end;
+            tokio::time::sleep(RETRY_PAUSE).await;
+            self.store.save_one(self.partition).await?;
+            self.partition.topic.source.refresh().await;
+            survey::reconcile(self.partition).await?;
+            if self.partition.checkpoint.source_end == previous_end {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn attempt(&mut self, end: i64, slot: &ReadSlot) -> Result<()> {
         let mut steps = Steps::open(self.partition, end, slot).await?;
-        while let Some(step) = steps.next(self.partition).await? {
+        let mut window = Window::open(self.partition, self.meter).await?;
+        let executed = Box::pin(self.execute_steps(&mut steps, &mut window)).await;
+        // Writes are still in flight only after a failure.
+        executed.and(window.abandon(self.partition).await)
+    }
+
+    async fn execute_steps(&mut self, steps: &mut Steps, window: &mut Window<'_>) -> Result<()> {
+        while let Some(step) = steps.next(self.partition, window.unconfirmed()).await? {
             match step {
                 Step::SaveCheckpoint => self.store.save_one(self.partition).await?,
-                Step::Fill(count) => self.fill(count).await?,
-                Step::Write(batch) => self.write(batch).await?,
+                Step::Fill(count) => self.fill(count, window).await?,
+                Step::Write(batch) => self.write(batch, window).await?,
+                Step::Confirm => window.confirm_all(self.partition).await?,
                 Step::SkipTo(offset) => self.partition.skip_to(offset, self.meter),
             }
         }
         Ok(())
     }
 
-    async fn write(&mut self, batch: &[LocalRecord]) -> Result<()> {
-        let producer_id = self.producer_ids()?.records;
-        let partition = &mut *self.partition;
-        let bytes = records::encode(batch, producer_id, &partition.checkpoint).bytes;
+    async fn write(&mut self, batch: &[LocalRecord], window: &mut Window<'_>) -> Result<()> {
+        let producer_id = self.partition.producer_ids()?.records;
+        let sequence = self.partition.checkpoint.sequence(window.unconfirmed());
+        let bytes = records::encode(batch, producer_id, sequence).bytes;
         self.meter.throttle(bytes.len()).await;
-        self.store.renew_lease(partition).await?;
-        let write = partition.topic.source.write_within(partition.index(), bytes, WRITE_DEADLINE);
-        let base_offset = write.await.map_err(Error::WriteRecords)?;
-        if base_offset == partition.checkpoint.source_end {
-            return partition.advance_past(batch, self.meter);
-        }
-        let previous_next = partition.checkpoint.next;
-        reconcile(partition).await?;
-        if partition.checkpoint.next == previous_next {
-            return Err(Error::AcknowledgedBatchMissing);
-        }
-        Ok(())
-    }
-
-    async fn fill(&mut self, count: i64) -> Result<()> {
         self.store.renew_lease(self.partition).await?;
-        let producer_id = self.producer_ids()?.fillers;
-        let partition = &mut *self.partition;
-        // With the checkpoint's version as this epoch, the source refuses older runs' markers.
-        let coordinator_epoch = partition.version;
-        let source = &partition.topic.source;
-        source
-            .write_aborts(partition.index(), producer_id, coordinator_epoch, count.try_into()?)
-            .await
-            .map_err(Error::WriteFillers)?;
-        if count > 1 {
-            // Kafka merges the results of several markers, so only its log shows how many it took.
-            reconcile(partition).await?;
-        } else {
-            partition.checkpoint.source_end += 1;
+        let may_be_refused = self.partition.topic.may_refuse(batch, bytes.len());
+        window.send_batch(bytes, BatchSize::of(batch)?).await;
+        if may_be_refused {
+            // A filler behind a refused batch would take its offset for good.
+            return window.confirm_all(self.partition).await;
         }
-        partition.totals.fillers += count;
-        Ok(())
+        window.make_room(self.partition).await
     }
 
-    fn producer_ids(&self) -> Result<ProducerIds> {
-        self.partition.checkpoint.producer_ids.ok_or(Error::NoProducerIds)
+    async fn fill(&mut self, count: i64, window: &mut Window<'_>) -> Result<()> {
+        self.store.renew_lease(self.partition).await?;
+        window.send_fillers(self.partition, count).await?;
+        window.make_room(self.partition).await
     }
-}
-
-/// Advances the checkpoint to the source's end. Fails if another writer has added records there.
-pub async fn reconcile(partition: &mut Partition) -> Result<()> {
-    let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?;
-    let scan = Box::pin(survey::scan_source(partition, end)).await?;
-    if scan.foreign_records > 0 {
-        return Err(Error::ForeignWriter { records: scan.foreign_records });
-    }
-    let arrived = scan.checkpoint.records - partition.checkpoint.records;
-    partition.totals.records += usize::try_from(arrived)?;
-    partition.checkpoint = scan.checkpoint;
-    Ok(())
 }

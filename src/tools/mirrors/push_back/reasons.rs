@@ -161,10 +161,12 @@ pub fn blocked_groups_text(groups: &BlockedGroups) -> String {
 /// Completes "offsets shift, because".
 pub fn shift_reason(shift: Shift) -> &'static str {
     match shift {
-        Shift::Occupied => "the source has records or markers of its own at those offsets",
+        Shift::Occupied => {
+            "the source has other records or markers at those offsets, or has refused a write"
+        }
         Shift::NoRight => "filling unused offsets needs the right ClusterAction at the source",
         Shift::LargeGaps => "compaction or retention has left gaps too large to fill",
-        Shift::Requested => "--shift-offsets was given",
+        Shift::Requested => "you chose to shift the offsets",
     }
 }
 

@@ -17,6 +17,7 @@ use client::text::plural;
 use config::SaslConfig;
 use wording::remedy::{self, Command};
 
+use super::backlog::BacklogDialog;
 use super::{changes, new_topics};
 use crate::mirrors::push_back::command::QUIET_PERIOD;
 use crate::mirrors::push_back::reasons::{open_transaction_advice, shift_reason, short_list};
@@ -251,7 +252,9 @@ impl Push<'_> {
             | Event::DrainWaiting(_) => view.borrow_mut().show(event),
         };
         let open_file = || ExportFile::create_or_confirm(&self.export_path);
+        let backlog_dialog = BacklogDialog::new(self.dialog);
         let opened = self.open(kafka, options, &on_event).await?;
+        let opened = opened.on_growing_backlog(|backlog| backlog_dialog.ask(backlog));
         let done = Box::pin(opened.run(Some(&open_file))).await.map_err(explain)?;
         if !has_shown_export.get() && self.export_path.exists() {
             self.show_export();

@@ -5,8 +5,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::export::sink::{Sink, SinkError};
-use client::mirrors::push_back::{Cluster, Ending, Error, Options, PushBack, Refusal, Report};
+use client::mirrors::push_back::{
+    Cluster, Ending, Error, Event, Options, PushBack, Refusal, Report,
+};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use tokio::time::sleep;
@@ -34,14 +37,22 @@ impl Command {
         }
     }
 
+    pub async fn open<'a>(
+        &'a self,
+        admin: &'a MirrorAdmin,
+        on_event: &'a dyn Fn(Event<'_>),
+    ) -> Result<PushBack<'a>, Error> {
+        Box::pin(PushBack::open(admin, self.tool.source(), &self.options, self.now, on_event))
+            .await
+    }
+
     /// Runs the command once, with new connections and no memory of earlier runs.
     pub async fn run(&self) -> Result<Report, Error> {
         let admin = self.tool.standby();
         let open_file = || -> Result<Box<dyn Sink>, SinkError> {
             Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
         };
-        let opening = PushBack::open(&admin, self.tool.source(), &self.options, self.now, &|_| {});
-        let push_back = Box::pin(opening).await?;
+        let push_back = self.open(&admin, &|_| {}).await?;
         Box::pin(push_back.run(Some(&open_file))).await
     }
 

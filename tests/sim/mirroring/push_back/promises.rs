@@ -82,6 +82,7 @@ impl Story<'_> {
         }
         let may_shift = self.plan.failover != Failover::Planned
             || self.plan.has_stray_writer
+            || self.command.tool.faults.has_refused_in_pipeline()
             || self.command.options.shifts_offsets
             || self.command.tool.faults.was_late(ApiKey::WriteTxnMarkers);
         if !may_shift {

@@ -1,0 +1,57 @@
+//! Gives the operator a choice if applications write faster than a failback copies their records.
+
+use std::cell::Cell;
+
+use client::mirrors::push_back::{BacklogChoice, GrowingBacklog};
+use client::text::plural;
+
+use crate::mirrors::push_back::reasons::short_list;
+use crate::standby::dialog::Dialog;
+
+/// The conversation about a growing backlog.
+pub struct BacklogDialog<'a> {
+    dialog: &'a Dialog,
+    /// The question holds up the copy, so it is not repeated after a no.
+    has_declined: Cell<bool>,
+}
+
+impl BacklogDialog<'_> {
+    pub fn new(dialog: &Dialog) -> BacklogDialog<'_> {
+        BacklogDialog { dialog, has_declined: Cell::new(false) }
+    }
+
+    pub async fn ask(&self, backlog: GrowingBacklog) -> BacklogChoice {
+        let rest = match backlog.last_pass.as_secs() {
+            seconds @ ..120 => plural(seconds, "second"),
+            seconds => plural(seconds / 60, "minute"),
+        };
+        self.dialog.say(&format!(
+            "Kafka is not catching up: your applications write faster than their records are \
+             copied.\n\
+             - You can stop the applications early, which changes no offsets. They will be down \
+             for {rest} or more, while the rest is copied."
+        ));
+        if !backlog.slowed_by_fillers.is_empty() && !self.has_declined.get() {
+            self.dialog.say(&format!(
+                "- Or you can let records get other offsets on Kafka in {}, which is much faster. \
+                 The offsets of groups are translated for you, but applications that store \
+                 offsets themselves, such as Kafka Streams and Flink, will need repair.",
+                short_list(&backlog.slowed_by_fillers)
+            ));
+            // This shift can be avoided, so `--yes` must not accept it.
+            if self.dialog.is_interactive()
+                && self.dialog.confirm("Shift the offsets?").await.is_ok()
+            {
+                return BacklogChoice::ShiftOffsets;
+            }
+            self.has_declined.set(true);
+            self.dialog.say(
+                "The offsets are kept. To shift them, press Ctrl-C and run the command again with \
+                 --shift-offsets.",
+            );
+        }
+        self.dialog
+            .say("The copy goes on, and catches up once the applications stop or slow down.");
+        BacklogChoice::KeepOffsets
+    }
+}
