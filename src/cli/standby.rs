@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::Result;
 use config::StartPosition;
 use tools::cluster::block_on;
+use tools::standby::machine::LocalMachine;
 use tools::standby::{connection, create, failback, failover, status, switchover};
 
 use crate::drill;
@@ -87,18 +89,23 @@ struct DrillArguments {
 
 /// Runs the subcommand.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    Ok(match &arguments.command {
-        Command::Create(arguments) => create::run(arguments),
-        Command::Status(arguments) => status::run(arguments),
-        Command::Drill(arguments) => run_drill(arguments)?,
-        Command::Failover(arguments) => failover::run(arguments),
-        Command::Switchover(arguments) => switchover::run(arguments),
-        Command::Failback(arguments) => failback::run(arguments),
-    })
+    let machine = Arc::new(LocalMachine);
+    match &arguments.command {
+        Command::Create(arguments) => finish(create::run(machine, arguments)),
+        Command::Status(arguments) => finish(status::run(machine, arguments)),
+        Command::Drill(arguments) => run_drill(arguments),
+        Command::Failover(arguments) => finish(failover::run(machine, arguments)),
+        Command::Switchover(arguments) => finish(switchover::run(machine, arguments)),
+        Command::Failback(arguments) => finish(failback::run(machine, arguments)),
+    }
+}
+
+fn finish(command: impl Future<Output = ExitCode>) -> Result<ExitCode> {
+    block_on(async { Ok(command.await) })
 }
 
 fn run_drill(arguments: &DrillArguments) -> Result<ExitCode> {
-    let standby = block_on(Box::pin(arguments.connection.connect()))?;
+    let standby = block_on(Box::pin(arguments.connection.connect(Arc::new(LocalMachine))))?;
     let command_config = standby.command_config().map(Path::to_owned);
     let mut drill =
         drill::Arguments::of_all_topics(standby.servers, command_config, standby.mirror);

@@ -9,3 +9,4 @@ pub mod failover;
 pub mod inventory;
 pub mod new_topics;
 pub mod settings;
+pub mod switchover;

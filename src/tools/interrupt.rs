@@ -40,6 +40,12 @@ impl Interrupt {
         Ok(Interrupt { received })
     }
 
+    /// For a command that no signal can reach, as in the simulation.
+    pub fn never() -> Interrupt {
+        let (_, received) = watch::channel(false);
+        Interrupt { received }
+    }
+
     /// Resolves once the first signal has arrived.
     pub async fn received(&self) {
         let mut received = self.received.clone();

@@ -32,6 +32,7 @@ use wording::{problems, syncs};
 pub use self::arguments::Arguments;
 use self::plan::{Action, Plan, StartMode, UsageError};
 use self::printout::{Printout, success};
+use crate::interrupt::Interrupt;
 use crate::layout::{fit, paragraph};
 use crate::{cluster, terminal_width};
 
@@ -164,7 +165,10 @@ async fn start_topics(
         StartMode::Discard => {
             Printout::new(mirror, start::run(admin, request, LocalRecordsPolicy::Discard).await?)
         }
-        StartMode::Export(file) => Box::pin(export::start(admin, request, file)).await?,
+        StartMode::Export(file) => {
+            let interrupt = Interrupt::listen(|| {})?;
+            Box::pin(export::start(admin, request, file, interrupt)).await?
+        }
         StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
     };
     if outcome.failures.is_empty() {

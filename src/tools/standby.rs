@@ -10,6 +10,7 @@ pub mod status;
 pub mod switchover;
 
 pub mod connection;
+pub mod machine;
 
 mod dialog;
 mod endpoint;

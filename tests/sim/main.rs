@@ -1,5 +1,6 @@
 //! Whole clusters on one thread, in virtual time: the same seed gives the same run. Disks are in
-//! memory and links are casts; nothing uses a socket, a file or the machine's clock.
+//! memory and links are casts; nothing uses a socket or the machine's clock, and only the commands
+//! of `heliograph standby` write files.
 //!
 //! `HELIOGRAPH_SIM_SEEDS=100` runs 100 seeds instead of a few,
 //! `HELIOGRAPH_SIM_SEEDS=7..9` the seeds 7 and 8. A failed run prints its seed and its last

@@ -21,6 +21,7 @@ mod pair;
 mod processing;
 mod push_back;
 mod site;
+mod standby;
 mod story;
 mod tool;
 mod transactional_producer;

@@ -13,6 +13,7 @@ use super::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, StoredS
 use crate::admin::Admin;
 use crate::admin::configs::{MIRROR, Resource};
 use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::check::Cause;
 use crate::mirrors::outcome::{Change, Outcome};
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
@@ -137,6 +138,17 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         plan.change_topics(&topics, &available, &rows, &stored)?;
     }
     Ok(plan)
+}
+
+/// The running topics of a mirror that has caught up, or will do so by itself. If anything else is
+/// wrong with the copy, there are none, because a wait for them might never end.
+pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> crate::Result<Vec<String>> {
+    let is_copying = |row: &PartitionRow| {
+        let cause = row.protection.as_ref().and_then(|protection| protection.cause);
+        !row.has_left_source() && matches!(cause, None | Some(Cause::CatchingUp))
+    };
+    let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);
+    Ok(Vec::from_iter(BTreeSet::from_iter(rows.map(|row| row.topic))))
 }
 
 impl From<source::Error> for Error {

@@ -26,9 +26,9 @@ pub(crate) async fn start(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     path: &Path,
+    interrupt: Interrupt,
 ) -> Result<Printout> {
     let file = ExportFile::create(path)?;
-    let interrupt = Interrupt::listen(|| {})?;
     let view = RefCell::new(View::default());
     let on_event = |event: Event<'_>| view.borrow_mut().show(event);
     let started = export::start(admin, request, file, interrupt.received(), &on_event);

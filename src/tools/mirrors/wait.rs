@@ -97,7 +97,12 @@ pub fn interruptible<P>(
 
 /// Resolves at Ctrl-C. Until it is first polled, the signal still ends the process.
 async fn interrupted() {
-    match Interrupt::listen(|| {}) {
+    until_received(Interrupt::listen(|| {})).await;
+}
+
+/// Resolves at the first signal. If signals cannot be handled, it warns and never resolves.
+pub(crate) async fn until_received(interrupt: Result<Interrupt>) {
+    match interrupt {
         Ok(interrupt) => interrupt.received().await,
         Err(error) => {
             warn(&format!("Warning: {error:#}"));

@@ -1,6 +1,7 @@
 //! Finds the standby that a command is meant for, from its options and from what is remembered.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use client::admin::{Admin, CONNECT_DEADLINE, TIMEOUT};
@@ -10,7 +11,8 @@ use config::SourceSecurity;
 use wording::remedy::shell_word;
 
 use super::endpoint::Endpoint;
-use super::memory::{self, Remembered};
+use super::machine::Machine;
+use super::memory::{Memory, Remembered};
 use crate::progress::with_spinner;
 
 /// The name of the first standby on a cluster.
@@ -39,6 +41,8 @@ pub struct Connection {
     pub(super) endpoint: Endpoint,
     /// The mirror, if it exists.
     pub(super) listed: Option<ListRow>,
+    pub(super) machine: Arc<dyn Machine>,
+    pub(super) memory: Memory,
     /// The options with which the operator has named this standby, each after a space.
     given_options: String,
 }
@@ -53,8 +57,8 @@ pub(super) struct Kafka {
 
 impl Options {
     /// Connects to a standby that exists.
-    pub async fn connect(&self) -> Result<Connection> {
-        let connection = self.connect_to_cluster().await?;
+    pub async fn connect(&self, machine: Arc<dyn Machine>) -> Result<Connection> {
+        let connection = self.connect_to_cluster(machine).await?;
         if connection.listed.is_none() {
             let Connection { servers, mirror, .. } = connection;
             let which = self.name.as_ref().map(|_| format!(" named {mirror}")).unwrap_or_default();
@@ -67,13 +71,17 @@ impl Options {
     }
 
     /// Connects to the standby cluster, whether or not it has the mirror.
-    pub(super) async fn connect_to_cluster(&self) -> Result<Connection> {
+    pub(super) async fn connect_to_cluster(
+        &self,
+        machine: Arc<dyn Machine>,
+    ) -> Result<Connection> {
+        let memory = Memory::of(&*machine);
         let (endpoint, name) = match &self.on {
             Some(endpoint) => (endpoint.clone(), self.name.clone()),
-            None => self.recall().map(|(name, remembered)| (remembered.on, Some(name)))?,
+            None => self.recall(&memory).map(|(name, remembered)| (remembered.on, Some(name)))?,
         };
         let (servers, settings) = endpoint.client_settings()?;
-        let admin = MirrorAdmin::new(settings.client(&servers));
+        let admin = MirrorAdmin::new(machine.client(&servers, &settings));
         let connecting = async {
             // Kafka has no mirrors to list, and that error would be hard to understand.
             if admin.client().dialect(CONNECT_DEADLINE).await? != net::Dialect::Heliograph {
@@ -96,17 +104,19 @@ impl Options {
             servers,
             security: settings.security,
             endpoint,
+            machine,
+            memory,
             given_options: self.as_text(),
         })
     }
 
-    fn recall(&self) -> Result<(String, Remembered)> {
-        let names = self.name.clone().map_or_else(memory::names, |name| vec![name]);
+    fn recall(&self, memory: &Memory) -> Result<(String, Remembered)> {
+        let names = self.name.clone().map_or_else(|| memory.names(), |name| vec![name]);
         if names.len() > 1 {
             bail!(choose_one(&names));
         }
         if let Some(name) = names.into_iter().next()
-            && let Some(remembered) = memory::recall(&name)?
+            && let Some(remembered) = memory.recall(&name, "--on")?
         {
             return Ok((name, remembered));
         }
@@ -144,18 +154,29 @@ impl Connection {
         self.listed.as_ref().map_or("", |row| &row.source_bootstrap)
     }
 
-    /// What this machine remembers of Kafka, if that is for the same standby cluster.
-    pub(super) fn remembered_kafka(&self) -> Option<Endpoint> {
-        let remembered = memory::recall(&self.mirror).ok()??;
-        let (servers, _) = remembered.on.client_settings().ok()?;
-        (servers == self.servers).then_some(remembered.from)
+    /// The value of `--from`, or else the Kafka that this machine remembers for this standby.
+    pub(super) fn given_or_remembered_kafka(
+        &self,
+        from: Option<Endpoint>,
+    ) -> Result<Option<Endpoint>> {
+        if from.is_some() {
+            return Ok(from);
+        }
+        let remembered = self.memory.recall(&self.mirror, "--from")?;
+        let remembered = remembered.filter(|remembered| self.is_at(&remembered.on));
+        Ok(remembered.map(|remembered| remembered.from))
+    }
+
+    /// Whether an endpoint is known to name this standby cluster.
+    pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
+        endpoint.client_settings().is_ok_and(|(servers, _)| servers == self.servers)
     }
 
     /// Remembers both clusters, so that later commands need at most `--name`.
     pub(super) fn remember(&mut self, kafka: &Endpoint) -> Result<()> {
         let remembered = Remembered { from: kafka.absolute()?, on: self.endpoint.absolute()? };
-        memory::remember(&self.mirror, &remembered)?;
-        let name = (memory::names().len() > 1).then(|| self.mirror.clone());
+        self.memory.remember(&self.mirror, &remembered)?;
+        let name = (self.memory.names().len() > 1).then(|| self.mirror.clone());
         self.given_options = Options { on: None, name }.as_text();
         Ok(())
     }
@@ -163,9 +184,9 @@ impl Connection {
 
 impl Kafka {
     /// Fails soon if Kafka does not respond, or refuses the login.
-    pub async fn connect(endpoint: Endpoint) -> Result<Kafka> {
+    pub async fn connect(connection: &Connection, endpoint: Endpoint) -> Result<Kafka> {
         let (servers, settings) = endpoint.client_settings()?;
-        let client = settings.client(&servers);
+        let client = connection.machine.client(&servers, &settings);
         let first_contact = client.refresh(CONNECT_DEADLINE);
         let view = with_spinner("Connecting to Kafka", first_contact).await;
         view.with_context(|| format!("Cannot use Kafka at {servers}"))?;

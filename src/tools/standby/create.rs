@@ -1,6 +1,7 @@
 //! `standby create`: sets up a standby with safe settings, or changes an existing one.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -20,7 +21,7 @@ use wording::text::some_of;
 use super::connection::{self, Connection, Kafka};
 use super::dialog::{self, Dialog, Halt, Step};
 use super::endpoint::Endpoint;
-use super::memory;
+use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
 use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
@@ -86,24 +87,25 @@ pub struct Arguments {
 }
 
 /// Runs the command.
-pub fn run(arguments: &Arguments) -> ExitCode {
-    Dialog::run(arguments.dialog, async |dialog| create(dialog, arguments).await)
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| create(dialog, arguments).await).await
 }
 
 async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
-    let mut connection = arguments.connection.connect_to_cluster().await?;
-    let from = arguments.from.clone().or_else(|| connection.remembered_kafka());
+    let mut connection = arguments.connection.connect_to_cluster(dialog.machine()).await?;
+    let from = connection.given_or_remembered_kafka(arguments.from.clone())?;
     let from =
         from.context("Add --from with Kafka's HOST:PORT, or its client properties file.")?;
-    let kafka = Kafka::connect(from).await?;
+    let kafka = Kafka::connect(&connection, from).await?;
     let request = request(dialog, arguments, &connection, &kafka)?;
     let planning = create::plan(&connection.admin, &kafka.admin, request);
     let plan = with_spinner("Reading Kafka", planning).await;
     let plan = plan.map_err(|error| explain(error, &kafka))?;
     dialog.set("newTopics", Vec::from_iter(plan.new_topics.iter().cloned()));
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
-    if let Ok(Some(other)) = memory::recall(&connection.mirror)
-        && connection.remembered_kafka().is_none()
+    // A file that cannot be read is replaced below.
+    if let Ok(Some(other)) = connection.memory.recall(&connection.mirror, "--from")
+        && !connection.is_at(&other.on)
     {
         dialog.say(&format!(
             "This machine will forget its other standby named {}, on {}. To keep both, add \
@@ -327,11 +329,16 @@ fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Ste
     Ok(started)
 }
 
-/// Waits for the first copy of the `started` topics, and shows the status.
+/// Waits for the first copy of the `started` topics, and shows the status. If this run has started
+/// none, an earlier run may have been interrupted while it waited.
 pub(super) async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> Step {
     let Connection { admin, mirror, .. } = connection;
+    let started = match started {
+        [] => &create::copying_topics(admin, mirror).await?,
+        started => started,
+    };
     if !started.is_empty() {
-        let options = with_progress("Copying", Duration::MAX);
+        let options = dialog.cancellable(with_progress("Copying", Duration::MAX));
         if catch_up::wait(admin, mirror, started, options).await?.is_none() {
             let status = connection.command("status --watch");
             dialog.say(&format!("The standby keeps copying. To follow it, run:\n{status}"));

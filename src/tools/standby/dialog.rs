@@ -4,11 +4,15 @@
 use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::process::ExitCode;
+use std::sync::Arc;
 
+use client::mirrors::wait::WaitOptions;
 use serde_json::{Map, Value};
 
+use super::machine::Machine;
 use crate::layout::fit;
-use crate::{cluster, terminal_width};
+use crate::mirrors::wait::until_received;
+use crate::terminal_width;
 
 const NOT_READY: u8 = 2;
 const REFUSED: u8 = 3;
@@ -59,17 +63,20 @@ pub type Step<T = ()> = Result<T, Halt>;
 
 /// The conversation of one command.
 pub struct Dialog {
+    machine: Arc<dyn Machine>,
     options: Options,
     json: RefCell<Map<String, Value>>,
 }
 
 impl Dialog {
     /// Runs a command, reports how it has ended, and returns its exit code.
-    pub fn run(options: Options, command: impl AsyncFnOnce(&Dialog) -> Step) -> ExitCode {
-        let dialog = Dialog { options, json: RefCell::default() };
-        let ended = cluster::block_on(async { Ok(Box::pin(command(&dialog)).await) });
-        let (result, code, message) = match ended.unwrap_or_else(|error| Err(Halt::Failed(error)))
-        {
+    pub async fn run(
+        machine: Arc<dyn Machine>,
+        options: Options,
+        command: impl AsyncFnOnce(&Dialog) -> Step,
+    ) -> ExitCode {
+        let dialog = Dialog { machine, options, json: RefCell::default() };
+        let (result, code, message) = match Box::pin(command(&dialog)).await {
             Ok(()) => ("done", ExitCode::SUCCESS, None),
             Err(Halt::DryRun) => {
                 dialog.say("This was a dry run. Nothing was changed.");
@@ -80,7 +87,7 @@ impl Dialog {
             Err(Halt::Failed(error)) => ("failed", ExitCode::FAILURE, Some(format!("{error:#}"))),
         };
         if let Some(message) = &message {
-            eprint!("{}", fit_text(message));
+            dialog.machine.eprint(&fit_text(message));
         }
         dialog.set("result", result);
         dialog.set("message", message);
@@ -88,10 +95,22 @@ impl Dialog {
         code
     }
 
+    /// The machine that the command runs on.
+    pub fn machine(&self) -> Arc<dyn Machine> {
+        Arc::clone(&self.machine)
+    }
+
+    /// Lets Ctrl-C on the command's machine end a wait.
+    pub fn cancellable<P>(&self, wait: WaitOptions<P>) -> WaitOptions<P> {
+        let machine = self.machine();
+        let cancelled = async move { until_received(machine.listen_for_interrupt()).await };
+        WaitOptions { cancelled: Box::pin(cancelled), ..wait }
+    }
+
     /// Prints lines of text. An indented line is a command to paste, and is not wrapped.
     pub fn say(&self, text: &str) {
         let text = fit_text(text);
-        if self.options.json { eprint!("{text}") } else { crate::say(&text) }
+        if self.options.json { self.machine.eprint(&text) } else { self.machine.print(&text) }
     }
 
     /// Prints each of the lines.
@@ -107,7 +126,7 @@ impl Dialog {
     /// With `--json`, prints the fields that were set so far, and forgets them.
     pub fn flush_json(&self) {
         if self.options.json {
-            crate::say(&format!("{}\n", Value::Object(self.json.take())));
+            self.machine.print(&format!("{}\n", Value::Object(self.json.take())));
         }
     }
 

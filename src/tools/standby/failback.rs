@@ -8,6 +8,7 @@ mod push;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::anyhow;
 use client::mirrors::admin::TopicPreview;
@@ -24,6 +25,7 @@ use self::push::Push;
 use super::connection::{self, Connection, Kafka};
 use super::dialog::{self, Dialog, Halt, Step};
 use super::endpoint::Endpoint;
+use super::machine::Machine;
 use super::paste::Paste;
 use crate::mirrors::export;
 use crate::mirrors::printout::Printout;
@@ -72,12 +74,12 @@ pub struct Arguments {
 }
 
 /// Runs the command.
-pub fn run(arguments: &Arguments) -> ExitCode {
-    Dialog::run(arguments.dialog, async |dialog| fail_back(dialog, arguments).await)
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| fail_back(dialog, arguments).await).await
 }
 
 async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
-    let connection = &arguments.connection.connect().await?;
+    let connection = &arguments.connection.connect(dialog.machine()).await?;
     let Connection { admin, mirror, .. } = connection;
     let choices = Choices {
         left_behind: split_list(arguments.leave_behind.as_deref().unwrap_or_default()),
@@ -95,7 +97,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let needs_push = failback.needs_push(admin, &previews).await?;
     let is_direct = !failback.forwards_writes && !failback.turns_port;
     if needs_push {
-        let export_path = dated_file("only-on-kafka");
+        let export_path = dated_file(connection, "only-on-kafka");
         let push = Push { dialog, connection, failback, options: &arguments.push, export_path };
         let kafka = Box::pin(connect_to_kafka(connection, arguments)).await?;
         Box::pin(push.run(&kafka)).await?;
@@ -136,12 +138,12 @@ async fn connect_to_kafka(
     connection: &Connection,
     arguments: &Arguments,
 ) -> anyhow::Result<Kafka> {
-    if let Some(endpoint) = arguments.from.clone().or_else(|| connection.remembered_kafka()) {
-        return Kafka::connect(endpoint).await;
+    if let Some(endpoint) = connection.given_or_remembered_kafka(arguments.from.clone())? {
+        return Kafka::connect(connection, endpoint).await;
     }
     let servers = Endpoint::Servers(connection.kafka_servers().to_owned());
     let advice = "If Kafka needs TLS or a login, add --from with its client properties file.";
-    Kafka::connect(servers).await.map_err(|error| anyhow!("{error:#}\n{advice}"))
+    Kafka::connect(connection, servers).await.map_err(|error| anyhow!("{error:#}\n{advice}"))
 }
 
 /// Asks whether to take the last step, which is all that is left to do.
@@ -175,7 +177,7 @@ fn refuse_if_blocked(connection: &Connection, topics: &[String]) -> Step {
         return Ok(());
     }
     let command = Command::new(Side::Standby, "kafka-mirrors --start --discard-local-records")
-        .with("--export", &dated_file("only-on-standby").display().to_string())
+        .with("--export", &dated_file(connection, "only-on-standby").display().to_string())
         .with("--mirror", &connection.mirror)
         .with("--topics", &topics.join(","));
     let commands = Paste { connection, is_kafka_secured: false }.lines(&[command]).join("\n");
@@ -203,8 +205,9 @@ fn start_applications(connection: &Connection, failback: &Failback) -> String {
 }
 
 /// A new file in the working directory.
-fn dated_file(stem: &str) -> PathBuf {
-    format!("{stem}-{}.jsonl", utc(crate::now().0).replace(':', "")).into()
+fn dated_file(connection: &Connection, stem: &str) -> PathBuf {
+    let time = utc(connection.machine.now().0).replace(':', "");
+    connection.machine.working_file(&format!("{stem}-{time}.jsonl"))
 }
 
 /// Fails if the last step would, so that no application is stopped in vain.
@@ -247,14 +250,15 @@ async fn follow_kafka(
     let Connection { admin, mirror, .. } = connection;
     let request = failback.start_request();
     let printout = if previews.iter().any(start::needs_consent) {
-        let path = dated_file("only-on-standby");
+        let path = dated_file(connection, "only-on-standby");
         dialog.say("To follow Kafka again, the standby must discard some records:");
         let reasons = previews.iter().filter_map(wording::start::in_the_way);
         dialog.say_all(reasons.map(|reason| format!("- {reason}")));
         let question =
             format!("Save those that Kafka lacks to {}, and discard them?", path.display());
         dialog.confirm(&question).await?;
-        let printout = Box::pin(export::start(admin, &request, &path)).await?;
+        let interrupt = connection.machine.listen_for_interrupt()?;
+        let printout = Box::pin(export::start(admin, &request, &path, interrupt)).await?;
         dialog.set("discardedFile", path.display().to_string());
         dialog.say_all(printout.output.lines().take(1).map(str::to_owned));
         let rest = Box::pin(Failback::find(admin, mirror, &Choices::default())).await?;

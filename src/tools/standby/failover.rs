@@ -1,6 +1,7 @@
 //! `standby failover`: makes the standby writable while Kafka is down.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::mirrors::check::{Subject, Verdict};
@@ -10,6 +11,7 @@ use wording::failover::{REFUSAL, REQUESTED_EARLIER, question};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt, Step};
+use super::machine::Machine;
 use super::report;
 use super::status::Status;
 use crate::mirrors::wait::with_progress;
@@ -49,15 +51,16 @@ pub struct Arguments {
 }
 
 /// Runs the command.
-pub fn run(arguments: &Arguments) -> ExitCode {
-    Dialog::run(arguments.dialog, async |dialog| fail_over(dialog, arguments).await)
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| fail_over(dialog, arguments).await).await
 }
 
 async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
-    let connection = &arguments.connection.connect().await?;
+    let connection = &arguments.connection.connect(dialog.machine()).await?;
     let standby = describe(connection).await?;
     if standby.has_stopped() {
-        return Box::pin(continue_stop(dialog, connection, &standby)).await;
+        let stopped = Box::pin(continue_stop(dialog, connection, &standby)).await?;
+        return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
     }
     let assessing = standby.assess(&connection.admin, arguments.force);
     let assessment = with_spinner("Trying to reach Kafka", assessing).await?;
@@ -66,7 +69,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
     }
     show_assessment(dialog, &standby, &assessment);
     dialog.confirm(&question(&standby, &connection.servers)).await?;
-    let options = with_progress("Stopping", Duration::MAX);
+    let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
     Box::pin(conclude(dialog, connection, &standby, &stopped)).await
 }
@@ -102,23 +105,20 @@ fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) 
     dialog.say_all(wording::failover::forecast(standby, assessment));
 }
 
-/// Finishes a stop that an earlier run has requested, and repeats its instructions, which that run
-/// may not have printed.
+/// Finishes a stop that an earlier run has requested.
 pub(super) async fn continue_stop(
     dialog: &Dialog,
     connection: &Connection,
     standby: &Standby,
-) -> Step {
+) -> Step<Stopped> {
     dialog.say(REQUESTED_EARLIER);
     if standby.changed_by_stop().next().is_none() {
         let report = stop::review(&connection.admin, &connection.mirror).await?;
-        let stopped = Stopped { report: Some(report), ..Stopped::default() };
-        return Box::pin(conclude(dialog, connection, standby, &stopped)).await;
+        return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
     dialog.confirm("Wait for it to finish?").await?;
-    let options = with_progress("Stopping", Duration::MAX);
-    let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
-    Box::pin(conclude(dialog, connection, standby, &stopped)).await
+    let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
+    Ok(stop::run(&connection.admin, &standby.stop_request(), options).await?)
 }
 
 /// Saves the report of a stop, and says what to do next.

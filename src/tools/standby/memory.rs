@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::Endpoint;
+use super::machine::Machine;
 
 const CONNECTION_FILE: &str = "connection.json";
 
@@ -18,52 +19,68 @@ pub struct Remembered {
     pub on: Endpoint,
 }
 
-fn root() -> Option<PathBuf> {
-    let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
-    let configured = configured.filter(|path| path.is_absolute());
-    let base = configured.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
-    Some(base.join("heliograph/standbys"))
+/// What one machine remembers.
+pub struct Memory {
+    root: Option<PathBuf>,
 }
 
-/// The path of a standby's file; `None` without a home directory. A name may come from a cluster,
-/// so one that could lead to another directory has no path either.
-pub fn path(name: &str, file: &str) -> Option<PathBuf> {
-    Some(root().filter(|_| mirror::patterns::is_literal(name))?.join(name).join(file))
-}
-
-/// The names of all remembered standbys, sorted.
-pub fn names() -> Vec<String> {
-    let entries = root().and_then(|root| std::fs::read_dir(root).ok()).into_iter().flatten();
-    let known = entries.flatten().filter(|entry| entry.path().join(CONNECTION_FILE).exists());
-    let mut names = Vec::from_iter(known.filter_map(|entry| entry.file_name().into_string().ok()));
-    names.sort();
-    names
-}
-
-/// The connection of a standby, if it is remembered.
-pub fn recall(name: &str) -> Result<Option<Remembered>> {
-    let Some(path) = path(name, CONNECTION_FILE) else { return Ok(None) };
-    let context = || format!("cannot read {}; delete it, or give --on", path.display());
-    match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        bytes => {
-            Ok(Some(serde_json::from_slice(&bytes.with_context(context)?).with_context(context)?))
+impl Memory {
+    pub fn of(machine: &dyn Machine) -> Memory {
+        Memory {
+            root: machine.configuration_directory().map(|base| base.join("heliograph/standbys")),
         }
     }
-}
 
-/// Stores the connection of a standby.
-pub fn remember(name: &str, connection: &Remembered) -> Result<()> {
-    save(name, CONNECTION_FILE, &serde_json::to_string_pretty(connection)?).map(drop)
-}
+    /// The path of a standby's file; `None` without a home directory. A name may come from a
+    /// cluster, so one that could lead to another directory has no path either.
+    pub fn path(&self, name: &str, file: &str) -> Option<PathBuf> {
+        Some(
+            self.root
+                .as_ref()
+                .filter(|_| mirror::patterns::is_literal(name))?
+                .join(name)
+                .join(file),
+        )
+    }
 
-/// Replaces a file of a standby in one step, and returns its path.
-pub fn save(name: &str, file: &str, text: &str) -> Result<PathBuf> {
-    let path = path(name, file).context("there is no home directory; set XDG_CONFIG_HOME")?;
-    let partial = path.with_extension("partial");
-    let written = std::fs::create_dir_all(path.with_file_name(""))
-        .and_then(|()| std::fs::write(&partial, text))
-        .and_then(|()| std::fs::rename(&partial, &path));
-    written.with_context(|| format!("cannot write {}", path.display()))?;
-    Ok(path)
+    /// The names of all remembered standbys, sorted.
+    pub fn names(&self) -> Vec<String> {
+        let entries =
+            self.root.as_ref().and_then(|root| std::fs::read_dir(root).ok()).into_iter().flatten();
+        let known = entries.flatten().filter(|entry| entry.path().join(CONNECTION_FILE).exists());
+        let mut names =
+            Vec::from_iter(known.filter_map(|entry| entry.file_name().into_string().ok()));
+        names.sort();
+        names
+    }
+
+    /// The connection of a standby, if it is remembered. An error names the `option` with which
+    /// the operator can do without it.
+    pub fn recall(&self, name: &str, option: &str) -> Result<Option<Remembered>> {
+        let Some(path) = self.path(name, CONNECTION_FILE) else { return Ok(None) };
+        let context = || format!("cannot read {}; delete it, or give {option}", path.display());
+        match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(
+                serde_json::from_slice(&bytes.with_context(context)?).with_context(context)?,
+            )),
+        }
+    }
+
+    /// Stores the connection of a standby.
+    pub fn remember(&self, name: &str, connection: &Remembered) -> Result<()> {
+        self.save(name, CONNECTION_FILE, &serde_json::to_string_pretty(connection)?).map(drop)
+    }
+
+    /// Replaces a file of a standby in one step, and returns its path.
+    pub fn save(&self, name: &str, file: &str, text: &str) -> Result<PathBuf> {
+        let path =
+            self.path(name, file).context("there is no home directory; set XDG_CONFIG_HOME")?;
+        let partial = path.with_extension("partial");
+        let written = std::fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| std::fs::write(&partial, text))
+            .and_then(|()| std::fs::rename(&partial, &path));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path)
+    }
 }

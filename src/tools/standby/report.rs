@@ -10,7 +10,6 @@ use wording::timestamp::utc;
 
 use super::connection::Connection;
 use super::dialog::Dialog;
-use super::memory;
 use crate::layout::table;
 
 /// A file's name has the time of the failover, so that a later one does not replace it.
@@ -30,9 +29,9 @@ pub fn save(dialog: &Dialog, connection: &Connection, stopped: &Stopped) {
     let Some(report) = &stopped.report else { return };
     dialog.set("report", report.json());
     let name = file_name(&report.description.rows);
-    let earlier = memory::path(&connection.mirror, &name).filter(|path| path.exists());
-    let saved: Result<PathBuf> =
-        earlier.map_or_else(|| memory::save(&connection.mirror, &name, &text(stopped)), Ok);
+    let earlier = connection.memory.path(&connection.mirror, &name).filter(|path| path.exists());
+    let saved: Result<PathBuf> = earlier
+        .map_or_else(|| connection.memory.save(&connection.mirror, &name, &text(stopped)), Ok);
     match saved {
         Ok(path) => dialog.set("reportFile", path.display().to_string()),
         Err(error) => dialog.say(&format!("Warning: the report was not saved: {error:#}")),
@@ -46,7 +45,7 @@ pub async fn load(connection: &Connection) -> Result<Option<String>> {
     if report.description.rows.is_empty() {
         return Ok(None);
     }
-    let path = memory::path(&connection.mirror, &file_name(&report.description.rows));
+    let path = connection.memory.path(&connection.mirror, &file_name(&report.description.rows));
     let saved = path.and_then(|path| std::fs::read_to_string(path).ok());
     Ok(Some(
         saved.unwrap_or_else(|| text(&Stopped { report: Some(report), ..Stopped::default() })),

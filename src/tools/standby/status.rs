@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -14,10 +15,10 @@ use wording::timestamp::utc;
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt};
+use super::machine::Machine;
 use super::paste::Paste;
 use super::report;
 use super::screen::{Screen, Versions};
-use crate::interrupt::Interrupt;
 use crate::progress::with_spinner;
 
 /// How long Kafka gets for a new comparison. Without one, the last comparison counts.
@@ -58,17 +59,17 @@ pub struct Arguments {
 }
 
 /// Runs the command.
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let options = dialog::Options { json: arguments.json, ..dialog::Options::default() };
-    Dialog::run(options, async |dialog| {
-        let connection = arguments.connection.connect().await?;
+    Dialog::run(machine, options, async |dialog| {
+        let connection = arguments.connection.connect(dialog.machine()).await?;
         if arguments.report {
             let report = report::load(&connection).await?;
             dialog.say(report.as_deref().unwrap_or("The standby has not failed over."));
             return Ok(());
         }
         if arguments.watch {
-            let interrupt = Interrupt::listen(|| {})?;
+            let interrupt = connection.machine.listen_for_interrupt()?;
             tokio::select! {
                 never = watch(dialog, &connection, arguments) => never,
                 () = interrupt.received() => return Ok(()),
@@ -78,6 +79,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         status.show(dialog, arguments.all)?;
         if status.verdict() == Verdict::Ready { Ok(()) } else { Err(Halt::NotReady) }
     })
+    .await
 }
 
 /// Leaves the comparisons to the brokers, so that watching puts no load on Kafka.
@@ -88,7 +90,7 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
         if redraws {
             terminal::Term::stdout().clear_screen().ok();
         }
-        dialog.say(&utc(crate::now().0));
+        dialog.say(&utc(connection.machine.now().0));
         if let Err(error) = status.and_then(|status| status.show(dialog, arguments.all)) {
             let message = format!("{error:#}");
             dialog.say(&message);

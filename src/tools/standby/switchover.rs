@@ -1,6 +1,7 @@
 //! `standby switchover`: moves the applications to the standby on purpose, and loses nothing.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::mirrors::stop::{self, drain::DrainProgress};
@@ -10,6 +11,7 @@ use wording::switchover::{ABANDONED, FINISH_FAILBACK, FORWARDING, STOP_APPLICATI
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, Halt, Step};
 use super::failover;
+use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
 use crate::layout::paragraph;
 use crate::mirrors::wait::{interruptible, with_progress};
@@ -48,21 +50,25 @@ pub struct Arguments {
 }
 
 /// Runs the command.
-pub fn run(arguments: &Arguments) -> ExitCode {
-    Dialog::run(arguments.dialog, async |dialog| switch_over(dialog, arguments).await)
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| switch_over(dialog, arguments).await)
+        .await
 }
 
 async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
-    let connection = &arguments.connection.connect().await?;
+    let connection = &arguments.connection.connect(dialog.machine()).await?;
     let standby = failover::describe(connection).await?;
     if standby.has_stopped() {
-        return Box::pin(failover::continue_stop(dialog, connection, &standby)).await;
+        let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
+        let verifying = client::standby::switchover::verify(&connection.admin, &standby, stopped);
+        let stopped = Box::pin(verifying).await?;
+        return Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await;
     }
     Box::pin(refuse_unless_ready(dialog, connection, arguments.force)).await?;
     dialog.say(&wording::switchover::plan(arguments.timeout));
     dialog.confirm(&wording::failover::question(&standby, &connection.servers)).await?;
-    let draining = interruptible(arguments.timeout, show_drain);
-    let stopping = with_progress("Stopping", Duration::MAX);
+    let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
+    let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let request = standby.stop_request();
     let stopped = stop::after_drain(&connection.admin, &request, None, draining, stopping).await?;
     if stopped.is_drain_abandoned() {

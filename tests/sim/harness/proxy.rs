@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use actors::runtime::entropy::Entropy;
@@ -19,6 +19,7 @@ use tokio::io::{
 use tokio::sync::{Notify, RwLock};
 use tokio::time::sleep;
 
+use crate::harness::kill_plan::{KillPlan, Moment};
 use crate::harness::trace::Trace;
 
 /// Longer than a push-back waits for the last requests of an earlier run.
@@ -74,6 +75,7 @@ pub struct RequestFaults {
     /// Each late request holds a read lock until it has been served.
     late_requests: RwLock<()>,
     kill: Notify,
+    kill_plan: Mutex<KillPlan>,
 }
 
 impl RequestFaults {
@@ -87,6 +89,7 @@ impl RequestFaults {
             late_apis: Mutex::default(),
             late_requests: RwLock::default(),
             kill: Notify::new(),
+            kill_plan: Mutex::default(),
         }
     }
 
@@ -133,7 +136,21 @@ impl RequestFaults {
         self.kill.notified().await;
     }
 
+    /// The kills that are not left to chance.
+    pub fn kill_plan(&self) -> MutexGuard<'_, KillPlan> {
+        self.kill_plan.lock().unwrap()
+    }
+
     fn choose(&self, key: ApiKey) -> Option<Fault> {
+        if let Some(moment) = self.kill_plan().on_request(key) {
+            self.trace.note(&format!("proxy: a kill {moment:?} {key:?}"));
+            self.kill.notify_waiters();
+            return Some(match moment {
+                Moment::Before => Fault::LostRequest,
+                // Unlike a lost response, this lets `end` wait until the request is served.
+                Moment::After => Fault::LateRequest(Duration::ZERO),
+            });
+        }
         let below = |limit| self.random.next_u64() % limit;
         // Most requests only read, so the few that change something need a higher chance.
         let one_in = match key {

@@ -51,6 +51,14 @@ pub fn run_unstarted(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
 /// one or two partitions, and is not started yet. Few seeds have a cluster of three nodes, which
 /// costs several times as much.
 pub fn run_with_kafka(seed: u64, story: impl AsyncFnOnce(&mut Pair)) -> Trace {
+    run_without_mirror(seed, async |pair| {
+        Box::pin(pair.create_mirror_of_kafka(seed)).await;
+        Box::pin(story(pair)).await;
+    })
+}
+
+/// The same for a story that creates the mirror itself.
+pub fn run_without_mirror(seed: u64, story: impl AsyncFnOnce(&mut Pair)) -> Trace {
     let is_traced = std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some();
     let level = if is_traced { Level::DEBUG } else { Level::WARN };
     let (trace, ()) = simulation::in_virtual_time(seed, level, async |trace: &Trace| {
@@ -94,7 +102,12 @@ impl Pair {
         }
         retry("the offsets topic", async || standby.coordinator().await).await;
         standby.cluster.to_source.pass_through(Proxy { poses_as_kafka: true, faults: None });
-        standby.create_mirror(&source).await;
+        Pair { source, standby, random: Entropy::seeded(seed), partition_count, next_value: 0 }
+    }
+
+    async fn create_mirror_of_kafka(&self, seed: u64) {
+        let Pair { source, standby, .. } = self;
+        standby.create_mirror(source).await;
         let set = async |key, value: &str| standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
         set("mirror.groups.include", &GROUPS.join(",")).await;
         if seed.is_multiple_of(2) {
@@ -103,7 +116,6 @@ impl Pair {
             set("mirror.groups.sync.after.records", "true").await;
             set("mirror.deletion.delay.ms", "86400000").await;
         }
-        Pair { source, standby, random: Entropy::seeded(seed), partition_count, next_value: 0 }
     }
 
     async fn end(&mut self, trace: &Trace) {

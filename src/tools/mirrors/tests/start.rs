@@ -161,7 +161,7 @@ fn orders(cluster: &FakeCluster) -> Vec<&'static str> {
 async fn exported(cluster: &FakeCluster, path: &Path) -> anyhow::Result<Printout> {
     let topics = TopicSelector::parse("orders");
     let request = TopicRequest::new("m", &topics);
-    export::start(&cluster.admin(), &request, path).await
+    export::start(&cluster.admin(), &request, path, crate::interrupt::Interrupt::never()).await
 }
 
 #[tokio::test]

@@ -98,7 +98,8 @@ impl Push<'_> {
         on_event: &'p dyn Fn(Event<'_>),
     ) -> Step<PushBack<'p>> {
         let admin = &self.connection.admin;
-        let opening = PushBack::open(admin, kafka.admin.clone(), options, crate::now(), on_event);
+        let now = self.connection.machine.now();
+        let opening = PushBack::open(admin, kafka.admin.clone(), options, now, on_event);
         with_spinner("Opening the topics", Box::pin(opening)).await.map_err(explain)
     }
 
