@@ -141,7 +141,7 @@ impl Takeover {
                 Ok(StandbyOutcome::success(wording::failover::REQUESTED_EARLIER))
             }
             _ if has_stopped => self.stop().await,
-            StandbyAction::FailoverDryRun => Ok(self.forecast(&self.assess().await?)),
+            StandbyAction::FailoverDryRun => Ok(self.forecast(&self.assess().await)),
             StandbyAction::Failover => self.fail_over(switchovers).await,
             StandbyAction::SwitchoverDryRun => self.plan_switchover().await,
             StandbyAction::Switchover => self.switch_over(switchovers).await,
@@ -152,7 +152,7 @@ impl Takeover {
         }
     }
 
-    async fn assess(&self) -> client::Result<Assessment> {
+    async fn assess(&self) -> Assessment {
         Box::pin(self.standby.assess(&self.admin, self.is_forced)).await
     }
 
@@ -176,7 +176,7 @@ impl Takeover {
     async fn fail_over(&self, switchovers: &Switchovers) -> client::Result<StandbyOutcome> {
         // Kafka may have come back since the dry run.
         if !self.is_forced {
-            let forecast = self.forecast(&self.assess().await?);
+            let forecast = self.forecast(&self.assess().await);
             if !forecast.ok {
                 return Ok(forecast);
             }

@@ -51,6 +51,9 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if let Some(error) = &preview.check_error {
+        lines.push(format!("It is not known what the standby lacks: {error}"));
+    }
     if let Some(report) = assessment.report() {
         let mut copy = vec!["This is what the standby has:".to_owned()];
         copy.extend(losses(report));

@@ -5,20 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::Result;
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::check::Verdict;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::stop::report::Report;
 use crate::mirrors::stop::{self, Stopped, source};
+use crate::{Error, Result};
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
 const FETCH_PATIENCE: Duration = Duration::from_secs(3);
+/// After this long, a failover goes on without knowing what it will lose.
+const PREVIEW_PATIENCE: Duration = Duration::from_secs(8);
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// A broker computes the time of a response from its age, so that time varies a little.
 const JITTER_MS: i64 = 100;
@@ -88,6 +91,12 @@ impl Standby {
         self.rows.iter().any(|row| row.push_back == Some(PushPhase::Finished))
     }
 
+    /// Whether there is a bootstrap port that no stop has turned to the standby.
+    pub fn port_leads_to_source(&self) -> bool {
+        let mut ports = self.rows.iter().flat_map(|row| &row.bootstrap);
+        ports.any(|port| port.leads_to != BootstrapTarget::Here)
+    }
+
     /// The names of the mirror's topics.
     pub fn topics(&self) -> BTreeSet<&str> {
         self.rows.iter().map(|row| row.topic.as_str()).collect()
@@ -95,36 +104,36 @@ impl Standby {
 
     /// Queries the source through the standby's brokers. Unless the caller `is_in_a_hurry`, it
     /// gives a slow source a few more seconds.
-    pub async fn assess(&self, admin: &MirrorAdmin, is_in_a_hurry: bool) -> Result<Assessment> {
+    pub async fn assess(&self, admin: &MirrorAdmin, is_in_a_hurry: bool) -> Assessment {
         let request = self.stop_request();
         let topics = self.topics();
         let (preview, observed) = tokio::join!(
-            Box::pin(stop::preview_losses(admin, &request)),
+            Box::pin(preview_in_time(admin, &request)),
             Box::pin(source::observe(admin, &request, &topics, Duration::ZERO))
         );
         let ends = source::ends(&observed.status);
         let has_responded = observed.status.heard_ms >= 0 && observed.status.errors.is_empty();
+        let mut deleted = Vec::new();
         let mut working = Vec::new();
         let mut unavailable = Vec::new();
         for row in self.changed_by_stop() {
             match ends.get(&(row.topic.as_str(), row.partition)) {
                 Some(0..) => working.push(row),
-                // The source has deleted the topic, which says nothing about its health.
-                None if has_responded => {}
+                None if has_responded => deleted.push(row),
                 Some(_) | None => unavailable.push(row),
             }
         }
         if !is_in_a_hurry {
             working.extend(self.take_fetched(admin, &mut unavailable).await);
         }
+        // A deleted topic says nothing about the source's health, unless nothing else is left.
+        if working.is_empty() {
+            unavailable.append(&mut deleted);
+        }
         let names = |rows: Vec<&PartitionRow>| {
             Vec::from_iter(rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)))
         };
-        Ok(Assessment {
-            working: names(working),
-            unavailable: names(unavailable),
-            preview: preview?,
-        })
+        Assessment { working: names(working), unavailable: names(unavailable), preview }
     }
 
     /// Removes and returns those of the `silent` partitions for which the source has responded to
@@ -154,4 +163,11 @@ impl Standby {
         }
         fetched
     }
+}
+
+/// A preview that fails or is slow must not prevent a failover, so its error is only reported.
+async fn preview_in_time(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Stopped {
+    let preview = timeout(PREVIEW_PATIENCE, Box::pin(stop::preview_losses(admin, request))).await;
+    let preview = preview.unwrap_or_else(|_| Err(Error::Failed("the count took too long".into())));
+    preview.unwrap_or_else(|error| Stopped { check_error: Some(error), ..Stopped::default() })
 }

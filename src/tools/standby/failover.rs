@@ -63,7 +63,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
         return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
     }
     let assessing = standby.assess(&connection.admin, arguments.force);
-    let assessment = with_spinner("Trying to reach Kafka", assessing).await?;
+    let assessment = with_spinner("Trying to reach Kafka", assessing).await;
     if !assessment.allows_failover(arguments.force) {
         return Err(Halt::Refused(refusal(connection, &standby)));
     }
@@ -112,11 +112,16 @@ pub(super) async fn continue_stop(
     standby: &Standby,
 ) -> Step<Stopped> {
     dialog.say(REQUESTED_EARLIER);
-    if standby.changed_by_stop().next().is_none() {
+    let is_stopped = standby.changed_by_stop().next().is_none();
+    if is_stopped && !standby.port_leads_to_source() {
         let report = stop::review(&connection.admin, &connection.mirror).await?;
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
-    dialog.confirm("Wait for it to finish?").await?;
+    let question = match is_stopped {
+        true => "The bootstrap port still leads to Kafka. Let it lead to the standby?",
+        false => "Wait for it to finish?",
+    };
+    dialog.confirm(question).await?;
     let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     Ok(stop::run(&connection.admin, &standby.stop_request(), options).await?)
 }

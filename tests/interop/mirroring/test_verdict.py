@@ -83,7 +83,10 @@ class Pair:
         self.reach("not-ready")
         status = harness.eventually(lambda: self.diagnose(problem), 60, interval=0.5)
         print(status)
-        paste(status, self.standby.directory)
+        if "THEIR-PASSWORD" in status:
+            with pytest.raises(subprocess.CalledProcessError):
+                paste(status, self.standby.directory)
+        paste(status.replace("THEIR-PASSWORD", "x"), self.standby.directory)
         self.reach("ready")
         harness.eventually(lambda: self.status("READY"), 60, interval=0.5)
 

@@ -323,6 +323,26 @@ def test_applications_with_state_get_advice_and_a_compacted_topic_follows_again(
     admin.delete_topics(["_schemas"])["_schemas"].result(20)
 
 
+@pytest.mark.long
+def test_failover_goes_on_if_kafka_has_lost_all_topics_and_turns_the_port_after_a_stop(operator):
+    operator.create("--bootstrap-port", "0")
+    tool(operator.kafka, "kafka-topics", "--delete", "--topic", operator.orders)
+    harness.eventually(lambda: "cannot read from Kafka" in operator.run("failover", "--dry-run"))
+    operator.standby.mirrors().stop("main", operator.orders)
+    assert "port now leads to the standby" in operator.run("failover", "--yes")
+
+
+@pytest.mark.long
+def test_standby_below_its_minimum_isr_is_not_ready(source, tmp_path, unique):
+    with harness.Heliograph(3, {"min.insync.replicas": 3}) as standby:
+        operator = Operator(source, standby, tmp_path, unique("shop"))
+        operator.create()
+        standby.chaos("crash", node=3)
+        harness.eventually(lambda: "too few replicas" in operator.run("status", code=2), 90)
+        standby.chaos("undo-all")
+        harness.eventually(lambda: operator.verdict(code=0), 90)
+
+
 def test_secured_source_is_not_copied_to_an_open_standby(operator):
     with harness.Heliograph(1, arguments=["--acls", "--user", "admin:hunter2",
                                           "--topic", "wages:1"]) as secured:
