@@ -41,13 +41,10 @@ impl FailbackProgress {
     }
 }
 
+/// The phase of the partition that is furthest behind. Topics that are left behind have none.
 fn overall_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
-    let phases = || rows.iter().filter_map(|row| row.push_back);
-    let is_finished = rows.iter().all(|row| row.push_back == Some(PushPhase::Finished));
-    match phases().any(PushPhase::is_read_only) && !is_finished {
-        true => Some(PushPhase::ReadOnly),
-        false => phases().find(|phase| *phase == PushPhase::Writable),
-    }
+    let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.push_back);
+    phases.min_by_key(|phase| phase.code())
 }
 
 fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {

@@ -101,8 +101,13 @@ pub async fn change(
     let switchovers = &console.shared.switchovers;
     // This needs neither a turn nor a broker, so that nothing can delay it.
     if matches!(change.action, StandbyAction::CancelSwitchover) {
-        switchovers.cancel(&change.name);
-        return Ok(Json(StandbyOutcome::success("No switchover is waiting any more.")));
+        return Ok(Json(match switchovers.cancel(&change.name) {
+            true => StandbyOutcome::success("The switchover is cancelled, unless it has just finished."),
+            false => StandbyOutcome::failure(
+                "This console runs no switchover of that standby. Cancel it where it was begun.",
+                Vec::new(),
+            ),
+        }));
     }
     let _turn = take_turn(&console.shared.changes).await?;
     let admin = admin_for_change(&console, &change.name)?;

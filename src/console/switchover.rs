@@ -69,13 +69,15 @@ impl Switchovers {
     }
 
     /// Cancels a running switchover, whose outcome then says whether that came in time. Forgets
-    /// one that has ended.
-    pub fn cancel(&self, mirror: &str) {
+    /// one that has ended. Returns `false` if this process knows of neither.
+    pub fn cancel(&self, mirror: &str) -> bool {
         let mut switchovers = self.0.lock();
+        let is_known = switchovers.contains_key(mirror);
         match switchovers.get_mut(mirror).filter(|switchover| switchover.is_running()) {
             Some(running) => running.keep_waiting = None,
             None => drop(switchovers.remove(mirror)),
         }
+        is_known
     }
 
     /// Cancels a switchover, and discards its outcome.

@@ -88,9 +88,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let find = || Box::pin(Failback::find(admin, mirror, &choices));
     let failback = &find().await?;
     if failback.topics.literals.is_empty() {
-        refuse_if_blocked(connection, &failback.blocked_topics)?;
-        dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
-        return Box::pin(super::create::finish(dialog, connection, &[])).await;
+return Box::pin(show_nothing_to_do(dialog, connection, failback)).await;
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
     refuse_if_blocked(connection, &failback.unpushed_topics(&previews))?;
@@ -131,6 +129,16 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
         dialog.say(&format!("\n{}", start_applications(connection, failback)));
     }
     Ok(())
+}
+
+async fn show_nothing_to_do(dialog: &Dialog, connection: &Connection, failback: &Failback) -> Step {
+        refuse_if_blocked(connection, &failback.blocked_topics)?;
+        dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
+        Box::pin(super::create::finish(dialog, connection, &[])).await?;
+        // An earlier run may have been killed before it could say so.
+        let instruction = start_applications(connection, failback);
+        dialog.say(&format!("\nIf you have stopped applications for a failback, it is over. {instruction}"));
+Ok(())
 }
 
 /// A Kafka without security can be reached at the mirror's addresses.

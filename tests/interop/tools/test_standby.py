@@ -343,6 +343,22 @@ def test_standby_below_its_minimum_isr_is_not_ready(source, tmp_path, unique):
         harness.eventually(lambda: operator.verdict(code=0), 90)
 
 
+@pytest.mark.long
+def test_switchover_ends_when_a_colleague_fails_over(operator):
+    operator.create()
+    operator.lose_link()
+    command = [harness.heliograph_binary(), "standby", "switchover", "--force", "--yes",
+               "--on", operator.standby.bootstrap]
+    switchover = harness.Process(command, operator.directory / "switchover.log")
+    try:
+        harness.eventually(lambda: "Waiting for" in switchover.log.read_text(), 60)
+        operator.run("failover", "--yes")
+        assert switchover.child.wait(60) == 1
+        assert "has failed over meanwhile" in switchover.log.read_text()
+    finally:
+        switchover.kill()
+
+
 def test_secured_source_is_not_copied_to_an_open_standby(operator):
     with harness.Heliograph(1, arguments=["--acls", "--user", "admin:hunter2",
                                           "--topic", "wages:1"]) as secured:

@@ -29,8 +29,8 @@ const DELAY_MAX_MS: u64 = 4_500;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     LostRequest,
-    /// The request reaches the broker this long after its client has seen the connection break. So do
-    /// the requests that were sent behind it.
+    /// The request reaches the broker this long after its client has seen the connection break.
+    /// So do the requests that were sent behind it.
     LateRequest(Duration),
     LostResponse,
     SlowResponse(Duration),

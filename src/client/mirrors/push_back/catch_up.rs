@@ -14,8 +14,9 @@ use super::partition::Partition;
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
 const SHORT_PASS: Duration = Duration::from_secs(3);
-/// The same limit for passes that no longer get shorter, but hardly get longer either.
-const STEADY_PASS: Duration = Duration::from_secs(10);
+/// The same limit for passes that no longer get shorter, but hardly get longer either. With many
+/// partitions and a slow link, even a small backlog takes a while.
+const STEADY_PASS: Duration = Duration::from_secs(30);
 /// Fewer fillers than this in a pass cost only a few round trips.
 const FILLERS_MIN: i64 = 10;
 
@@ -42,7 +43,7 @@ pub type AskOperator<'a> =
     Box<dyn Fn(GrowingBacklog) -> Pin<Box<dyn Future<Output = BacklogChoice> + 'a>> + 'a>;
 
 impl<'a> PushBack<'a> {
-    /// Makes the run call `ask` whenever the backlog grows, and begin its drain only when little is
+    /// Makes the run call `ask` whenever the backlog grows, and drain only when little is
     /// left. Otherwise it reports [`Event::NotCatchingUp`], and begins the drain anyway.
     pub fn on_growing_backlog<F>(self, ask: impl Fn(GrowingBacklog) -> F + 'a) -> PushBack<'a>
     where

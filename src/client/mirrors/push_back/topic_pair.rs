@@ -92,7 +92,9 @@ impl TopicPair {
             self.timestamp_min.saturating_add(elapsed_ms).saturating_add(TIMESTAMP_MARGIN_MS);
         let newest = self.timestamp_max.saturating_add(elapsed_ms - TIMESTAMP_MARGIN_MS);
         let is_safe = |local: &LocalRecord| (oldest..=newest).contains(&local.record.timestamp.0);
-        encoded_bytes > self.batch_bytes_max
+        // The source may decompress the batch, or compress it differently.
+        let content_bytes: usize = batch.iter().map(LocalRecord::content_bytes).sum();
+        encoded_bytes.max(content_bytes) > self.batch_bytes_max
             || !(self.has_append_time || batch.iter().all(is_safe))
     }
 

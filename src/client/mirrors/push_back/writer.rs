@@ -64,7 +64,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Reads the source's log until it stops growing. A broker goes on serving the requests that it
+    /// Reads the source's log until it stops growing. A broker goes on serving requests that it
     /// has received on a connection that is now broken.
     async fn wait_for_late_writes(&mut self) -> Result<()> {
         loop {

@@ -26,6 +26,10 @@ use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::selection::{Scope, select};
 use crate::mirrors::wait::WaitOptions;
 
+/// Why a drain ends if its source has died, and somebody has failed over meanwhile.
+const OVERTAKEN: &str = "Another command has failed over meanwhile, so the topics are writable on \
+                         the standby. Keep applications away from the source.";
+
 /// Minimum pause between two checks. A slow source gets as long as its last response took.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pause after an error.
@@ -105,6 +109,7 @@ async fn poll(
     let mut reported_at = Instant::now();
     let mut copy_offsets = false;
     let mut forwards_reported = false;
+    let mut was_running = false;
     loop {
         let sent = Instant::now();
         let gap_topics = drain.periods.topics_to_measure();
@@ -119,6 +124,11 @@ async fn poll(
         if let Some(failure) = refuse_below_min_isr(&status, &rows) {
             return Ok(failure.into());
         }
+        let is_running = !rows.iter().all(PartitionRow::has_left_source);
+        if was_running && !is_running && !rows.is_empty() && !status.errors.is_empty() {
+            return Err(crate::Error::Failed(OVERTAKEN.to_owned()));
+        }
+        was_running |= is_running;
         let mut found = drain.update(&status, &rows, sent, Instant::now());
         let forwards = rows.iter().any(|row| row.forwarding.is_some());
         if forwards && !std::mem::replace(&mut forwards_reported, true) {
