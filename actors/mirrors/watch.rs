@@ -44,12 +44,14 @@ struct Watcher {
     shared: Arc<MirrorShared>,
     /// After a failover, the source's latest known high watermarks, by topic and partition.
     source_ends: BTreeMap<(String, i32), i64>,
+    /// The value of [`Watcher::count_push_updates`] before those were queried.
+    push_updates: i64,
 }
 
 /// Runs as long as the mirror's actor.
 pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
     let interval = host.config.mirror.metadata_refresh_interval.max(PAUSE_MIN);
-    let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new() };
+    let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new(), push_updates: 0 };
     let mut pause = PAUSE_MIN;
     let mut check_at = Instant::now();
     loop {
@@ -104,6 +106,17 @@ impl Watcher {
         })
     }
 
+    /// How often push-backs have stored a checkpoint. One may begin and end between two
+    /// observations, and its records must not be taken for those of applications.
+    fn count_push_updates(&self) -> i64 {
+        let image = self.host.image();
+        let partitions =
+            image.mirror_topics(&self.shared.name).flat_map(|topic| topic.partitions.values());
+        let push_backs =
+            partitions.filter_map(|partition| partition.stop.last()?.push_back.as_ref());
+        push_backs.map(|push_back| i64::from(push_back.version)).sum()
+    }
+
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
         let request = DescribeMirrorDetailsRequest {
@@ -115,11 +128,13 @@ impl Watcher {
         let described = response.mirrors.pop()?;
         let protection = Protection::from_wire(described.protection?)?;
         let ends = std::mem::take(&mut self.source_ends);
+        let earlier_push_updates = self.push_updates;
+        self.push_updates = self.count_push_updates();
         if protection.state.is_stopped() && self.is_source_usable() && !self.is_pushing_back() {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
-        let has_grown =
-            ends.iter().any(|(partition, end)| self.source_ends.get(partition) > Some(end));
+        let has_grown = self.count_push_updates() == earlier_push_updates
+            && ends.iter().any(|(partition, end)| self.source_ends.get(partition) > Some(end));
         let before = self.host.image().mirrors.timeline(&self.shared.name);
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {

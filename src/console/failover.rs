@@ -106,8 +106,8 @@ pub async fn describe(
     }))
 }
 
-/// The value of `--on` with which `heliograph standby` reaches this cluster. If that takes TLS or a
-/// login, it is a placeholder for the operator's file.
+/// The value of `--on` with which `heliograph standby` reaches this cluster. If that takes TLS or
+/// a login, it is a placeholder for the operator's file.
 pub fn standby_endpoint(broker: &Broker) -> String {
     let listeners = client_listeners(broker);
     let is_plain =

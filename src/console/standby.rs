@@ -102,7 +102,9 @@ pub async fn change(
     // This needs neither a turn nor a broker, so that nothing can delay it.
     if matches!(change.action, StandbyAction::CancelSwitchover) {
         return Ok(Json(match switchovers.cancel(&change.name) {
-            true => StandbyOutcome::success("The switchover is cancelled, unless it has just finished."),
+            true => StandbyOutcome::success(
+                "The switchover is cancelled, unless it has just finished.",
+            ),
             false => StandbyOutcome::failure(
                 "This console runs no switchover of that standby. Cancel it where it was begun.",
                 Vec::new(),

@@ -13,13 +13,11 @@ pub fn headline(protection: &Protection) -> Option<String> {
     if protection.state.is_stopped() {
         return Some(format!("The standby took over from Kafka{}.", time("at", protection)));
     }
-    let reason = protection.reason.as_deref().unwrap_or_default();
     let trouble = if protection.cause == Some(Cause::SourceSilent) {
         "Kafka does not respond"
     } else if protection.cause != Some(Cause::SourceDown) {
         return None;
-    } else if reason.contains("cannot be used") {
-        // Kafka responds, but refuses the login or is another cluster.
+    } else if is_refused_by_kafka(protection) {
         "The standby cannot use Kafka"
     } else {
         "Kafka is down"
@@ -29,6 +27,12 @@ pub fn headline(protection: &Protection) -> Option<String> {
         None => "the standby did not have a complete copy yet".to_owned(),
     };
     Some(format!("{trouble}, and copying ended{}; {copy}.", time("at", protection)))
+}
+
+/// Whether Kafka responds, but refuses the mirror's login or is another cluster.
+pub fn is_refused_by_kafka(protection: &Protection) -> bool {
+    let reason = protection.reason.as_deref().unwrap_or_default();
+    protection.cause == Some(Cause::SourceDown) && reason.contains("cannot be used")
 }
 
 /// The verdict with its reason, as a phrase.

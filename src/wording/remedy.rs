@@ -17,7 +17,7 @@ const LISTED_TOPICS_MAX: usize = 5;
 /// Stands for the mirror's user if the broker does not know it, or the caller may not see it.
 const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
 
-/// Stands for a user's password. `kafka-configs` refuses it, in case the command is pasted as it is.
+/// Stands for a user's password. `kafka-configs` refuses it, in case it is pasted unchanged.
 pub const PASSWORD_PLACEHOLDER: &str = "THEIR-PASSWORD";
 
 /// One of the two clusters of a mirror.

@@ -39,7 +39,7 @@ impl MetadataImage {
     /// Whether a start may replace the topic: it was attached to `mirror`, and has been pushed
     /// back completely to the source's topic `source_id`.
     ///
-    /// If the mirror forwards writes, the topic keeps its id, and only its records are copied again.
+    /// If the mirror forwards writes, the topic keeps its id while its records are copied again.
     /// Its consumers stay on this cluster, and would skip records if they came back between the
     /// deletion of their offsets and the next copy.
     pub fn is_replaceable(&self, mirror: &str, topic: &TopicImage, source_id: TopicId) -> bool {

@@ -27,6 +27,7 @@ const KEYS: [&str; 33] = [
     "incomplete_leader",
     "keep",
     "redirect",
+    "replace",
     "version",
     "phase",
     "dir",

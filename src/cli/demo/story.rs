@@ -1,5 +1,5 @@
-//! The demo's steps in their order. `heliograph standby` makes every change to the mirror; the demo
-//! supplies the clients and the disaster, and checks the data.
+//! The demo's steps in their order. `heliograph standby` makes every change to the mirror; the
+//! demo supplies the clients and the disaster, and checks the data.
 
 use std::time::{Duration, Instant};
 

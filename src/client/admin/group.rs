@@ -37,6 +37,11 @@ pub struct GroupListing {
 }
 
 impl GroupListing {
+    /// Whether it is known to have members.
+    pub fn has_members(&self) -> bool {
+        !matches!(self.state.as_str(), "" | "Empty" | "Dead")
+    }
+
     /// Whether it is a group of consumers, with either protocol.
     pub fn is_consumer_group(&self) -> bool {
         matches!(self.protocol_type.as_str(), "" | "consumer")

@@ -34,11 +34,12 @@ pub async fn describe_all(admin: &Admin) -> Result<Acls> {
     Ok(acls)
 }
 
-/// A short phrase for each ACL of a type that Kafka knows.
-pub async fn summaries(admin: &Admin) -> Result<BTreeSet<String>> {
+/// A short phrase for each ACL of a type that Kafka knows, except those of one principal.
+pub async fn summaries(admin: &Admin, except: Option<&str>) -> Result<BTreeSet<String>> {
     let mut summaries = BTreeSet::new();
     for (resource, entries) in find(admin, ANY, None, ANY).await? {
-        summaries.extend(entries.iter().map(|entry| entry.summary(&resource)));
+        let others = entries.iter().filter(|entry| Some(entry.principal.as_str()) != except);
+        summaries.extend(others.map(|entry| entry.summary(&resource)));
     }
     Ok(summaries)
 }

@@ -3,10 +3,11 @@
 
 mod backlog;
 mod changes;
+mod leftovers;
 mod new_topics;
 mod push;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -88,14 +89,16 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let find = || Box::pin(Failback::find(admin, mirror, &choices));
     let failback = &find().await?;
     if failback.topics.literals.is_empty() {
-return Box::pin(show_nothing_to_do(dialog, connection, failback)).await;
+        return Box::pin(show_nothing_to_do(dialog, connection, failback)).await;
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
     refuse_if_blocked(connection, &failback.unpushed_topics(&previews))?;
     let needs_push = failback.needs_push(admin, &previews).await?;
     let is_direct = !failback.forwards_writes && !failback.turns_port;
+    let export_path = dated_file(connection, "only-on-kafka");
+    let is_resumed = failback.has_begun;
     if needs_push {
-        let export_path = dated_file(connection, "only-on-kafka");
+        let export_path = export_path.clone();
         let push = Push { dialog, connection, failback, options: &arguments.push, export_path };
         let kafka = Box::pin(connect_to_kafka(connection, arguments)).await?;
         Box::pin(push.run(&kafka)).await?;
@@ -125,20 +128,42 @@ return Box::pin(show_nothing_to_do(dialog, connection, failback)).await;
         dialog.say(&start_applications(connection, failback));
     }
     Box::pin(super::create::finish(dialog, connection, &started)).await?;
+    remind_of_exports(dialog, &export_path, is_resumed);
     if failback.forwards_writes {
         dialog.say(&format!("\n{}", start_applications(connection, failback)));
     }
     Ok(())
 }
 
-async fn show_nothing_to_do(dialog: &Dialog, connection: &Connection, failback: &Failback) -> Step {
-        refuse_if_blocked(connection, &failback.blocked_topics)?;
-        dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
-        Box::pin(super::create::finish(dialog, connection, &[])).await?;
-        // An earlier run may have been killed before it could say so.
-        let instruction = start_applications(connection, failback);
-        dialog.say(&format!("\nIf you have stopped applications for a failback, it is over. {instruction}"));
-Ok(())
+/// The saved records are the one thing that is left for the operator to do.
+fn remind_of_exports(dialog: &Dialog, path: &Path, is_resumed: bool) {
+    let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory";
+    let files = match (path.exists(), is_resumed) {
+        (true, true) => format!("{}, and {earlier}", path.display()),
+        (true, false) => path.display().to_string(),
+        (false, true) => earlier.to_owned(),
+        (false, false) => return,
+    };
+    dialog.say(&format!(
+        "\nLook through {files}. Your consumers may never have processed those records, so send \
+         the ones that matter again. Their keys and values are in base64."
+    ));
+}
+
+async fn show_nothing_to_do(
+    dialog: &Dialog,
+    connection: &Connection,
+    failback: &Failback,
+) -> Step {
+    refuse_if_blocked(connection, &failback.blocked_topics)?;
+    dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
+    Box::pin(super::create::finish(dialog, connection, &[])).await?;
+    // An earlier run may have been killed before it could say so.
+    let instruction = start_applications(connection, failback);
+    dialog.say(&format!(
+        "\nIf you have stopped applications for a failback, it is over. {instruction}"
+    ));
+    Ok(())
 }
 
 /// A Kafka without security can be reached at the mirror's addresses.
@@ -223,6 +248,14 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
     let request = failback.start_request();
     let previewing = connection.admin.preview_start(&request);
     let previews = with_spinner("Comparing the standby with Kafka", previewing).await;
+    if let Err(error) = &previews
+        && error.refusal_code() == Some(ErrorCode::BrokerNotAvailable.code())
+    {
+        return Err(Halt::failed(&[format!(
+            "The standby cannot reach Kafka at {}. Run this command again when Kafka is up.",
+            connection.kafka_servers()
+        )]));
+    }
     let cannot_follow = "The standby cannot follow Kafka yet.";
     let previews = previews
         .map_err(|error| anyhow::Error::new(error).context(cannot_follow.trim_end_matches('.')))?;

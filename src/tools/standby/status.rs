@@ -244,7 +244,22 @@ impl Status<'_> {
         let command = |arguments| self.paste.connection.command(arguments);
         let cause = self.readiness.protection.cause;
         match self.verdict() {
-            Verdict::Ready => None,
+            // The brokers need a few seconds to decide that Kafka is down.
+            Verdict::Ready => {
+                self.readiness.source_error.as_ref().map(|error| {
+                    format!("The check of Kafka has just failed, so repeat it: {error}")
+                })
+            }
+            Verdict::NotReady
+                if wording::check::is_refused_by_kafka(&self.readiness.protection) =>
+            {
+                Some(format!(
+                    "If the login has changed, correct Kafka's properties file, and run:\n{}\n\
+                     If Kafka is lost, make the standby writable:\n{}",
+                    command("create"),
+                    command("failover")
+                ))
+            }
             Verdict::NotReady => matches!(cause, Some(Cause::SourceDown | Cause::SourceSilent))
                 .then(|| {
                     format!(
@@ -258,13 +273,14 @@ impl Status<'_> {
                     false => "",
                 };
                 Some(format!(
-                    "{warning}To see what was lost, run:\n{}\nWhen Kafka works again, run:\n{}",
+                    "{warning}To see what was lost, run:\n{}\nTo return to Kafka, run:\n{}",
                     command("status --report"),
                     command("failback")
                 ))
             }
             Verdict::FailingBack => Some(format!(
-                "A failback has begun. If it is not running any more, continue it:\n{}",
+                "A failback has begun. Start no application on Kafka before it says so. If it is \
+                 not running any more, continue it:\n{}",
                 command("failback")
             )),
         }

@@ -10,7 +10,7 @@ import time
 
 import harness
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 from harness import transactions
 from harness.confluent import commit, produce
 from harness.distance import DistantKafka
@@ -236,6 +236,7 @@ def test_failback_moves_a_new_group_and_can_be_abandoned(operator, unique):
     assert operator.verdict(code=2) == "failing-back"
     operator.run("failover", "--force", "--yes")
     harness.eventually(lambda: operator.verdict(code=2) == "failed-over")
+    assert "have written to Kafka" not in operator.run("status", code=2)
     produce(operator.standby, operator.orders, 1, "second-")
     operator.run("failback", "--yes")
     assert operator.keys(operator.kafka)[10:] == ["first-0", "second-0"]
@@ -357,6 +358,32 @@ def test_switchover_ends_when_a_colleague_fails_over(operator):
         assert "has failed over meanwhile" in switchover.log.read_text()
     finally:
         switchover.kill()
+
+
+@pytest.mark.long
+def test_failback_copies_nothing_while_a_forgotten_consumer_is_on_kafka(operator, unique):
+    group = unique("billing")
+    operator.create()
+    operator.lose_link()
+    operator.run("failover", "--yes")
+    produce(operator.standby, operator.orders, 5, "standby-")
+    commit(operator.standby, group, operator.orders, [15])
+    assert "cannot reach Kafka" in operator.run("failback", "--yes", code=1)
+    operator.restore_link()
+    forgotten = Consumer({"bootstrap.servers": operator.kafka.bootstrap, "group.id": group})
+    forgotten.subscribe([operator.orders])
+    harness.eventually(lambda: forgotten.poll(0.1) or forgotten.assignment())
+    command = [harness.heliograph_binary(), "standby", "failback", "--yes",
+               "--on", operator.standby.bootstrap]
+    failback = harness.Process(command, operator.directory / "failback.log")
+    try:
+        harness.eventually(lambda: f"consumers on Kafka: {group}" in failback.log.read_text(), 60)
+        assert forgotten.poll(5) is None and len(operator.keys(operator.kafka)) == 10
+        forgotten.close()
+        assert failback.child.wait(90) == 0
+        assert len(operator.keys(operator.kafka)) == 15
+    finally:
+        failback.kill()
 
 
 def test_secured_source_is_not_copied_to_an_open_standby(operator):

@@ -78,7 +78,8 @@ def watched(run):
                   "--cluster-mirror main --topic orders")
         run("create", "--from", kafka.bootstrap, "--on", users["admin"]["java"], "--yes").finish()
         admin.set("main", "mirror.check.exclude=PLAINTEXT")
-        with contextlib.closing(run("status", "--watch", "--on", users["viewer"]["java"])) as watch:
+        viewer = users["viewer"]["java"]
+        with contextlib.closing(run("status", "--watch", "--on", viewer)) as watch:
             wait_for(watch, "Z READY")
             yield admin, watch
 

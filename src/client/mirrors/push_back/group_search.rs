@@ -39,7 +39,7 @@ impl PushBack<'_> {
     pub(super) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
         let patterns = self.group_patterns().await?;
         let at_source = self.source.groups().await.map_err(Error::at_source)?;
-        let active_at_source = at_source.into_iter().filter(has_members);
+        let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
         let search = Search {
             pending,
             patterns,
@@ -65,7 +65,7 @@ impl PushBack<'_> {
         search: &Search<'_>,
     ) -> Result<Option<Group>> {
         let here = self.here.group(&listing.id).of_type(&listing.group_type);
-        let description = if has_members(listing) { here.describe().await? } else { None };
+        let description = if listing.has_members() { here.describe().await? } else { None };
         let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
         let (mut commits, metadata) = here.committed_with_metadata(requires_stable).await?;
         commits.retain(|id, _| search.pushed.contains(id));
@@ -122,10 +122,6 @@ impl PushBack<'_> {
     pub(super) fn group_at_source(&self, group: &Group) -> GroupClient {
         self.source.group(&group.id).of_type(&group.group_type)
     }
-}
-
-fn has_members(group: &GroupListing) -> bool {
-    !matches!(group.state.as_str(), "" | "Empty" | "Dead")
 }
 
 /// Whether all these offsets of a group were copied by the mirror, not committed by a client.

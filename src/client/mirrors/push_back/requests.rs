@@ -21,8 +21,8 @@ use crate::{Result, only};
 pub const PARTITIONS_MAX: usize = 128;
 
 impl MirrorAdmin {
-    /// Adds a topic that was created on this cluster to the mirror, as a stopped topic. `source_id`
-    /// is zero as long as the source has no such topic.
+    /// Adds a topic that was created on this cluster to the mirror, as a stopped topic.
+    /// `source_id` is zero as long as the source has no such topic.
     pub async fn attach(&self, mirror: &str, topic: &str, source_id: TopicId) -> Result<()> {
         let attached =
             AttachedTopic { topic_name: topic.to_owned(), source_topic_id: source_id.0 };

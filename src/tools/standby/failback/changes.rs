@@ -31,7 +31,7 @@ pub async fn show(dialog: &Dialog, connection: &Connection, kafka: &Kafka, topic
     let comparing = async {
         tokio::join!(
             Box::pin(clusters.users()),
-            Box::pin(clusters.acls(connection)),
+            Box::pin(clusters.acls(connection, kafka.principal())),
             Box::pin(clusters.quotas()),
             Box::pin(clusters.settings(topics))
         )
@@ -80,14 +80,19 @@ impl Clusters {
         Ok(added.iter().map(|user| format!("Only the standby has the user {user}.")).collect())
     }
 
-    async fn acls(&self, connection: &Connection) -> Result<Vec<String>> {
+    /// Leaves out the ACLs of the failback's `own_principal`, which has just been given rights.
+    async fn acls(
+        &self,
+        connection: &Connection,
+        own_principal: Option<String>,
+    ) -> Result<Vec<String>> {
         if !inventory::has_authorizer(&self.standby).await?
             || !inventory::has_authorizer(&self.kafka).await?
         {
             return Ok(Vec::new());
         }
-        let here = acls::admin::summaries(&self.standby).await?;
-        let on_kafka = acls::admin::summaries(&self.kafka).await?;
+        let here = acls::admin::summaries(&self.standby, own_principal.as_deref()).await?;
+        let on_kafka = acls::admin::summaries(&self.kafka, own_principal.as_deref()).await?;
         let added = here.difference(&on_kafka);
         let mut changes = Vec::from_iter(added.map(|acl| format!("Only the standby has {acl}.")));
         // Unless ACLs are copied, the standby has never had Kafka's.

@@ -14,11 +14,10 @@ use client::standby::applications::SCHEMAS_TOPIC;
 use client::standby::failback::Failback;
 use client::standby::new_topics::Creation;
 use client::text::plural;
-use config::SaslConfig;
 use wording::remedy::{self, Command};
 
 use super::backlog::BacklogDialog;
-use super::{changes, new_topics};
+use super::{changes, leftovers, new_topics};
 use crate::mirrors::push_back::command::QUIET_PERIOD;
 use crate::mirrors::push_back::reasons::{open_transaction_advice, shift_reason, short_list};
 use crate::mirrors::push_back::view::View;
@@ -75,11 +74,13 @@ impl Push<'_> {
         let plan = Box::pin(opened.dry_run(true)).await.map_err(explain)?;
         let creation = Box::pin(new_topics.plan(admin, &kafka.admin, stopped_topics)).await?;
         self.refuse_if_unsafe(&plan, &creation, kafka)?;
+        Box::pin(leftovers::warn(self.dialog, self.connection, kafka, &plan)).await?;
         self.show_plan(&plan, kafka);
         self.dialog.say_all(new_topics::plan_line(self.failback, &creation));
         Box::pin(changes::show(self.dialog, self.connection, kafka, stopped_topics)).await;
         self.dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await?;
 
+        Box::pin(leftovers::wait_until_gone(kafka, &plan)).await?;
         Box::pin(new_topics::create(self.connection, kafka, self.failback, &creation)).await?;
         let all_topics = [stopped_topics.clone(), new_topics.names()].concat();
         options.topics = Some(TopicSelector::names(all_topics));
@@ -144,7 +145,7 @@ impl Push<'_> {
         needs_fillers: bool,
         kafka: &Kafka,
     ) -> Vec<String> {
-        let principal = principal(kafka);
+        let principal = kafka.principal();
         let mut grants = Vec::from_iter(new_topics::grant(principal.as_deref(), denied_topics));
         let mut lines = Vec::new();
         for refusal in refusals {
@@ -190,8 +191,8 @@ impl Push<'_> {
         self.dialog.set("recordsToCopy", records);
         self.dialog.set("recordsOnlyOnKafka", only_on_kafka);
         let mut lines = vec![format!(
-            "The standby has {} to copy to Kafka at {}. Your applications can keep running until \
-             this command tells you to stop them.",
+            "The standby has {} to copy to Kafka at {}. Applications on the standby can keep \
+             running until this command tells you to stop them.",
             plural(records, "new record"),
             kafka.servers
         )];
@@ -271,7 +272,9 @@ impl Push<'_> {
         };
         lines.push(format!(
             "The failback is not complete, so do not start applications on Kafka. To continue \
-             it, run the same command again. To let the standby accept writes instead, run:\n{}",
+             it, run this again, with the same options:\n{}\nTo give it up, and stay on the \
+             standby, run:\n{}",
+            self.connection.command("failback"),
             self.connection.command("failover --force")
         ));
         Err(Halt::failed(&lines))
@@ -295,7 +298,8 @@ impl Push<'_> {
         let groups = done.groups.iter().filter(|group| !group.moved.is_empty()).count();
         self.dialog.set("recordsCopied", records);
         self.dialog.set("groupsMoved", groups);
-        self.dialog.say_all(notes::all(done));
+        self.dialog
+            .say_all(notes::all(done).iter().map(|note| note.replace("the source", "Kafka")));
         let mapping = report::mapping(done);
         if !mapping.is_empty() {
             self.dialog.say(&report::mapping_text(&mapping));
@@ -303,21 +307,12 @@ impl Push<'_> {
             self.dialog.say_all(wording::applications::after_shift(topics));
             self.dialog.say("");
         }
-        let records = plural(records, "record");
+        let records =
+            plural(records, if self.failback.has_begun { "more record" } else { "record" });
         self.dialog.say(&format!(
             "3/4  Copied {records} to Kafka, and moved {}.",
             plural(groups, "group")
         ));
-    }
-}
-
-/// The principal of the login on Kafka, if it follows from the settings.
-fn principal(kafka: &Kafka) -> Option<String> {
-    match kafka.security.sasl.as_ref()? {
-        SaslConfig::Plain(login)
-        | SaslConfig::ScramSha256(login)
-        | SaslConfig::ScramSha512(login) => Some(format!("User:{}", login.username)),
-        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => None,
     }
 }
 
