@@ -41,10 +41,10 @@ impl FailbackProgress {
     }
 }
 
-/// The phase of the partition that is furthest behind. Topics that are left behind have none.
+/// Partitions in different phases count as read-only. Topics that are left behind do not count.
 fn overall_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
     let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.push_back);
-    phases.min_by_key(|phase| phase.code())
+    phases.reduce(|one, other| if one == other { one } else { PushPhase::ReadOnly })
 }
 
 fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {

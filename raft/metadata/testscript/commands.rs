@@ -21,7 +21,7 @@ use crate::metadata::mirrors::StartArgs;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::topics::{Authority, CreationArgs, InternalTopic, TopicDefaults};
 
-const KEYS: [&str; 33] = [
+const KEYS: [&str; 34] = [
     "complete",
     "report",
     "incomplete_leader",

@@ -127,8 +127,9 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     } else if !(needs_push && is_direct) {
         dialog.say(&start_applications(connection, failback));
     }
-    Box::pin(super::create::finish(dialog, connection, &started)).await?;
+    let finished = Box::pin(super::create::finish(dialog, connection, &started)).await;
     remind_of_exports(dialog, &export_path, is_resumed);
+    finished?;
     if failback.forwards_writes {
         dialog.say(&format!("\n{}", start_applications(connection, failback)));
     }
