@@ -1,12 +1,14 @@
 //! Finds out how far a failback has come, and what its next step needs.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::patterns::PatternSet;
 use mirror::push_back::PushPhase;
 use mirror::removal::START_REFUSED_ADVICE;
+use tokio::time::Instant;
 
 use super::new_topics::{NewTopics, is_only_attached};
 use super::settings::{EXCLUDE, StoredSettings, exact_pattern};
@@ -17,6 +19,10 @@ use crate::mirrors::export::is_blocked;
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::start::needs_consent;
+
+/// How long to wait for partitions that are comparing their logs, and how often to look.
+const COMPARISON_PATIENCE: Duration = Duration::from_secs(10);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The stopped topics of a standby, on their way back to the source.
 #[derive(Debug)]
@@ -61,7 +67,7 @@ impl Failback {
     pub async fn find(admin: &MirrorAdmin, mirror: &str, choices: &Choices) -> Result<Failback> {
         let left_behind = &choices.left_behind;
         let settings = StoredSettings::of(admin, mirror).await?;
-        let mut rows = admin.describe(Some(mirror)).await?;
+        let mut rows = Box::pin(compared_rows(admin, mirror)).await?;
         let blocked = rows.iter().filter(|row| is_blocked(row) && !is_restarting(row));
         let blocked_topics = BTreeSet::from_iter(blocked.map(|row| row.topic.clone()));
         let restarting =
@@ -192,10 +198,23 @@ impl Failback {
     }
 }
 
-/// Whether the partition was started after a failover, and has not yet removed its own records. An
+/// Describes the mirror, once the partitions that an earlier run has started have compared their
+/// logs with the source's. Only then is it known whether they need anything more.
+async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<PartitionRow>> {
+    let is_comparing =
+        |row: &PartitionRow| row.is(MirroringState::Preparing) && row.failover.time_ms >= 0;
+    let deadline = Instant::now() + COMPARISON_PATIENCE;
+    loop {
+        let rows = admin.describe(Some(mirror)).await?;
+        if !rows.iter().any(is_comparing) || Instant::now() > deadline {
+            return Ok(rows);
+        }
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+/// Whether the partition was started, and waits for consent to remove its own records. An
 /// interruption of the last step leaves it so.
 fn is_restarting(row: &PartitionRow) -> bool {
-    let reason = row.reason.as_deref().unwrap_or_default();
-    let lacks_consent = is_blocked(row) && reason.contains(START_REFUSED_ADVICE);
-    lacks_consent || (row.is(MirroringState::Preparing) && row.failover.time_ms >= 0)
+    is_blocked(row) && row.reason.as_ref().is_some_and(|text| text.contains(START_REFUSED_ADVICE))
 }
