@@ -6,13 +6,17 @@
 groups:
   - name: heliograph-mirrors
     rules:
+      # Without a quorum, no broker reports a verdict, and the cluster could not fail over either.
       - alert: MirrorNotReady
-        expr: max by (job, mirror) (heliograph_mirror_state{state="not-ready"})
+        expr: >-
+          max by (job, mirror) (heliograph_mirror_state{state="not-ready"})
+          or (count by (job, mirror) (heliograph_mirror_source_up)
+          unless on (job, mirror) heliograph_mirror_state)
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} is NOT READY for a failover"
-          description: "'heliograph kafka-mirrors --check' says why, and what to do."
+          description: "'heliograph standby status' says why, and what to do."
 
       - alert: MirrorSourceStillInUse
         expr: max by (job, mirror) (heliograph_mirror_source_in_use) > 0

@@ -15,7 +15,24 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
               summary: "Mirror m is NOT READY for a failover"
-              description: "'heliograph kafka-mirrors --check' says why, and what to do."
+              description: "'heliograph standby status' says why, and what to do."
+
+  - name: a mirror without any verdict is not ready
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_source_up{job="dr", mirror="m"}'
+        values: 1x30
+      - series: 'heliograph_mirror_state{state="ready", job="dr", mirror="m"}'
+        values: 1x15 stale
+    alert_rule_test:
+      - {alertname: MirrorNotReady, eval_time: 15m, exp_alerts: []}
+      - alertname: MirrorNotReady
+        eval_time: 28m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m}
+            exp_annotations:
+              summary: "Mirror m is NOT READY for a failover"
+              description: "'heliograph standby status' says why, and what to do."
 
   - name: a few late writes to the source are no alert
     interval: 1m
