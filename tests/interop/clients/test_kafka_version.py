@@ -34,8 +34,9 @@ def test_newer_apis_are_neither_offered_nor_served(old):
 
 
 def test_clients_tools_console_and_mirrors_work(old):
-    transactions.begin(transactions.producer(old, "payer"), "a", "orders").commit_transaction(20)
+    # A marker is written after its commit has returned, so it could follow a later record.
     confluent.write_read_and_commit(old, "orders")
+    transactions.begin(transactions.producer(old, "payer"), "a", "orders").commit_transaction(20)
     described = servers.run("kafka-consumer-groups", "--bootstrap-server", old.bootstrap,
                             "--describe", "--group", "readers")
     assert "orders" in described.stdout, described.stderr
