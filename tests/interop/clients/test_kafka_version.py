@@ -43,7 +43,7 @@ def test_clients_tools_console_and_mirrors_work(old):
     with urllib.request.urlopen(f"{old.http}/api/groups", timeout=30) as response:
         assert "readers" in json.dumps(json.load(response))
     with dev("3.9", "--mirror-from", old.bootstrap, "--topics", "orders", nodes=1) as standby:
-        harness.eventually(lambda: transactions.committed(standby, "orders") == ["a", "0"])
+        harness.eventually(lambda: transactions.committed(standby, "orders") == ["0", "a"])
 
 
 def test_newer_features_are_disabled_and_not_only_hidden(old):
