@@ -7,6 +7,7 @@
 #                                     packages in .venv, Chromium, the clients of the examples
 #   scripts/setup.sh long             for the long tests: that, and their tools; some of
 #                                     them go to target/tools/bin
+#   scripts/setup.sh containers       only Helm, Docker and Kubernetes, in target/containers
 #   scripts/setup.sh rust             only for cargo: a C compiler, the toolchain, the crates
 #   scripts/setup.sh linters          only ShellCheck, and ruff and Biome in target/linters
 #   scripts/setup.sh java             only for scripts/kafka.sh: a JDK and Maven
@@ -21,8 +22,10 @@ maturin_version=1.16.0
 actionlint_version=1.7.12
 ruff_version=0.17.8
 biome_version=2.6.11
+kubernetes_version=1.34
 tools="$root/target/tools"
 linters="$root/target/linters"
+containers="$root/target/containers"
 
 # A need | its description | its packages for apt-get | dnf | brew | what to do without a package
 table='
@@ -44,6 +47,8 @@ busybox|busybox|busybox|||
 nc.openbsd|netcat from OpenBSD|netcat-openbsd|||
 newuidmap|newuidmap|uidmap|||
 certificates|CA certificates|ca-certificates|||
+iptables|iptables|iptables|||
+micromamba|micromamba|||micromamba|install it from https://mamba.readthedocs.io
 promtool|promtool|||prometheus|it comes with Prometheus, https://prometheus.io/download
 '
 
@@ -87,6 +92,7 @@ has() {
 needs=' '
 downloads=' '
 wants_promtool=
+wants_engines=
 
 # add LIST WORD…
 add() {
@@ -110,6 +116,16 @@ choose() {
       add needs strip buildah busybox nc.openbsd certificates
       [ "$EUID" -eq 0 ] || add needs newuidmap
       ;;
+    containers)
+      add needs micromamba
+      add downloads container_tools
+      # The tests run Docker and Kubernetes only as root, and with cgroup v1.
+      if [ "$EUID" -eq 0 ] && [ -d /sys/fs/cgroup/memory ] && on_path apt-get; then
+        choose image
+        add needs cc ip iptables openssl
+        wants_engines=yes
+      fi
+      ;;
     gate)
       choose rust
       choose java
@@ -122,6 +138,7 @@ choose() {
     long)
       choose gate
       choose wheel
+      choose containers
       add downloads actionlint
       if on_path apt-get; then
         choose image
@@ -131,7 +148,7 @@ choose() {
       fi
       ;;
     *)
-      sed -n '2,14s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
+      sed -n '2,15s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
       exit 1
       ;;
   esac
@@ -261,6 +278,28 @@ download_actionlint() {
     go install "github.com/rhysd/actionlint/cmd/actionlint@v$actionlint_version"
 }
 
+download_container_tools() {
+  local wanted=(kubernetes-helm) stamp=$containers/.packages
+  [ -z "$wants_engines" ] ||
+    wanted+=(kubernetes-{server,node,client}"=$kubernetes_version" etcd coredns docker-compose)
+  [ "$(cat "$stamp" 2>/dev/null)" != "${wanted[*]}" ] || return 0
+  rm -rf "$containers"
+  micromamba create -q -y -p "$containers" -c conda-forge "${wanted[@]}"
+  echo "${wanted[*]}" >"$stamp"
+}
+
+# Installing these would start services and change the firewall. Buildah brings their libraries.
+unpack_docker() {
+  local package
+  cd "$containers"
+  apt-get update -qq
+  for package in containerd runc tini containernetworking-plugins docker.io; do
+    apt-get download -qq -o APT::Sandbox::User=root "$package"
+    dpkg-deb -x "$package"_*.deb .
+    rm "$package"_*.deb
+  done
+}
+
 # Debian 12 has it only in the package of the server, whose installation would start a service.
 unpack_promtool() {
   local directory="$tools/promtool"
@@ -318,3 +357,4 @@ fi
 for name in $downloads; do start "download_$name"; done
 finish
 [ -z "$wants_promtool" ] || on_path promtool || [ -x "$tools/bin/promtool" ] || unpack_promtool
+[ -z "$wants_engines" ] || [ -x "$containers/usr/sbin/dockerd" ] || unpack_docker

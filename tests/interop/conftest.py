@@ -13,7 +13,7 @@ import random
 
 import harness
 import pytest
-from harness import cluster_under_test, namespaces, real_kafka_under_test
+from harness import box, cluster_under_test, namespaces, real_kafka_under_test
 
 # packages/test_examples.py runs them.
 collect_ignore = ["examples"]
@@ -34,7 +34,8 @@ PROMISES = {
 
 # Exit code if only tests marked client_timing failed, and in their own call phase.
 ONLY_CLIENT_TIMING = 10
-SKIPS_ALLOWED = ("the default ports are in use", "this machine has no IPv6", namespaces.NEEDS_ROOT)
+SKIPS_ALLOWED = ("the default ports are in use", "this machine has no IPv6", namespaces.NEEDS_ROOT,
+                 box.CANNOT_RUN)
 
 
 class Outcomes:
@@ -136,6 +137,28 @@ def synced():
     """A cluster whose mirrors look at their source every second."""
     overrides = {"mirror.metadata.refresh.interval.ms": 1000}
     with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def image_archive(tmp_path_factory):
+    """The container image of the binary under test. Skips the test where it cannot be run."""
+    if reason := box.obstacle():
+        pytest.skip(reason)
+    return box.build_image(tmp_path_factory.mktemp("image"))
+
+
+@pytest.fixture(scope="module")
+def docker(image_archive):
+    """Real Docker, which has heliograph:latest. The rest of the file runs on its network."""
+    with box.Docker(image_archive) as engine:
+        yield engine
+
+
+@pytest.fixture(scope="module")
+def kubernetes(image_archive):
+    """Real Kubernetes, which has heliograph:latest. The rest of the file runs on its network."""
+    with box.Kubernetes(image_archive) as cluster:
         yield cluster
 
 

@@ -1,0 +1,159 @@
+"""Real Docker and real Kubernetes, without a registry, each in a box: namespaces and cgroups of
+its own, with no route to the outside. Several boxes can run at once. Needs root and cgroup v1.
+
+    with Docker(archive) as docker:
+        docker.output("docker", "run", "--detach", "--publish", "9092:9092", "heliograph")
+
+Inside `with`, the calling thread is on the box's network and uses its DNS, and so do the threads
+and processes that it starts. DOCKER_HOST and KUBECONFIG point to the box.
+"""
+
+import contextlib
+import ctypes
+import json
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+from unittest import mock
+
+import harness
+from harness import namespaces
+
+SCRIPTS = Path(__file__).parent
+# scripts/setup.sh long fills it.
+TOOLS = harness.ROOT / "target" / "containers"
+HIERARCHIES = ["cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids",
+               "systemd"]
+CANNOT_RUN = "this machine cannot run Docker and Kubernetes for tests"
+CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
+
+
+def obstacle():
+    """Why this machine cannot make a box, or None if it can."""
+    if not namespaces.available():
+        return f"{CANNOT_RUN}: {namespaces.NEEDS_ROOT}"
+    for hierarchy in HIERARCHIES:
+        path = Path("/sys/fs/cgroup", hierarchy)
+        if path.is_symlink() or not os.access(path, os.W_OK):
+            return f"{CANNOT_RUN}: they need cgroup v1, with a hierarchy of its own in {path}"
+    return None
+
+
+def build_image(directory):
+    """Builds heliograph:latest from the binary under test, and returns the path of its archive."""
+    script = harness.ROOT / "scripts" / "container" / "build.sh"
+    printed = subprocess.check_output([script, harness.heliograph_binary(), directory], text=True)
+    return Path(printed.strip())
+
+
+def system_call(name, *arguments):
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+@contextlib.contextmanager
+def on_network_of(pid):
+    with open("/proc/thread-self/ns/net") as original, open(f"/proc/{pid}/ns/net") as network:
+        namespaces.enter(network)
+        try:
+            yield
+        finally:
+            namespaces.enter(original)
+
+
+@contextlib.contextmanager
+def using_resolver(file):
+    """Covers /etc/resolv.conf, in a mount namespace of the calling thread."""
+    with open("/proc/thread-self/ns/mnt") as original:
+        system_call("unshare", CLONE_NEWNS)
+        try:
+            subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+            subprocess.run(["mount", "--bind", file, "/etc/resolv.conf"], check=True)
+            yield
+        finally:
+            directory = os.getcwd()
+            # A thread cannot leave while it shares its root with the threads that it has started.
+            system_call("unshare", CLONE_FS)
+            system_call("setns", original.fileno(), CLONE_NEWNS)
+            os.chdir(directory)
+
+
+class Box:
+    """A subclass has `start`, which starts its daemons and gives them the image in `archive`."""
+
+    def __init__(self, archive):
+        self.archive = archive
+
+    def environment(self):
+        programs = [str(TOOLS / path) for path in ("bin", "usr/bin", "usr/sbin")]
+        return {"BOX": str(self.directory), "TOOLS": str(TOOLS),
+                "HIERARCHIES": " ".join(HIERARCHIES),
+                "PATH": os.pathsep.join([*programs, os.environ["PATH"]]),
+                "DOCKER_HOST": f"unix://{self.directory}/docker.sock",
+                "DOCKER_CONFIG": f"{self.directory}/docker-config",
+                "KUBECONFIG": f"{self.directory}/kube/config",
+                "KUBECACHEDIR": f"{self.directory}/kube/cache",
+                "no_proxy": "*", "NO_PROXY": "*"}
+
+    def run(self, *command, stdin="", timeout=600):
+        """Runs a command in all of the box's namespaces."""
+        return subprocess.run([SCRIPTS / "box.sh", "run", *map(str, command)], input=stdin,
+                              text=True, capture_output=True, timeout=timeout)
+
+    def output(self, *command, **options):
+        """What a command prints; it must succeed."""
+        done = self.run(*command, **options)
+        assert done.returncode == 0, (
+            f"{command} exited {done.returncode}\n{done.stdout}\n{done.stderr}")
+        return done.stdout
+
+    def __enter__(self):
+        assert (TOOLS / "usr" / "sbin" / "dockerd").exists(), "run scripts/setup.sh long first"
+        # Not below pytest's directory, because the path of a socket must be short.
+        self.directory = Path(tempfile.mkdtemp(prefix="interop-box-"))
+        self.directory.chmod(0o711)
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(mock.patch.dict(os.environ, self.environment()))
+            holder = subprocess.Popen([SCRIPTS / "box.sh", "hold"], stdin=subprocess.PIPE,
+                                      stdout=subprocess.PIPE, start_new_session=True)
+            stack.callback(holder.communicate)
+            assert holder.stdout.readline() == b"ready\n"
+            self.start()
+            stack.enter_context(on_network_of(int((self.directory / "pid").read_text())))
+            stack.enter_context(using_resolver(self.directory / "resolv.conf"))
+            self.cleanup = stack.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self.cleanup.close()
+
+
+class Docker(Box):
+    """Docker with Compose. The test reaches published ports on its own loopback."""
+
+    def environment(self):
+        # Testcontainers must not pull images of its own.
+        return {**super().environment(), "TESTCONTAINERS_RYUK_DISABLED": "true",
+                "TESTCONTAINERS_CHECKS_DISABLE": "true",
+                "TESTCONTAINERS_HOST_OVERRIDE": "localhost"}
+
+    def start(self):
+        self.output(SCRIPTS / "docker.sh")
+        self.output("docker", "load", "--input", self.archive)
+
+
+class Kubernetes(Box):
+    """One node, with DNS and local volumes. Only headless Services work: there is no kube-proxy.
+    The test reaches pods by their names, and pods reach the test at `host`."""
+
+    host = "10.76.0.1"
+
+    def start(self):
+        self.output(SCRIPTS / "kubernetes.sh", self.host, self.archive, timeout=900)
+
+    def kubectl(self, *arguments, **options):
+        return self.output("kubectl", *arguments, **options)
+
+    def get(self, *what):
+        return json.loads(self.kubectl("get", *what, "--output", "json"))
