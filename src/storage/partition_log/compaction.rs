@@ -262,7 +262,8 @@ impl PartitionLog {
                 self.compaction.failures = 0;
                 let end = compacted.end.min(self.next_offset);
                 self.compaction.compacted_to = self.compaction.compacted_to.max(end);
-                let written = self.write_compaction_state();
+                let written =
+                    self.write_compaction_state().and_then(|()| self.remove_snapshots_below(end));
                 self.or_close(written).is_ok()
             }
             Err(Interruption::Cancelled) => false,

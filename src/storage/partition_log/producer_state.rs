@@ -90,9 +90,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Removes snapshots that recovery no longer needs because the log starts later.
+    /// Removes the snapshots below `offset` whose segments were deleted, or merged by compaction.
     pub(super) fn remove_snapshots_below(&self, offset: Offset) -> Result<(), Error> {
-        snapshots(&self.files, &self.dir).remove_below(offset)
+        let bases: Vec<_> = self.view.segments().iter().map(|segment| segment.base).collect();
+        snapshots(&self.files, &self.dir).remove_below(offset, &bases)
     }
 }
 

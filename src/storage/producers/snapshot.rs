@@ -350,14 +350,18 @@ impl ProducerSnapshots {
         Ok(ProducerStates::new(first))
     }
 
-    /// Removes the snapshots below `offset`, but always keeps the newest one.
+    /// Removes the snapshots below `offset`, but keeps the newest one and those at the start of a
+    /// segment. `segment_bases` must be sorted.
     ///
     /// # Errors
     /// [`Error::Io`] if the disk fails.
-    pub fn remove_below(&self, offset: Offset) -> Result<(), Error> {
+    pub fn remove_below(&self, offset: Offset, segment_bases: &[Offset]) -> Result<(), Error> {
         let offsets = self.offsets()?;
         let older = offsets.split_last().map_or(&[][..], |(_, older)| older);
-        older.iter().filter(|older| **older < offset).try_for_each(|older| self.remove(*older))
+        older
+            .iter()
+            .filter(|older| **older < offset && segment_bases.binary_search(older).is_err())
+            .try_for_each(|older| self.remove(*older))
     }
 
     /// Removes every snapshot.

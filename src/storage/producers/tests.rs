@@ -412,7 +412,7 @@ fn the_newest_good_snapshot_is_loaded() {
         snapshots.load(snapshots.offsets().unwrap(), Offset(3), Offset(9), now, DAY_MS).unwrap();
     assert_eq!(none, ProducerStates::new(Offset(3)));
     snapshots.take(&log.states, false).unwrap();
-    snapshots.remove_below(Offset(9)).unwrap();
+    snapshots.remove_below(Offset(9), &[]).unwrap();
     assert_eq!(offsets(&snapshots), [4], "the newest stays");
 }
 

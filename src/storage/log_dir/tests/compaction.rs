@@ -753,3 +753,22 @@ fn compacted_segments_have_transaction_indexes() {
         assert_eq!(Disk::Memory(bench.disk.clone()).size(&path).unwrap(), 0);
     }
 }
+
+#[test]
+fn producer_snapshots_are_removed_with_the_segments_that_compaction_merges() {
+    let bench = Bench::new();
+    let lease = bench.lease_with(compacted());
+    for at in 0..100 {
+        bench.produce(&lease, batch(1, at, at.into(), &[(0, Some(1))]).build()).unwrap();
+        advance(&lease, i64::from(at) + 1);
+        compact(&bench, 0);
+    }
+    let mut snapshots = Vec::from_iter(names(&bench));
+    snapshots.retain(|name| name.ends_with(".snapshot"));
+    snapshots.sort();
+    let segments = lease.view.segments();
+    let rolled = segments.iter().filter(|segment| segment.base > Offset::ZERO);
+    let expected = rolled.map(|segment| format!("{:020}.snapshot", segment.base.0));
+    assert_eq!(snapshots, Vec::from_iter(expected));
+    assert!(segments.len() <= 4, "{} segments are left", segments.len());
+}
