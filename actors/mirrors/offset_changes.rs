@@ -132,6 +132,15 @@ impl OffsetChanges {
         }
     }
 
+    /// Forgets the vanished groups whose offsets have now expired or been deleted here too.
+    pub(super) fn forget_vanished(&mut self, id: TopicIdPartition, removed: &BTreeSet<String>) {
+        if let Some(known) = self.partitions.get_mut(&id) {
+            for group in removed.intersection(&known.vanished) {
+                known.groups.remove(group);
+            }
+        }
+    }
+
     pub(super) fn retain_topics(&mut self, is_member: impl Fn(TopicId) -> bool) {
         self.partitions.retain(|id, _| is_member(id.topic_id));
     }

@@ -10,6 +10,7 @@ pub(crate) mod behind_start;
 pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;
+pub(super) mod expiry;
 pub(super) mod group_parts;
 mod group_settings;
 pub(super) mod groups;
@@ -84,6 +85,7 @@ pub async fn run(context: SyncContext) {
         Ok(found) => found,
         // The survey that finds the leaders has logged why.
         Err(error) => {
+            context.shared.syncs.expiry.lock().note_unreachable();
             settings::note_unread(&context, &error);
             Box::pin(acls::sync(&context, Err(&error))).await;
             Box::pin(quotas::sync(&context, Err(&error))).await;
@@ -109,6 +111,7 @@ pub async fn run(context: SyncContext) {
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
     Box::pin(write_rights::note(&context)).await;
+    Box::pin(expiry::sync(&context, &config, &survey)).await;
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns

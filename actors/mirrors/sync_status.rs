@@ -11,6 +11,7 @@ use raft::ExplicitSettings;
 use super::error::Error;
 use super::offset_changes::OffsetChanges;
 use super::sync::delayed_settings::DelayedSettings;
+use super::sync::expiry::Expiry;
 use super::sync::rounds::Round;
 use super::sync::share_groups::Floors;
 
@@ -132,6 +133,7 @@ pub struct SyncStatus {
     steps: Mutex<BTreeMap<Step, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
+    pub(super) expiry: Mutex<Expiry>,
     /// The offsets that wait for their records.
     pub(super) pending_round: Mutex<Option<Round>>,
     pub(super) share_floors: Floors,
@@ -157,6 +159,7 @@ impl SyncStatus {
         self.steps.lock().clear();
         self.topics.lock().clear();
         *self.offset_changes.lock() = OffsetChanges::default();
+        *self.expiry.lock() = Expiry::default();
         *self.pending_round.lock() = None;
     }
 

@@ -2,8 +2,8 @@
 //! source. It is stored with committed offsets and with the start offsets of share groups.
 //!
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
-//! (8 bytes) and the time of the stop (8 bytes). All offsets in ordinary topics have the default
-//! origin, which is encoded as an empty field.
+//! (8 bytes), the time of the stop (8 bytes) and the missing time (8 bytes). All offsets in
+//! ordinary topics have the default origin, which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -33,11 +33,18 @@ pub struct OffsetOrigin {
     /// the offset is copied, or is committed during mirroring. If the partition's latest stop is
     /// later than this, the offset predates the mirror's last start.
     pub stopped_at: TimestampMs,
+    /// For how long a reachable source has lacked this offset. Always 0 unless it is a copy.
+    pub missing_ms: i64,
 }
 
 impl Default for OffsetOrigin {
     fn default() -> Self {
-        Self { author: OffsetAuthor::Client, copied_offset: -1, stopped_at: TimestampMs::NONE }
+        Self {
+            author: OffsetAuthor::Client,
+            copied_offset: -1,
+            stopped_at: TimestampMs::NONE,
+            missing_ms: 0,
+        }
     }
 }
 
@@ -46,20 +53,20 @@ impl OffsetOrigin {
     /// partition's last stop.
     #[must_use]
     pub fn of_copy(copied_offset: i64, stopped_at: TimestampMs) -> Self {
-        Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at }
+        Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at, missing_ms: 0 }
     }
 
     /// The origin after a client's commit in a partition that is being mirrored.
     #[must_use]
     pub fn after_commit_while_mirrored(self, stopped_at: TimestampMs) -> Self {
-        Self { author: OffsetAuthor::MovedClient, stopped_at, ..self }
+        Self { author: OffsetAuthor::MovedClient, stopped_at, missing_ms: 0, ..self }
     }
 
     /// The origin after a client's commit in a writable partition.
     #[must_use]
     pub fn after_commit_while_writable(self) -> Self {
         match self.author {
-            OffsetAuthor::Mirror => Self { author: OffsetAuthor::Client, ..self },
+            OffsetAuthor::Mirror => Self { author: OffsetAuthor::Client, missing_ms: 0, ..self },
             OffsetAuthor::Client | OffsetAuthor::MovedClient => self,
         }
     }
@@ -78,6 +85,7 @@ impl OffsetOrigin {
             bytes.put_u8(self.author as u8);
             bytes.put_i64(self.copied_offset);
             bytes.put_i64(self.stopped_at.0);
+            bytes.put_i64(self.missing_ms);
         }
         bytes.freeze()
     }
@@ -95,6 +103,7 @@ impl OffsetOrigin {
             author: authors.into_iter().find(|author| *author as u8 == code)?,
             copied_offset: bytes.try_get_i64().ok()?,
             stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
+            missing_ms: bytes.try_get_i64().ok()?,
         })
     }
 }

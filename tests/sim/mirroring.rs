@@ -16,6 +16,7 @@ mod lost_tail;
 mod model;
 mod moved_groups;
 mod moving_clients;
+mod offset_expiry;
 mod operator;
 mod pair;
 mod processing;

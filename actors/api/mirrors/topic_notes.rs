@@ -130,7 +130,7 @@ fn group_problems(status: &TopicStatus) -> Vec<String> {
         (
             &status.groups_vanished,
             "the source no longer reports the offsets of some groups, which keep them here until \
-             they are deleted",
+             they expire",
         ),
         (
             &status.groups_at_log_start,

@@ -247,7 +247,7 @@ async fn fetch_part(
 }
 
 /// The offsets in topics that the mirror copies.
-fn mirrored(
+pub(super) fn mirrored(
     found: Vec<OffsetFetchResponseTopics>,
     topics: &BTreeMap<&str, TopicId>,
 ) -> BTreeMap<TopicIdPartition, SourceOffset> {

@@ -188,7 +188,7 @@ fn note_groups_at_log_start(
 }
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are
-/// kept, because Kafka reports deleted, expired, lost and forbidden groups alike.
+/// kept until they expire, see `expiry.rs`.
 async fn note_vanished(
     context: &SyncContext,
     source: &SourceGroups,
@@ -209,8 +209,11 @@ async fn note_vanished(
     let names = missing.values().flatten().cloned().collect();
     let stored = offsets::stored(context, &names).await;
     let mut topics: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
-    for (id, mut groups) in missing {
-        groups.retain(|group| stored.get(group).is_none_or(|offsets| offsets.contains_key(&id)));
+    for (id, groups) in missing {
+        let (groups, removed): (BTreeSet<_>, BTreeSet<_>) = groups
+            .into_iter()
+            .partition(|group| stored.get(group).is_none_or(|offsets| offsets.contains_key(&id)));
+        syncs.offset_changes.lock().forget_vanished(id, &removed);
         topics.entry(id.topic_id).or_default().extend(groups.iter().cloned());
         syncs.offset_changes.lock().set_vanished(id, groups);
     }

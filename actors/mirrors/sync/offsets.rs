@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -54,6 +55,13 @@ pub(super) struct GroupQuery<'a> {
     pub(super) name: &'a str,
     /// Whether to read the start offsets of a share group, and not committed offsets.
     pub(super) is_share: bool,
+}
+
+impl GroupQuery<'_> {
+    pub(super) fn of(group: &ListedGroup) -> GroupQuery<'_> {
+        let is_share = group.group_type.eq_ignore_ascii_case("share");
+        GroupQuery { name: &group.group_id, is_share }
+    }
 }
 
 /// The offsets here, and where they come from.
@@ -179,7 +187,7 @@ fn note_results(
 }
 
 /// Sends each group's commit, and returns the groups that got an error.
-async fn send_all<'a>(
+pub(super) async fn send_all<'a>(
     context: &SyncContext,
     mut commits: Vec<(&'a String, OffsetCommitRequest)>,
     shares: &BTreeSet<String>,

@@ -22,6 +22,10 @@ impl Origins {
         self.0.entry(group.to_owned()).or_default()
     }
 
+    pub(super) fn into_groups(self) -> BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>> {
+        self.0
+    }
+
     pub(super) fn get(&self, group: &str, id: TopicIdPartition) -> Option<OffsetOrigin> {
         self.0.get(group)?.get(&id).copied()
     }

@@ -95,22 +95,11 @@ async fn local_offsets(
     context: &SyncContext,
     image: &MetadataImage,
 ) -> Result<StoredOffsets, Error> {
-    let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) else {
+    let listed = local_groups(context, image).await?;
+    if listed.is_empty() {
         return Ok(StoredOffsets::default());
-    };
-    let coordinators: Option<BTreeSet<NodeId>> =
-        topic.partitions.values().map(|partition| partition.leader).collect();
-    let mut listed = Vec::new();
-    for node in coordinators.ok_or(Error::LocalCoordinatorsOffline)? {
-        listed.extend(list_groups(context, node).await?);
     }
-    let queries: Vec<_> = listed
-        .iter()
-        .map(|group| GroupQuery {
-            name: &group.group_id,
-            is_share: group.group_type.eq_ignore_ascii_case("share"),
-        })
-        .collect();
+    let queries: Vec<_> = listed.iter().map(GroupQuery::of).collect();
     let mut errors = Vec::new();
     let stored = offsets::load_stored(context, &queries, &mut errors).await;
     // Leave out the details: they may name groups that the caller is not allowed to see.
@@ -118,6 +107,23 @@ async fn local_offsets(
         return Err(Error::LocalOffsetsIncomplete);
     }
     Ok(stored)
+}
+
+/// All groups of this cluster.
+pub(super) async fn local_groups(
+    context: &SyncContext,
+    image: &MetadataImage,
+) -> Result<Vec<ListedGroup>, Error> {
+    let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) else {
+        return Ok(Vec::new());
+    };
+    let coordinators: Option<BTreeSet<NodeId>> =
+        topic.partitions.values().map(|partition| partition.leader).collect();
+    let mut listed = Vec::new();
+    for node in coordinators.ok_or(Error::LocalCoordinatorsOffline)? {
+        listed.extend(list_groups(context, node).await?);
+    }
+    Ok(listed)
 }
 
 async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGroup>, Error> {

@@ -103,7 +103,11 @@ impl GroupMachine {
             return cx.out;
         }
         let group_id = request.group_id.clone();
-        let commit = take(&cx, request, sender);
+        let commit = if matches!(sender, Sender::Mirror) && request.missing_ms >= 0 {
+            with_missing_time(&cx, &request)
+        } else {
+            take(&cx, request, sender)
+        };
         if commit.offsets.is_empty() {
             cx.reply(to, GroupResponse::CommitOffsets(commit.response));
         } else {
@@ -204,6 +208,30 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
         }
     }
     Commit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
+}
+
+/// Stores copied offsets again, with the time for which their source has lacked them. Skips those
+/// that were replaced or removed after the mirror read them, or are about to be.
+fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Commit {
+    let group_id = &request.group_id;
+    let stored = cx.offsets.finder(group_id);
+    let pending = cx.pending_places(group_id);
+    let mut offsets = Vec::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let place = (topic.name.clone(), partition.partition_index);
+            if let Some(copy) = stored(&place)
+                && copy.origin.is_copy()
+                && copy.offset == partition.committed_offset
+                && !pending.contains(&place)
+                && !cx.is_being_removed(&name_of(group_id, &place))
+            {
+                let origin = OffsetOrigin { missing_ms: request.missing_ms, ..copy.origin };
+                offsets.push((place, CommittedOffset { origin, ..copy.clone() }));
+            }
+        }
+    }
+    Commit { response: accept_all(request), offsets, producer_id: None }
 }
 
 pub(super) fn on_appended(

@@ -118,7 +118,7 @@ impl Context<'_> {
     }
 
     /// The partitions of one group among [`Context::pending_offsets`].
-    fn pending_places(&self, of: &str) -> BTreeSet<Place> {
+    pub(super) fn pending_places(&self, of: &str) -> BTreeSet<Place> {
         let open = self.offsets.transactional.of(of).filter(|(_, can_commit)| *can_commit);
         let mut places = BTreeSet::from_iter(open.map(|(place, _)| place));
         for pending in self.pending.values() {
@@ -131,6 +131,13 @@ impl Context<'_> {
         places
     }
 
+    /// Whether the offset's tombstone is being appended.
+    pub(super) fn is_being_removed(&self, name: &OffsetName) -> bool {
+        self.pending.values().any(|pending| {
+            matches!(pending, Pending::Removal { removal, .. } if removal.offsets.contains(name))
+        })
+    }
+
     /// Whether the group has members or offsets, or is about to get offsets.
     fn knows(&self, groups: &Groups, group_id: &str, pending: &BTreeSet<Place>) -> bool {
         groups.contains(group_id) || self.offsets.has_group(group_id) || !pending.is_empty()
@@ -138,7 +145,8 @@ impl Context<'_> {
 
     /// The offsets that nobody has needed for the retention time. Those of a group that has lost
     /// its members count from that moment, all others from their commit, but none from before the
-    /// stop of a mirror partition.
+    /// stop of a mirror partition. Only a copy that the source has lacked for the retention time
+    /// need not wait for a stop.
     fn expired_offsets(
         &self,
         group_id: &str,
@@ -150,8 +158,10 @@ impl Context<'_> {
             let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
             let id = partition_id(committed.topic_id, place.1);
             let mirrored = self.mirrored.last_mirrored(id, self.now);
-            self.now.0.saturating_sub(unused_since.max(mirrored.0)) >= retention_ms
-                && mirrored < self.now
+            let is_old = |since: i64| self.now.0.saturating_sub(since) >= retention_ms;
+            let is_gone_at_source = committed.origin.missing_ms >= retention_ms.max(1);
+            is_old(unused_since)
+                && (is_gone_at_source || (mirrored < self.now && is_old(mirrored.0)))
                 && !subscriptions.contain(&place.0)
                 && !pending.contains(&name_of(group_id, place))
         };

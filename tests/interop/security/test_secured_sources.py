@@ -3,6 +3,7 @@
 One Kafka has a listener for each kind of security, and a plain one for the tests themselves.
 """
 
+import contextlib
 import itertools
 import shutil
 import struct
@@ -19,6 +20,7 @@ from confluent_kafka.admin import (
 from harness import wire
 from harness.certificates import STORE_PASSWORD, Issuer
 from harness.configs_tool import must
+from harness.confluent import commit
 from harness.metrics import Scrape
 from harness.mirrors import wait_equal
 from harness.secured_kafka import (
@@ -358,3 +360,32 @@ def test_missing_right_to_forward_is_reported_before_any_write(source, synced, i
     harness.eventually(lambda: not any(map(is_reported, ["--check", "--describe"])), interval=0.2)
     produce(synced, topic, 10)
     wait_equal(source, synced, topic, 2)
+
+
+def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(source, issuer, unique):
+    topic, hidden_topic = (create_topic(source, unique(it), 1) for it in ("shown", "hidden"))
+    idle, hidden, of_hidden_topic, *deleted = (unique(f"group-{index}") for index in range(5))
+    kept = {idle, hidden, of_hidden_topic}
+    for group in [*kept, *deleted]:
+        commit(source, group, hidden_topic if group == of_hidden_topic else topic, [0])
+    overrides = {"offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 500,
+                 "mirror.metadata.refresh.interval.ms": 1000}
+    with harness.Heliograph(nodes=1, overrides=overrides) as standby:
+        def groups_after_expiry():
+            """The control expires every copy for which any time has been counted."""
+            with contextlib.suppress(harness.ChaosError):
+                standby.chaos("expire-offsets")
+            return {it.labels["group"] for it in Scrape(standby).of("consumer_committed_offset")}
+
+        standby.mirrors().create("dr", source.listener("SASL"), **login(issuer))
+        standby.mirrors().start("dr", topic, hidden_topic)
+        harness.eventually(lambda: groups_after_expiry() == {*kept, *deleted}, what="the copies")
+        for kind, name in (ResourceType.GROUP, hidden), (ResourceType.TOPIC, hidden_topic):
+            source.set_rights("alice", [(AclOperation.ALL, kind)], AclPermissionType.DENY, name)
+        admin = harness.admin(source.bootstrap)
+        # The second group is deleted at least one whole check after the rights were lost.
+        while deleted:
+            group = deleted.pop()
+            admin.delete_consumer_groups([group])[group].result(20)
+            harness.eventually(lambda: groups_after_expiry() == {*kept, *deleted},
+                               what=f"the expiry of only {group}", interval=0.2)

@@ -116,7 +116,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 22] = [
+const OUR_FIELDS: [(&str, &str); 23] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -132,6 +132,7 @@ const OUR_FIELDS: [(&str, &str); 22] = [
     ("InitializeShareGroupStateRequest", "IsCopy"),
     ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
+    ("OffsetCommitRequest", "MissingMs"),
     ("OffsetFetchRequest", "IncludeOrigins"),
     ("OffsetFetchResponse", "Origin"),
     ("ReadShareGroupStateRequest", "EpochStarts"),

@@ -1,0 +1,206 @@
+//! Counts for how long the source has lacked each offset that was copied from it. The time is
+//! stored with the offset, so that it survives restarts, and the group's coordinator expires the
+//! offset when it reaches `offsets.retention.minutes`.
+//!
+//! Kafka's lists silently leave out forbidden groups and topics, and the groups of a broker that
+//! is down. So an offset counts as missing only if its topic is visible, and its group's
+//! coordinator responds without an error and without the offset.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use config::MirrorConfig;
+use net::Client;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicIdPartition};
+use protocol::messages::OffsetCommitRequest;
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::offset_origin::OffsetOrigin;
+use raft::MetadataImage;
+use tokio::time::Instant;
+
+use super::offsets::{self, Committed, GroupOffsets, GroupQuery};
+use super::{SyncContext, groups, join_errors, rewinds};
+use crate::mirrors::error::Error;
+use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::source::survey::Survey;
+
+/// Each check writes the missing offsets again, so there are at most this many per retention time.
+const CHECKS_PER_RETENTION: u32 = 100;
+
+/// A sync that is later than its interval by more than this was held up, and the source may have
+/// been unreachable meanwhile.
+const SYNC_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// The origins of copied offsets, by group.
+type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
+
+/// The partitions in which the source has no offset, by group.
+type MissingOffsets = BTreeMap<String, BTreeSet<TopicIdPartition>>;
+
+/// What the mirror's coordinator remembers from one check to the next.
+#[derive(Debug, Default)]
+pub(in crate::mirrors) struct Expiry {
+    /// The time of the last sync, if that reached the source.
+    reached_at: Option<Instant>,
+    /// For how long the source has been reachable since the last check.
+    reachable_for: Duration,
+    /// What the last check found.
+    missing: MissingOffsets,
+}
+
+impl Expiry {
+    pub(super) fn note_unreachable(&mut self) {
+        self.reached_at = None;
+    }
+
+    fn note_reachable(&mut self, now: Instant, sync_interval: Duration) {
+        if let Some(last) = self.reached_at.replace(now) {
+            self.reachable_for += (now - last).min(sync_interval + SYNC_DELAY_MAX);
+        }
+    }
+}
+
+/// Notes that the source is reachable, and checks the copied offsets if that is due.
+pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, survey: &Survey) {
+    let settings = &context.host.config;
+    let check_interval = (settings.groups.offsets_retention / CHECKS_PER_RETENTION)
+        .max(settings.groups.offsets_retention_check_interval);
+    let previous = {
+        let mut expiry = context.shared.syncs.expiry.lock();
+        expiry.note_reachable(Instant::now(), settings.mirror.metadata_refresh_interval);
+        if expiry.reachable_for < check_interval {
+            return;
+        }
+        let next = Expiry { reached_at: expiry.reached_at, ..Expiry::default() };
+        std::mem::replace(&mut *expiry, next)
+    };
+    if let Err(error) = check(context, config, survey, &previous).await {
+        let mirror = context.mirror();
+        tracing::info!(mirror, %error, "could not check all copied offsets for expiry");
+    }
+}
+
+/// Adds the time since the `previous` check to the offsets that were missing then and still are.
+/// The count of an offset that has come back starts again at zero.
+async fn check(
+    context: &SyncContext,
+    config: &MirrorConfig,
+    survey: &Survey,
+    previous: &Expiry,
+) -> Result<(), Error> {
+    let image = context.host.image();
+    let visible_topics: BTreeMap<&str, TopicId> = image
+        .active_topics(context.mirror())
+        .filter(|topic| survey.partition_count(&topic.name, topic.id).is_some())
+        .map(|topic| (&*topic.name, topic.id))
+        .collect();
+    let mut results = Committed::default();
+    let copies = load_copies(context, &image, &visible_topics, &mut results.errors).await?;
+    if copies.is_empty() {
+        return join_errors(results.errors);
+    }
+    let at_source = read_source(&context.client, config, &visible_topics, &copies).await;
+    let elapsed_ms = i64::try_from(previous.reachable_for.as_millis()).unwrap_or(0);
+    let mut missing = MissingOffsets::new();
+    let mut commits = Vec::new();
+    for (group, origins) in &copies {
+        let Some(source_offsets) = at_source.get(group) else { continue };
+        let mut changed: BTreeMap<i64, Vec<OffsetCommitRequestTopic>> = BTreeMap::new();
+        for (id, origin) in origins {
+            let missing_ms = if source_offsets.contains_key(id) {
+                0
+            } else {
+                missing.entry(group.clone()).or_default().insert(*id);
+                let was_missing = previous.missing.get(group).is_some_and(|ids| ids.contains(id));
+                origin.missing_ms.saturating_add(if was_missing { elapsed_ms } else { 0 })
+            };
+            if missing_ms != origin.missing_ms {
+                changed.entry(missing_ms).or_default().push(commit_entry(*id, origin));
+            }
+        }
+        for (missing_ms, topics) in changed {
+            let group_id = group.clone();
+            let request =
+                OffsetCommitRequest { group_id, topics, missing_ms, ..Default::default() };
+            commits.push((group, request));
+        }
+    }
+    context.shared.syncs.expiry.lock().missing = missing;
+    offsets::send_all(context, commits, &BTreeSet::new(), &mut results).await;
+    join_errors(results.errors)
+}
+
+/// The offsets in these topics that no client has committed here. As in Kafka, the start offsets
+/// of share groups never expire.
+async fn load_copies(
+    context: &SyncContext,
+    image: &MetadataImage,
+    topics: &BTreeMap<&str, TopicId>,
+    errors: &mut Vec<Error>,
+) -> Result<Copies, Error> {
+    let listed = rewinds::local_groups(context, image).await?;
+    let queries: Vec<_> =
+        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
+    if queries.is_empty() || topics.is_empty() {
+        return Ok(Copies::new());
+    }
+    let mut copies = offsets::load_stored(context, &queries, errors).await.origins.into_groups();
+    let topic_ids: BTreeSet<_> = topics.values().collect();
+    copies.retain(|_, origins| {
+        origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));
+        !origins.is_empty()
+    });
+    Ok(copies)
+}
+
+/// The source's offsets of the groups in `copies`. A group is left out if they are not certain.
+async fn read_source(
+    client: &Client,
+    config: &MirrorConfig,
+    topics: &BTreeMap<&str, TopicId>,
+    copies: &Copies,
+) -> GroupOffsets {
+    let listed = groups::read(client, config, topics, None).await;
+    let mut found = listed.map(|listed| listed.offsets).unwrap_or_default();
+    let mut to_query = Vec::new();
+    for (group, origins) in copies {
+        let offsets = found.get(group);
+        if !offsets.is_some_and(|offsets| origins.keys().all(|id| offsets.contains_key(id))) {
+            found.remove(group);
+            to_query.push(group.clone());
+        }
+    }
+    // No broker lists a group that is gone, so each is tried until one is the group's coordinator.
+    let allowance = Allowance::default();
+    for broker in client.view().brokers.into_keys() {
+        let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await;
+        let Ok(fetched) = fetched else { continue };
+        to_query.clear();
+        for group in fetched {
+            let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+            if group.error_code == ErrorCode::NotCoordinator.code() {
+                to_query.push(group.group_id);
+            } else if group.error_code == 0 && partitions.all(|offset| offset.error_code == 0) {
+                found.insert(group.group_id, groups::mirrored(group.topics, topics));
+            }
+        }
+    }
+    found
+}
+
+/// Names the copied offset too, so that the coordinator can tell if it has been replaced since.
+fn commit_entry(id: TopicIdPartition, origin: &OffsetOrigin) -> OffsetCommitRequestTopic {
+    let partition = OffsetCommitRequestPartition {
+        partition_index: id.partition.0,
+        committed_offset: origin.copied_offset,
+        ..OffsetCommitRequestPartition::default()
+    };
+    OffsetCommitRequestTopic {
+        topic_id: id.topic_id.0,
+        partitions: vec![partition],
+        ..OffsetCommitRequestTopic::default()
+    }
+}
