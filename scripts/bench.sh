@@ -3,13 +3,14 @@
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes 50 minutes; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 # replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale,
-# spring, round-trips, forwarding, failback.
+# spring, round-trips, forwarding, failback. The part soak takes two more hours, and runs only if
+# it is named; tests/bench/bench_soak.py has its options.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 scripts/setup.sh
-cargo build --release --locked
+cargo build --release --locked ${BENCH_SOAK_JEMALLOC:+--features failpoints}
 export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
 # The benchmarks start their clusters with the harness of the interop tests.
 PYTHONPATH="$root/tests/interop" exec .venv/bin/python tests/bench/bench.py "$@"

@@ -6,6 +6,8 @@
 
 use std::process::ExitCode;
 
+// Test builds use the system's allocator, so that a heap profiler can be preloaded.
+#[cfg(not(feature = "failpoints"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -4,7 +4,7 @@ The measurements of the broker run first, and those of mirroring after them. Cli
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips, forwarding, failback.
+round-trips, forwarding, failback. The part soak takes two hours, and runs only if it is named.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -25,6 +25,7 @@ import bench_processes
 import bench_round_trips
 import bench_scale
 import bench_security
+import bench_soak
 import bench_spring
 import harness
 from confluent_kafka import Producer
@@ -202,7 +203,8 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "forwarding": bench_forwarding.measure, "failback": bench_distance.measure_failback,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
-         "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
+         "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure,
+         "soak": bench_soak.measure}
 
 
 def main(parts):
@@ -214,7 +216,7 @@ def main(parts):
     harness.jvm_flags = []
     report = Report()
     print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")
-    for part in parts or PARTS:
+    for part in parts or [part for part in PARTS if part != "soak"]:
         PARTS[part](report)
     return 1 if report.broken else 0
 
