@@ -49,7 +49,7 @@ newuidmap|newuidmap|uidmap|||
 certificates|CA certificates|ca-certificates|||
 iptables|iptables|iptables|||
 micromamba|micromamba|||micromamba|install it from https://mamba.readthedocs.io
-promtool|promtool|||prometheus|it comes with Prometheus, https://prometheus.io/download
+prometheus|Prometheus|||prometheus|see https://prometheus.io/download
 '
 
 # cell NEED COLUMN
@@ -91,8 +91,8 @@ has() {
 # Lists of words, each with a space at both ends.
 needs=' '
 downloads=' '
-wants_promtool=
 wants_engines=
+wants_prometheus=
 
 # add LIST WORD…
 add() {
@@ -142,9 +142,9 @@ choose() {
       add downloads actionlint
       if on_path apt-get; then
         choose image
-        wants_promtool=yes
+        wants_prometheus=yes
       else
-        add needs promtool
+        add needs prometheus
       fi
       ;;
     *)
@@ -300,16 +300,16 @@ unpack_docker() {
   done
 }
 
-# Debian 12 has it only in the package of the server, whose installation would start a service.
-unpack_promtool() {
-  local directory="$tools/promtool"
+# Installing the package would start a service. After Debian 12, promtool has a package of its own.
+unpack_prometheus() {
+  local directory="$tools/prometheus"
   [ "$EUID" -ne 0 ] || apt-get update -qq
   mkdir -p "$directory" "$tools/bin"
   cd "$directory"
-  apt-get download -qq promtool 2>/dev/null ||
-    apt-get download -qq -o APT::Sandbox::User="$(id -un)" prometheus
-  dpkg-deb -x ./*.deb .
-  mv usr/bin/promtool "$tools/bin"
+  apt-get download -qq promtool 2>/dev/null || true
+  apt-get download -qq -o APT::Sandbox::User="$(id -un)" prometheus
+  for package in ./*.deb; do dpkg-deb -x "$package" .; done
+  mv usr/bin/prometheus usr/bin/promtool "$tools/bin"
   rm -r "$directory"
 }
 
@@ -356,5 +356,6 @@ if [ "$missing" != ' ' ]; then
 fi
 for name in $downloads; do start "download_$name"; done
 finish
-[ -z "$wants_promtool" ] || on_path promtool || [ -x "$tools/bin/promtool" ] || unpack_promtool
 [ -z "$wants_engines" ] || [ -x "$containers/usr/sbin/dockerd" ] || unpack_docker
+[ -z "$wants_prometheus" ] || on_path prometheus || [ -x "$tools/bin/prometheus" ] ||
+  unpack_prometheus

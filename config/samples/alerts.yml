@@ -1,5 +1,5 @@
-# Prometheus alert rules for the mirrors and disks of a Heliograph cluster. Name this file under
-# `rule_files`, and scrape every broker of a cluster in one job. See `heliograph guide metrics`.
+# Prometheus alert rules for a Heliograph cluster and its mirrors. Name this file under
+# `rule_files`, and scrape every node of a cluster in one job. See `heliograph guide metrics`.
 #
 # Fit the thresholds to how much you can afford to lose in a failover. Alert on `up == 0` as well:
 # a broker that is down reports nothing. `promtool test rules alerts_test.yml` tests the rules.
@@ -97,8 +97,90 @@ groups:
           summary: "Mirror {{ $labels.mirror }} has removed records from {{ $labels.topic }}"
           description: "The source does not have them. Outside a failback, it has lost records."
 
+      # A mirror that is gone has no metrics, so no other rule would fire.
+      - alert: MirrorDisappeared
+        expr: >-
+          group by (job, mirror) (last_over_time(heliograph_mirror_source_up[1d]))
+          unless on (job, mirror) heliograph_mirror_source_up
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No broker reports the mirror {{ $labels.mirror }} any more"
+          description: "It was deleted, or the cluster is down or empty. This alert lasts a day."
+
+  - name: heliograph-cluster
+    rules:
+      - alert: PartitionsOffline
+        expr: max by (job) (heliograph_offline_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader"
+          description: "'heliograph kafka-topics --describe --unavailable-partitions' names them."
+
+      # Only the active controller reports offline partitions.
+      - alert: NoActiveController
+        expr: max by (job) (heliograph_active_controller) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no active controller"
+          description: "Start a majority of the controllers, and check that they are scraped."
+
+      - alert: PartitionsUnderReplicated
+        expr: sum by (job) (heliograph_under_replicated_partitions) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica that is not in sync"
+          description: "A broker is down, slow or still copying. Do not stop another one."
+
+      - alert: PartitionsUnderMinIsr
+        expr: sum by (job) (heliograph_under_min_isr_partitions) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions refuse writes with acks=all"
+          description: "Too few of their replicas are in sync. Start the brokers that are down."
+
+      - alert: MemoryNearLimit
+        expr: process_resident_memory_bytes / heliograph_memory_limit_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90% of its memory limit"
+          description: "Raise the limit, or add brokers."
+
+      # Other programs have metrics of these names too.
+      - alert: FileDescriptorsNearLimit
+        expr: process_open_fds / process_max_fds > 0.9 and heliograph_active_controller
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90% of its file descriptors"
+          description: "Raise the limit on open files, or look for clients that leak connections."
+
   - name: heliograph-disks
     rules:
+      - alert: DiskFilling
+        expr: >-
+          heliograph_disk_free_bytes / heliograph_disk_size_bytes < 0.1
+          or (heliograph_disk_free_bytes / heliograph_disk_size_bytes < 0.4
+          and predict_linear(heliograph_disk_free_bytes[6h], 24 * 3600) < 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is 90% full, or will fill up within a day"
+          description: "Enlarge the disk, or shorten the retention of large topics."
+
+      # Retention frees some space now and then, which should not end the alert.
+      - alert: DiskFull
+        expr: max_over_time(heliograph_disk_full[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, and takes no new records"
+          description: "Enlarge the disk, or delete records. Writes resume without a restart."
+
       # A start may set files aside before its first scrape, which increase() would miss.
       - alert: DiskDamagedRecords
         expr: >-

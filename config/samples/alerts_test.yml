@@ -261,3 +261,184 @@ tests:
             exp_annotations:
               summary: "1 has 2 damaged replicas"
               description: "Bring a healthy replica in sync, or restore the files that its log names."
+
+  - name: a mirror has disappeared only when no broker reports it
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_source_up{job="dr", instance="a", mirror="m"}'
+        values: 1x5 stale
+      - series: 'heliograph_mirror_source_up{job="dr", instance="b", mirror="m"}'
+        values: 1x20 stale
+      - series: 'heliograph_mirror_source_up{job="dr", instance="b", mirror="other"}'
+        values: 1x60
+    alert_rule_test:
+      - {alertname: MirrorDisappeared, eval_time: 20m, exp_alerts: []}
+      - {alertname: MirrorDisappeared, eval_time: 24m, exp_alerts: []}
+      - alertname: MirrorDisappeared
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: m}
+            exp_annotations:
+              summary: "No broker reports the mirror m any more"
+              description: "It was deleted, or the cluster is down or empty. This alert lasts a day."
+
+  - name: partitions stay offline while the controller changes
+    interval: 1m
+    input_series:
+      - series: 'heliograph_offline_partitions{job="dr", instance="a"}'
+        values: 0x4 2 stale
+      - series: 'heliograph_offline_partitions{job="dr", instance="b"}'
+        values: _x6 2x5
+    alert_rule_test:
+      - {alertname: PartitionsOffline, eval_time: 5m, exp_alerts: []}
+      - alertname: PartitionsOffline
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr}
+            exp_annotations:
+              summary: "2 partitions have no leader"
+              description: "'heliograph kafka-topics --describe --unavailable-partitions' names them."
+
+  - name: a cluster loses its controller
+    interval: 1m
+    input_series:
+      - series: 'heliograph_active_controller{job="dr", instance="a"}'
+        values: 1x5 stale
+      - series: 'heliograph_active_controller{job="dr", instance="b"}'
+        values: 0x20
+    alert_rule_test:
+      - {alertname: NoActiveController, eval_time: 5m, exp_alerts: []}
+      - {alertname: NoActiveController, eval_time: 7m, exp_alerts: []}
+      - alertname: NoActiveController
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr}
+            exp_annotations:
+              summary: "The cluster has no active controller"
+              description: "Start a majority of the controllers, and check that they are scraped."
+
+  - name: replicas may be out of sync during a restart, but not for long
+    interval: 1m
+    input_series:
+      - series: 'heliograph_under_replicated_partitions{job="dr", instance="a"}'
+        values: 1x5 0 1x20
+      - series: 'heliograph_under_replicated_partitions{job="dr", instance="b"}'
+        values: 1x5 0 1x20
+    alert_rule_test:
+      - {alertname: PartitionsUnderReplicated, eval_time: 20m, exp_alerts: []}
+      - alertname: PartitionsUnderReplicated
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr}
+            exp_annotations:
+              summary: "2 partitions have a replica that is not in sync"
+              description: "A broker is down, slow or still copying. Do not stop another one."
+
+  - name: partitions have too few replicas in sync
+    interval: 1m
+    input_series:
+      - series: 'heliograph_under_min_isr_partitions{job="dr", instance="a"}'
+        values: 0x4 2x10
+    alert_rule_test:
+      - {alertname: PartitionsUnderMinIsr, eval_time: 6m, exp_alerts: []}
+      - alertname: PartitionsUnderMinIsr
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr}
+            exp_annotations:
+              summary: "2 partitions refuse writes with acks=all"
+              description: "Too few of their replicas are in sync. Start the brokers that are down."
+
+  - name: memory stays near its limit
+    interval: 1m
+    input_series:
+      - series: 'process_resident_memory_bytes{job="dr", instance="a"}'
+        values: 80x15 95x15
+      - series: 'heliograph_memory_limit_bytes{job="dr", instance="a"}'
+        values: 100x31
+    alert_rule_test:
+      - {alertname: MemoryNearLimit, eval_time: 20m, exp_alerts: []}
+      - alertname: MemoryNearLimit
+        eval_time: 28m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: a}
+            exp_annotations:
+              summary: "a uses more than 90% of its memory limit"
+              description: "Raise the limit, or add brokers."
+
+  - name: descriptors run out, and those of other programs are ignored
+    interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="dr", instance="a"}'
+        values: 50x10 95x10
+      - series: 'process_max_fds{job="dr", instance="a"}'
+        values: 100x21
+      - series: 'heliograph_active_controller{job="dr", instance="a"}'
+        values: 0x21
+      - series: 'process_open_fds{job="other", instance="a"}'
+        values: 95x21
+      - series: 'process_max_fds{job="other", instance="a"}'
+        values: 100x21
+    alert_rule_test:
+      - {alertname: FileDescriptorsNearLimit, eval_time: 12m, exp_alerts: []}
+      - alertname: FileDescriptorsNearLimit
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: a}
+            exp_annotations:
+              summary: "a uses more than 90% of its file descriptors"
+              description: "Raise the limit on open files, or look for clients that leak connections."
+
+  - name: a disk that keeps filling is an alert, and a steady one is not
+    interval: 1m
+    input_series:
+      - series: 'heliograph_disk_free_bytes{job="dr", instance="a"}'
+        values: 450-1x90
+      - series: 'heliograph_disk_size_bytes{job="dr", instance="a"}'
+        values: 1000x90
+      - series: 'heliograph_disk_free_bytes{job="dr", instance="b"}'
+        values: 200x90
+      - series: 'heliograph_disk_size_bytes{job="dr", instance="b"}'
+        values: 1000x90
+    alert_rule_test:
+      - {alertname: DiskFilling, eval_time: 60m, exp_alerts: []}
+      - alertname: DiskFilling
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: a}
+            exp_annotations:
+              summary: "The disk of a is 90% full, or will fill up within a day"
+              description: "Enlarge the disk, or shorten the retention of large topics."
+
+  - name: a steady disk is nearly full
+    interval: 1m
+    input_series:
+      - series: 'heliograph_disk_free_bytes{job="dr", instance="a"}'
+        values: 50x20
+      - series: 'heliograph_disk_size_bytes{job="dr", instance="a"}'
+        values: 1000x20
+    alert_rule_test:
+      - {alertname: DiskFilling, eval_time: 14m, exp_alerts: []}
+      - alertname: DiskFilling
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: a}
+            exp_annotations:
+              summary: "The disk of a is 90% full, or will fill up within a day"
+              description: "Enlarge the disk, or shorten the retention of large topics."
+
+  - name: a disk is full, and then has space again
+    interval: 1m
+    input_series:
+      - series: 'heliograph_disk_full{job="dr", instance="a"}'
+        values: 0x4 1 0x15
+    alert_rule_test:
+      - {alertname: DiskFull, eval_time: 4m, exp_alerts: []}
+      - {alertname: DiskFull, eval_time: 15m, exp_alerts: []}
+      - alertname: DiskFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, instance: a}
+            exp_annotations:
+              summary: "The disk of a is full, and takes no new records"
+              description: "Enlarge the disk, or delete records. Writes resume without a restart."

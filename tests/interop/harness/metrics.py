@@ -12,9 +12,13 @@ PREFIX = "heliograph_"
 RULES = ROOT / "config" / "samples" / "alerts.yml"
 
 
+def prometheus_program(name):
+    """Only for long tests, whose setup installs Prometheus."""
+    return shutil.which(name) or ROOT / "target" / "tools" / "bin" / name
+
+
 def promtool(*arguments, text=None):
-    """Only for long tests, whose setup installs it."""
-    program = shutil.which("promtool") or ROOT / "target" / "tools" / "bin" / "promtool"
+    program = prometheus_program("promtool")
     done = subprocess.run([program, *arguments], input=text, cwd=RULES.parent, text=True,
                           capture_output=True, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr
