@@ -196,7 +196,7 @@ impl Inputs {
     fn read(config: Arc<ListenerTls>) -> Inputs {
         let keystore = config.tls.keystore.iter().map(|keystore| &keystore.store);
         let files = keystore.chain(&config.tls.truststore).filter_map(|store| match store {
-            Store::File { path, .. } => Some(stores::read_file(path).ok()),
+            Store::File { path, .. } => Some(stores::read_location(path).ok()),
             Store::Pem(_) => None,
         });
         Inputs { files: files.collect(), config }

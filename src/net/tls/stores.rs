@@ -2,6 +2,7 @@
 //! functions block.
 
 use std::io::{self, Read};
+use std::path::Path;
 
 use config::{KeyStore, Secret, Store, StoreFormat, TlsConfig};
 use p12_keystore::{Pkcs12Archive, Pkcs12ImportPolicy};
@@ -214,6 +215,15 @@ const STORE_BYTES_MAX: u64 = 1 << 20;
 const KEY_BYTES_MAX: u64 = 64 << 20;
 const KEY_ROUNDS_MAX: u32 = 10_000_000;
 
+/// Reads a file, or the key and the certificate in a directory, as Kubernetes mounts a TLS Secret.
+pub(super) fn read_location(path: &str) -> io::Result<Vec<u8>> {
+    let key = format!("{path}/tls.key");
+    if !Path::new(&key).exists() {
+        return read_file(path);
+    }
+    Ok([read_file(&key)?, read_file(&format!("{path}/tls.crt"))?].join(&b'\n'))
+}
+
 /// Reads a store that a client has named, which may be an endless device.
 pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     // Opening a named pipe would wait for somebody to write to it.
@@ -247,8 +257,8 @@ fn read(store: &Store) -> Result<Content<'_>, StoreError> {
         Store::Pem(text) => return Ok(Content::Pem(text.reveal().to_owned())),
         Store::File { path, format, .. } => (path, *format),
     };
-    let bytes =
-        read_file(path).map_err(|source| StoreError::Unreadable { path: path.clone(), source })?;
+    let bytes = read_location(path)
+        .map_err(|source| StoreError::Unreadable { path: path.clone(), source })?;
     let is_pem = pem::is_pem(&bytes);
     let wrong = |expected| StoreError::Format { store: path.clone(), expected };
     match format {
