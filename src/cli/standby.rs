@@ -26,6 +26,10 @@ Every change shows what it will do, and asks first. If a command is interrupted,
 run it again. The standby is a Heliograph cluster: for a trial, start one with
 `heliograph dev`. The whole story is in `heliograph guide standby`.
 
+Environment:
+  HELIOGRAPH_STANDBY_ON    the default for --on
+  HELIOGRAPH_STANDBY_FROM  the default for --from
+
 Exit codes:
   0  success
   1  failure; the reason is on standard error

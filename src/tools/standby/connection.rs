@@ -1,4 +1,5 @@
-//! Finds the standby that a command is meant for, from its options and from what is remembered.
+//! Finds the standby that a command is meant for, from its options, the environment, and what is
+//! remembered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,6 +18,10 @@ use crate::progress::with_spinner;
 
 /// The name of the first standby on a cluster.
 const DEFAULT_NAME: &str = "main";
+
+/// The variables that stand in for `--on` and `--from`.
+const ON_VARIABLE: &str = "HELIOGRAPH_STANDBY_ON";
+const FROM_VARIABLE: &str = "HELIOGRAPH_STANDBY_FROM";
 
 /// The options that say which standby is meant.
 #[derive(clap::Args, Debug)]
@@ -76,8 +81,12 @@ impl Options {
         machine: Arc<dyn Machine>,
     ) -> Result<Connection> {
         let memory = Memory::of(&*machine);
-        let (endpoint, name) = match &self.on {
-            Some(endpoint) => (endpoint.clone(), self.name.clone()),
+        let on = match &self.on {
+            Some(endpoint) => Some(endpoint.clone()),
+            None => endpoint_in_variable(&*machine, ON_VARIABLE)?,
+        };
+        let (endpoint, name) = match on {
+            Some(endpoint) => (endpoint, self.name.clone()),
             None => self.recall(&memory).map(|(name, remembered)| (remembered.on, Some(name)))?,
         };
         let (servers, settings) = endpoint.client_settings()?;
@@ -133,6 +142,11 @@ impl Options {
     }
 }
 
+fn endpoint_in_variable(machine: &dyn Machine, name: &str) -> Result<Option<Endpoint>> {
+    let parse = |text: String| Endpoint::parse(&text).with_context(|| format!("{name}={text}"));
+    machine.variable(name).map(parse).transpose()
+}
+
 fn choose_one<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names = Vec::from_iter(names.into_iter().map(String::as_str));
     format!("There are several standbys. Add --name with one of them: {}", names.join(", "))
@@ -154,13 +168,17 @@ impl Connection {
         self.listed.as_ref().map_or("", |row| &row.source_bootstrap)
     }
 
-    /// The value of `--from`, or else the Kafka that this machine remembers for this standby.
+    /// The value of `--from` or of its variable, or else the Kafka that this machine remembers for
+    /// this standby.
     pub(super) fn given_or_remembered_kafka(
         &self,
         from: Option<Endpoint>,
     ) -> Result<Option<Endpoint>> {
         if from.is_some() {
             return Ok(from);
+        }
+        if let Some(from) = endpoint_in_variable(&*self.machine, FROM_VARIABLE)? {
+            return Ok(Some(from));
         }
         let remembered = self.memory.recall(&self.mirror, "--from")?;
         let remembered = remembered.filter(|remembered| self.is_at(&remembered.on));
@@ -199,7 +217,8 @@ impl Kafka {
         let client = connection.machine.client(&servers, &settings);
         let first_contact = client.refresh(CONNECT_DEADLINE);
         let view = with_spinner("Connecting to Kafka", first_contact).await;
-        view.with_context(|| format!("Cannot use Kafka at {servers}"))?;
+        view.map_err(client::Error::from)
+            .with_context(|| format!("Cannot use Kafka at {servers}"))?;
         let admin = Admin::new(client, TIMEOUT);
         Ok(Kafka { admin, servers, security: settings.security, endpoint })
     }

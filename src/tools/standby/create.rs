@@ -1,5 +1,7 @@
 //! `standby create`: sets up a standby with safe settings, or changes an existing one.
 
+mod unattended;
+
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +46,10 @@ ACLs, and later topics too. Kafka does not reveal passwords, so you create the
 users yourself. To change a standby, run the command again: options that you
 leave out keep their values, and no topic is stopped or started again.
 
+A deployment, such as the Helm chart, adds --unattended. Then the command
+changes nothing, and succeeds, while the standby has failed over, fails back or
+is paused, and while Kafka is down, unless the standby has no topics yet.
+
 Exit codes:
   0  the standby exists, even if it is NOT READY; also a dry run
   1  it failed: invalid usage, a refused login, no matching topic
@@ -80,6 +86,9 @@ pub struct Arguments {
     /// Copy a secured Kafka even to a standby that is open to everybody
     #[arg(long)]
     force: bool,
+    /// For deployments: do not ask, do not wait for the copy, and skip the change in an outage
+    #[arg(long)]
+    unattended: bool,
     #[command(flatten)]
     connection: connection::Options,
     #[command(flatten)]
@@ -88,7 +97,9 @@ pub struct Arguments {
 
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
-    Dialog::run(machine, arguments.dialog, async |dialog| create(dialog, arguments).await).await
+    let yes = arguments.dialog.yes || arguments.unattended;
+    let options = dialog::Options { yes, ..arguments.dialog };
+    Dialog::run(machine, options, async |dialog| create(dialog, arguments).await).await
 }
 
 async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
@@ -96,12 +107,14 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
     let from = connection.given_or_remembered_kafka(arguments.from.clone())?;
     let from =
         from.context("Add --from with Kafka's HOST:PORT, or its client properties file.")?;
+    if arguments.unattended {
+        return Box::pin(unattended::create(dialog, arguments, &connection, from)).await;
+    }
     let kafka = Kafka::connect(&connection, from).await?;
     let request = request(dialog, arguments, &connection, &kafka)?;
     let planning = create::plan(&connection.admin, &kafka.admin, request);
     let plan = with_spinner("Reading Kafka", planning).await;
     let plan = plan.map_err(|error| explain(error, &kafka))?;
-    dialog.set("newTopics", Vec::from_iter(plan.new_topics.iter().cloned()));
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
     // A file that cannot be read is replaced below.
     if let Ok(Some(other)) = connection.memory.recall(&connection.mirror, "--from")
@@ -113,21 +126,29 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
             connection.mirror, other.on
         ));
     }
-    let mut started = Vec::new();
-    if !plan.is_empty() {
-        refuse_exposure(&plan, arguments.force)?;
-        dialog.confirm(&question(&plan, &connection)).await?;
-        let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
-        started = show_start(dialog, &connection, applied)?;
-    } else if arguments.dialog.dry_run {
-        return Err(Halt::DryRun);
-    }
+    let started = Box::pin(apply(dialog, arguments, &connection, &plan)).await?;
     if let Err(error) = connection.remember(&kafka.endpoint) {
         dialog.say(&format!("Warning: later commands will need --on: {error:#}"));
     }
     connection.listed =
         connection.admin.list().await?.into_iter().find(|row| row.mirror == plan.mirror);
     Box::pin(finish(dialog, &connection, &started)).await
+}
+
+/// Applies the plan once it is confirmed, and returns the topics that were started.
+async fn apply(
+    dialog: &Dialog,
+    arguments: &Arguments,
+    connection: &Connection,
+    plan: &Plan,
+) -> Step<Vec<String>> {
+    if plan.is_empty() {
+        return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
+    }
+    refuse_exposure(plan, arguments.force)?;
+    dialog.confirm(&question(plan, connection)).await?;
+    let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
+    show_start(dialog, connection, applied)
 }
 
 fn request(
@@ -206,6 +227,7 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
 }
 
 async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
+    dialog.set("newTopics", Vec::from_iter(plan.new_topics.iter().cloned()));
     if !plan.new_topics.is_empty() {
         let found =
             with_spinner("Reading Kafka", Inventory::of(&kafka.admin, &plan.new_topics)).await;

@@ -40,6 +40,8 @@ pub enum Halt {
     DryRun,
     /// `status` has found another verdict than READY.
     NotReady,
+    /// An unattended command leaves everything as it is, for this reason. That is no failure.
+    Skipped(String),
     /// The command is unsafe or was not confirmed. The text says what to do instead.
     Refused(String),
     Failed(anyhow::Error),
@@ -83,6 +85,9 @@ impl Dialog {
                 ("dry-run", ExitCode::SUCCESS, None)
             }
             Err(Halt::NotReady) => ("done", ExitCode::from(NOT_READY), None),
+            Err(Halt::Skipped(reason)) => {
+                ("skipped", ExitCode::SUCCESS, Some(format!("Nothing was changed. {reason}")))
+            }
             Err(Halt::Refused(text)) => ("refused", ExitCode::from(REFUSED), Some(text)),
             Err(Halt::Failed(error)) => ("failed", ExitCode::FAILURE, Some(format!("{error:#}"))),
         };

@@ -27,6 +27,9 @@ pub trait Machine: Send + Sync {
     /// Writes to standard error.
     fn eprint(&self, text: &str);
 
+    /// The value of an environment variable, unless it is empty.
+    fn variable(&self, name: &str) -> Option<String>;
+
     /// The user's configuration directory; `None` without a home directory.
     fn configuration_directory(&self) -> Option<PathBuf>;
 
@@ -56,6 +59,10 @@ impl Machine for LocalMachine {
 
     fn eprint(&self, text: &str) {
         eprint!("{text}");
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok().filter(|value| !value.is_empty())
     }
 
     fn configuration_directory(&self) -> Option<PathBuf> {

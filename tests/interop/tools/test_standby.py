@@ -118,6 +118,56 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
                                  stopped: "STOPPED"}
 
 
+def test_unattended_create_keeps_a_pause_a_failover_and_topics_left_behind(operator, monkeypatch):
+    monkeypatch.setenv("HELIOGRAPH_STANDBY_ON", operator.standby.bootstrap)
+    monkeypatch.setenv("HELIOGRAPH_STANDBY_FROM", operator.kafka.bootstrap)
+    mirrors, staying = operator.standby.mirrors(), operator.add_topic("staying")
+    orders = "--mirror", "main", "--topics", operator.orders
+
+    def deploy(*options):
+        return operator.run("create", "--unattended", "--topics", f"{operator.stem}-.*",
+                            "--exclude", "scratch", *options)
+
+    assert "is set up" in deploy()
+    harness.eventually(lambda: operator.verdict(code=0))
+    mirrors.must("--pause", *orders)
+    mirrors.wait_state("main", operator.orders, "PAUSED")
+    assert "paused topics" in deploy("--forward")
+    mirrors.must("--resume", *orders)
+    operator.run("failover", "--force", "--yes")
+    assert "has failed over" in deploy("--forward", "--from", "127.0.0.1:1")
+
+    operator.run("failback", "--leave-behind", staying, "--yes")
+    assert "no setting differs" in deploy()
+    assert "mirror.writes: (none) -> forward" in deploy("--forward", "--dry-run")
+    assert operator.states() == {operator.orders: "MIRRORING", staying: "STOPPED"}
+
+    operator.run("failover", "--force", "--yes")
+    mirrors.must("--delete", "--mirror", "main")
+    assert "would make read-only" in deploy()
+    assert mirrors.must("--list") == "No mirrors found\n"
+
+
+@pytest.mark.long
+def test_unattended_create_skips_an_outage_and_a_failback_but_fails_on_mistakes(operator):
+    deploy = "create", "--unattended", "--on", operator.standby.bootstrap, "--from"
+    assert "Cannot use Kafka" in operator.run(*deploy, "127.0.0.1:1", code=1)
+    operator.create()
+    assert "Kafka does not respond" in operator.run(*deploy, "127.0.0.1:1")
+    source = operator.directory / "source.properties"
+    with harness.Heliograph(1, arguments=["--user", "admin:hunter2"]) as secured:
+        with open(secured.ready["users"]["admin"]["java"]) as login:
+            source.write_text(login.read().replace("hunter2", "wrong"))
+        assert "Authentication failed" in operator.run(*deploy, str(source), code=1)
+
+    operator.run("failover", "--force", "--yes")
+    produce(operator.standby, operator.orders, 1)
+    source.write_text(f"bootstrap.servers={operator.kafka.bootstrap}\n")
+    operator.standby.mirrors().run("--push-back", "--mirror", "main", "--mirror-config", source)
+    assert "is failing back" in operator.run(*deploy, str(source))
+    assert operator.verdict(code=2) == "failing-back"
+
+
 def test_failover_is_refused_while_kafka_works_and_an_idle_failback_is_one_step(operator):
     deleted = operator.add_topic("deleted")
     operator.create()

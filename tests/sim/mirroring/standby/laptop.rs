@@ -119,6 +119,10 @@ impl Machine for Laptop {
         self.standard_error.lock().unwrap().push_str(text);
     }
 
+    fn variable(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     fn configuration_directory(&self) -> Option<PathBuf> {
         Some(self.home.path().join(".config"))
     }

@@ -1,0 +1,102 @@
+//! `standby create --unattended`, which a deployment repeats at any time. What an operator has
+//! done to the standby since takes precedence over what the deployment declares.
+
+use client::mirrors::rows::PartitionRow;
+use client::standby::create::{self, Error, Request};
+use client::standby::settings::{EXCLUDE, StoredSettings};
+use config::schema::split_list;
+use mirror::MirroringState;
+use mirror::patterns::PatternSet;
+use wording::text::some_of;
+
+use super::{Arguments, apply, explain, request, show_plan};
+use crate::standby::connection::{Connection, Kafka};
+use crate::standby::dialog::{Dialog, Halt, Step};
+use crate::standby::endpoint::Endpoint;
+
+/// Creates or changes the standby, unless this is the wrong time for that.
+pub(super) async fn create(
+    dialog: &Dialog,
+    arguments: &Arguments,
+    connection: &Connection,
+    from: Endpoint,
+) -> Step {
+    let Connection { admin, mirror, .. } = connection;
+    let mut stored = StoredSettings::default();
+    if connection.listed.is_some() {
+        stored = StoredSettings::of(admin, mirror).await?;
+        skip_after_intervention(&admin.describe(Some(mirror)).await?, &stored)?;
+    }
+    let topics = admin.admin.all_topics().await?.into_iter().map(|topic| topic.name);
+    let topics = Vec::from_iter(topics.filter(|name| !name.starts_with("__")));
+    // A first installation must fail on a wrong address. A cluster in use may outlive Kafka.
+    let is_in_use = !topics.is_empty();
+    let kafka = match Kafka::connect(connection, from).await {
+        Err(error) if is_in_use && is_outage(&error) => return Err(skip_outage(&error)),
+        connected => connected?,
+    };
+    let mut request = request(dialog, arguments, connection, &kafka)?;
+    keep_exclusions(&mut request, &stored, &topics)?;
+    let plan = match Box::pin(create::plan(admin, &kafka.admin, request)).await {
+        Err(Error::Source(error)) if is_in_use && error.is_retriable() => {
+            return Err(skip_outage(&error.into()));
+        }
+        planned => planned.map_err(|error| explain(error, &kafka))?,
+    };
+    // An operator who stays on the standby for good may have deleted the mirror.
+    let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
+    if !writable.is_empty() {
+        return Err(Halt::Skipped(format!(
+            "The standby has topics of its own that copying would make read-only: {}. Exclude or \
+             delete them, and apply this again.",
+            some_of(&writable)
+        )));
+    }
+    Box::pin(show_plan(dialog, &plan, &kafka)).await;
+    Box::pin(apply(dialog, arguments, connection, &plan)).await?;
+    let status = connection.command("status");
+    dialog.say(&format!("The standby is set up. To see whether it is READY, run:\n{status}"));
+    Ok(())
+}
+
+/// Single stopped topics are no reason to skip, because no plan starts them again.
+fn skip_after_intervention(rows: &[PartitionRow], stored: &StoredSettings) -> Step {
+    let stopped = rows.iter().filter(|row| row.has_left_source()).count();
+    let has_stopped_patterns = !stored.list(config::STOPPED_PATTERNS).is_empty();
+    let is_paused =
+        |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
+    let reason = if rows.iter().any(PartitionRow::is_failing_back) {
+        "The standby is failing back. Apply this again after the failback."
+    } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
+        "The standby has failed over. Apply this again after the failback."
+    } else if rows.iter().any(is_paused) {
+        "The standby has paused topics. Apply this again after you have resumed them."
+    } else {
+        return Ok(());
+    };
+    Err(Halt::Skipped(reason.to_owned()))
+}
+
+/// A refused login or a faulty file is no outage: waiting would not help.
+fn is_outage(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(client::Error::is_retriable)
+}
+
+fn skip_outage(error: &anyhow::Error) -> Halt {
+    Halt::Skipped(format!("Kafka does not respond. Apply this again when it does.\n{error:#}"))
+}
+
+/// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left
+/// behind. Without them, the next failback would take those topics to Kafka.
+fn keep_exclusions(request: &mut Request, stored: &StoredSettings, topics: &[String]) -> Step {
+    let Some(declared) = request.settings.get_mut(EXCLUDE) else { return Ok(()) };
+    let mut exclusions = split_list(declared);
+    for pattern in stored.list(EXCLUDE) {
+        let excluded = PatternSet::new(std::slice::from_ref(&pattern))?;
+        if !exclusions.contains(&pattern) && topics.iter().any(|topic| excluded.matches(topic)) {
+            exclusions.push(pattern);
+        }
+    }
+    *declared = exclusions.join(",");
+    Ok(())
+}
