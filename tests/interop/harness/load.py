@@ -121,7 +121,7 @@ class Reader:
     Never resets by itself: an offset that has disappeared is a fault.
     """
 
-    def __init__(self, bootstrap, topic, partitions):
+    def __init__(self, bootstrap, topic, partitions, **settings):
         self.seen = {}
         self.faults = []
         self.running = True
@@ -129,7 +129,7 @@ class Reader:
         self.consumer = Consumer({
             "bootstrap.servers": bootstrap, "group.id": "reader", "log_level": 0,
             "enable.auto.commit": False, "auto.offset.reset": "error",
-            "fetch.wait.max.ms": 50, "reconnect.backoff.max.ms": 200})
+            "fetch.wait.max.ms": 50, "reconnect.backoff.max.ms": 200, **settings})
         self.consumer.assign([TopicPartition(topic, partition, 0) for partition in self.next])
         self.thread = threading.Thread(target=self._run, daemon=True)
 
@@ -152,7 +152,8 @@ class Reader:
 
     def _failed(self, error):
         # The client retries what failed with a node; any other error is a fault.
-        if not error.retriable() and error.name() not in ("_TRANSPORT", "_ALL_BROKERS_DOWN"):
+        retried = "_TRANSPORT", "_ALL_BROKERS_DOWN", "_RESOLVE"
+        if not error.retriable() and error.name() not in retried:
             self.faults.append(str(error))
 
     def _saw(self, message):

@@ -90,8 +90,6 @@ class Box:
         return {"BOX": str(self.directory), "TOOLS": str(TOOLS),
                 "HIERARCHIES": " ".join(HIERARCHIES),
                 "PATH": os.pathsep.join([*programs, os.environ["PATH"]]),
-                "DOCKER_HOST": f"unix://{self.directory}/docker.sock",
-                "DOCKER_CONFIG": f"{self.directory}/docker-config",
                 "KUBECONFIG": f"{self.directory}/kube/config",
                 "KUBECACHEDIR": f"{self.directory}/kube/cache",
                 "no_proxy": "*", "NO_PROXY": "*"}
@@ -133,8 +131,11 @@ class Docker(Box):
     """Docker with Compose. The test reaches published ports on its own loopback."""
 
     def environment(self):
-        # Testcontainers must not pull images of its own.
-        return {**super().environment(), "TESTCONTAINERS_RYUK_DISABLED": "true",
+        return {**super().environment(),
+                "DOCKER_HOST": f"unix://{self.directory}/docker.sock",
+                "DOCKER_CONFIG": f"{self.directory}/docker-config",
+                # Testcontainers must not pull images of its own.
+                "TESTCONTAINERS_RYUK_DISABLED": "true",
                 "TESTCONTAINERS_CHECKS_DISABLE": "true",
                 "TESTCONTAINERS_HOST_OVERRIDE": "localhost"}
 

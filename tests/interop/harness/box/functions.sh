@@ -1,5 +1,6 @@
-# shellcheck shell=bash
-# What the scripts of a box share.
+#!/usr/bin/env bash
+# The functions that the scripts of a box share.
+set -eu
 
 # daemon PROGRAM ARGUMENT…: runs until the box ends.
 daemon() {

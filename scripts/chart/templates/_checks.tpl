@@ -1,0 +1,58 @@
+{{/* Refuses values that contradict each other, or that would lose or expose data. */}}
+
+{{- define "heliograph.checks" -}}
+{{- $name := .Release.Name }}
+{{- $replicas := int .Values.replicas }}
+
+{{- if not .Values.image.repository }}
+{{- fail "Set image.repository. The image is not published; the README says how to build it." }}
+{{- end }}
+
+{{- if and .Values.logins.secret (not .Values.tls.secret) }}
+{{- fail "logins.secret needs tls.secret, because nodes log in with their certificate." }}
+{{- end }}
+
+{{- with .Values.external }}
+{{- if and .addresses (ne (len .addresses) $replicas) }}
+{{- fail (printf "external.addresses needs one address for each of the %d pods." $replicas) }}
+{{- end }}
+{{- if and .addresses (not $.Values.logins.secret) (not .allowWithoutLogins) }}
+{{- fail (print "Everybody who can reach external.addresses could read and delete all data. "
+  "Set logins.secret, or external.allowWithoutLogins=true.") }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.standby }}
+{{- $hasPassword := eq .mechanism "PLAIN" "SCRAM-SHA-256" "SCRAM-SHA-512" }}
+{{- if and (or $hasPassword (eq .tls "private" "mutual")) (not .secrets) }}
+{{- fail "This standby.mechanism or standby.tls reads a Secret. Name it in standby.secrets." }}
+{{- end }}
+{{- end }}
+
+{{- range list "node.id" "process.roles" "listeners" "advertised.listeners" "http.listener"
+  "log.dir" "log.dirs" "metadata.log.dir" "controller.quorum.voters"
+  "controller.quorum.bootstrap.servers" }}
+{{- if hasKey $.Values.settings . }}
+{{- fail (printf "Remove %s from settings: the chart chooses it." .) }}
+{{- end }}
+{{- end }}
+
+{{- range $key, $value := merge (dict) .Values.settings .Values.standby.settings }}
+{{- if kindIs "map" $value }}
+{{- fail (printf "The setting %s is a map. With --set, write the dots in a name as '\\.'." $key) }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.rebuild.pod }}
+{{- if not (regexMatch (printf "^%s-[012]$" $name) .) }}
+{{- fail (printf "rebuild.pod must be a controller: %s-0, %s-1 or %s-2." $name $name $name) }}
+{{- end }}
+{{- end }}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and (lt $replicas (int .spec.replicas)) (not $.Values.allowScaleDown) }}
+{{- fail (print "This would remove pods that may hold partitions. Drain them as the README "
+  "describes, and then add --set allowScaleDown=true.") }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,30 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "heliograph.labels" . | nindent 4 }}
+data:
+  {{- (.Files.Glob "files/*").AsConfig | nindent 2 }}
+  {{- range $id := until (int .Values.replicas) }}
+  {{ $.Release.Name }}-{{ $id }}.properties: |
+    {{- include "heliograph.ownProperties" (dict "root" $ "id" $id) | nindent 4 }}
+    {{- include "heliograph.sharedProperties" $ | nindent 4 }}
+  {{- end }}
+  admin.properties: |
+    {{- include "heliograph.adminProperties" . | nindent 4 }}
+  {{- if .Values.logins.secret }}
+  logins.properties: |
+    security.protocol=SSL
+    ssl.keystore.location=/etc/heliograph/tls
+    ssl.truststore.location=/etc/heliograph/tls/ca.crt
+  {{- end }}
+  {{- if .Values.standby.from }}
+  kafka.properties: |
+    {{- include "heliograph.kafkaProperties" .Values.standby | nindent 4 }}
+  {{- end }}
+  {{- with .Values.rebuild }}
+  {{- if .pod }}
+  {{ .pod }}.rebuild: --generation {{ .generation }} {{ ternary "--yes" "--dry-run" .confirm }}
+  {{- end }}
+  {{- end }}

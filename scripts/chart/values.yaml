@@ -1,0 +1,115 @@
+# README.md explains these values. All objects are named after the release.
+
+# The image is not published: build it, and push it to your registry.
+image:
+  repository: ""
+  # By default, the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# At least 3. Pods 0 to 2 are controllers and brokers, and the others are brokers only.
+replicas: 3
+# Confirms that you have drained the pods that a lower `replicas` removes.
+allowScaleDown: false
+
+# A node sizes its buffers from the memory limit, which must be at least 128Mi.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# One volume for each pod. Kubernetes does not let an upgrade change these.
+storage:
+  size: 100Gi
+  # By default, the cluster's default class.
+  className: ""
+
+# Whether pods must be spread evenly over zones, and must each have a machine of their own:
+# required or preferred.
+spread:
+  zones: required
+  machines: required
+
+tls:
+  # A Secret with tls.key, tls.crt and ca.crt. Without one, nothing is encrypted.
+  secret: ""
+  # The certificate's CN, by which nodes recognise each other. By default, RELEASE.NAMESPACE.
+  commonName: ""
+
+logins:
+  # A Secret whose keys are user names, and whose values are their passwords. It needs tls.secret.
+  # Without one, everybody who can connect may do everything.
+  secret: ""
+  # The user in that Secret who has all rights. The tools in the pods log in as this user.
+  admin: admin
+  # Whether the other users need ACLs. Turn this off if your Kafka has none.
+  acls: true
+
+standby:
+  # Kafka's bootstrap servers, comma-separated. Without them, the chart sets up no standby.
+  from: ""
+  # Secrets for the connection to Kafka. Their keys become files in /etc/heliograph/kafka.
+  secrets: []
+  # none; public, which trusts the public CAs; private, which trusts the key ca.crt; or mutual,
+  # which also presents the keys tls.key and tls.crt.
+  tls: none
+  # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, with the keys username and password; AWS_MSK_IAM; or
+  # OAUTHBEARER, which needs `settings`. By default, there is no login.
+  mechanism: ""
+  # Names or regular expressions. Topics that Kafka gets later are copied if they match.
+  topics: [".*"]
+  exclude: []
+  # More settings of the mirror or its connection, such as `mirror.start.position: 24h`. A setting
+  # that begins with `mirror.` keeps its last value if you remove it here.
+  settings: {}
+  # Copies a secured Kafka even though this cluster has no logins or no ACLs.
+  force: false
+
+# For clients outside Kubernetes.
+external:
+  # One HOST:PORT for each pod, in order. Each pod then gets a Service of its own.
+  addresses: []
+  # LoadBalancer; NodePort, with PORT as the node port; or ClusterIP, for a gateway of your own.
+  type: LoadBalancer
+  # For each Service. In a value, {host} stands for its HOST.
+  annotations: {}
+  loadBalancerSourceRanges: []
+  allowWithoutLogins: false
+
+# Settings of the nodes; `heliograph guide settings` lists them. ${env:NAME} stands for a variable.
+settings:
+  default.replication.factor: 3
+  # This one counts only at the first installation. Change it later with kafka-configs.
+  min.insync.replicas: 2
+
+# For the Prometheus Operator.
+podMonitor:
+  enabled: false
+  labels: {}
+
+# Only for "Recover from one volume" in README.md.
+rebuild:
+  # The name of the pod whose volume has survived.
+  pod: ""
+  generation: 1
+  confirm: false
+
+clusterDomain: cluster.local
+terminationGracePeriodSeconds: 120
+
+# The rest applies to the nodes and to the job, and has the form that Kubernetes defines.
+serviceAccount:
+  annotations: {}
+env: []
+podLabels: {}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# On OpenShift, set fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
