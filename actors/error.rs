@@ -1,10 +1,12 @@
 //! Errors between the actors of a node, and the one place that maps them to Kafka's error codes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::forwarding::effects::RetryReason;
+use mirror::readiness::full_disks_phrase;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset};
+use protocol::ids::{LeaderEpoch, NodeId, Offset};
 
 /// An error that an actor or a handle reports to its caller.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -73,6 +75,12 @@ pub enum Refusal {
         /// The effective `min.insync.replicas`.
         required: usize,
     },
+    /// Too few replicas have space for new records. Nothing was written.
+    #[error(
+        "{}, so new records are refused: add disk space, or delete topics or records",
+        full_disks_phrase(.brokers)
+    )]
+    DiskFull { brokers: BTreeSet<NodeId> },
     /// Replicas left the ISR while a write with acks=all was in progress. It may stay in the log.
     #[error("the record was written, but to fewer in-sync replicas than required")]
     TooFewInSyncAfterAppend,
@@ -195,7 +203,7 @@ impl Refusal {
             | Refusal::NotMirroring { .. }
             | Refusal::LogUnderRepair => ErrorCode::PolicyViolation,
             Refusal::NotDeletedEverywhere => ErrorCode::RequestTimedOut,
-            Refusal::NoLogDirectory => ErrorCode::KafkaStorageError,
+            Refusal::NoLogDirectory | Refusal::DiskFull { .. } => ErrorCode::KafkaStorageError,
             Refusal::NotCoordinator => ErrorCode::NotCoordinator,
             Refusal::CoordinatorLoading => ErrorCode::CoordinatorLoadInProgress,
             Refusal::CoordinatorSilent(_) => ErrorCode::CoordinatorNotAvailable,
@@ -221,6 +229,12 @@ impl Error {
     /// An [`Error::Kafka`] with a message of our own.
     pub(crate) fn with_message(code: ErrorCode, message: impl Into<String>) -> Error {
         Error::Kafka { code, message: message.into() }
+    }
+
+    /// Whether an append was refused for lack of disk space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Error::Refused(Refusal::DiskFull { .. }))
+            || matches!(self, Error::Log(error) if **error == storage::Error::DiskFull)
     }
 
     /// The code a client gets.

@@ -5,6 +5,7 @@
 //! the results as messages. Fetches bypass it: they read the partition's `ReadView`.
 
 mod follower_ranges;
+pub(crate) mod full_disk;
 pub(crate) mod handle;
 mod isr;
 pub(crate) mod isr_change;

@@ -57,6 +57,8 @@ pub(crate) enum ReplicasMsg {
     Child(ChildMsg<ReplicasChild>),
     /// An attempt to repair a damaged replica has ended, and may have truncated its log.
     RepairEnded(TopicIdPartition),
+    /// The disk has become full, or has space again.
+    DiskSpaceChanged,
 }
 
 /// What the supervisor is started with.
@@ -142,6 +144,10 @@ impl Supervisor for ReplicasState {
             ReplicasMsg::ImageChanged(delta) => self.on_image_changed(&delta),
             ReplicasMsg::Child(message) => self.on_child_message(message).await?,
             ReplicasMsg::RepairEnded(id) => self.on_repair_ended(id),
+            // Each partition then reports its fault again.
+            ReplicasMsg::DiskSpaceChanged => {
+                self.partitions.all().iter().for_each(PartitionHandle::image_changed);
+            }
         }
         Ok(())
     }
@@ -202,8 +208,19 @@ impl ReplicasState {
         self.caught_up = true;
         let warning = internal_topics::warn_while_lacking(Arc::clone(&self.host));
         self._replica_warning = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(warning)));
+        self.watch_disk_space();
         self.set_strays_aside(&image);
         self.start_everything();
+    }
+
+    fn watch_disk_space(&self) {
+        let Ok(log_dir) = self.host.log_dir() else { return };
+        let myself = self.myself.clone();
+        log_dir.space().set_listener(move || {
+            if myself.cast(ReplicasMsg::DiskSpaceChanged).is_err() {
+                tracing::trace!("the supervisor of the replicas is gone");
+            }
+        });
     }
 
     /// On a (re)start: starts everything that the image assigns to this node.

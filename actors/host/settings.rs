@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use parking_lot::Mutex;
 use protocol::ids::{NodeId, TopicName};
 use raft::{ConfigResource, MetadataImage, ResourceKind};
-use storage::{CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
+use storage::{CompactionConfig, LogConfig, RetentionConfig, TimestampKind, WritePriority};
 
 use crate::runtime::clock::millis;
 
@@ -135,6 +135,11 @@ impl Settings {
             },
             flush_messages: topic.flush_messages,
             syncs_before_deleting: name == raft::SHARE_GROUP_STATE,
+            priority: match name {
+                raft::MIRROR_STATE => WritePriority::Control,
+                _ if raft::is_internal(name) => WritePriority::InternalTopics,
+                _ => WritePriority::NewRecords,
+            },
             flush_ms: topic.flush_ms,
             producer_id_expiration_ms: millis(self.broker.producer_id_expiration),
             file_delete_delay_ms: topic.file_delete_delay_ms,

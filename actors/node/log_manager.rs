@@ -24,11 +24,16 @@ const TICK_MAX: Duration = Duration::from_secs(5);
 /// The shortest one, however often retention and compaction are to be checked.
 const TICK_MIN: Duration = Duration::from_millis(10);
 
+/// How often the free space of the disk is measured, apart from what appends cause.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Messages to the owner.
 #[derive(Debug)]
 pub enum LogManagerMsg {
     /// Time for checkpoints.
     Tick,
+    /// Time to measure the disk's free space.
+    MeasureSpace,
 }
 
 /// What it is started with.
@@ -93,12 +98,14 @@ impl Worker for LogManagerState {
         let cleaner = &host.config.cleaner;
         let tick = cleaner.backoff.min(cleaner.retention_check_interval);
         send_interval(&myself, tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
+        send_interval(&myself, SPACE_INTERVAL, || LogManagerMsg::MeasureSpace);
         Ok(LogManagerState { host, log_dir })
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
         match message {
             LogManagerMsg::Tick => self.on_tick(),
+            LogManagerMsg::MeasureSpace => self.log_dir.measure_space(),
         }
         Ok(())
     }

@@ -103,8 +103,13 @@ impl PartitionState {
         };
         // The leader waits for a higher log start, so report the position once the log has it.
         let reply = Arc::new(Mutex::new(Some(reply)));
-        if append.batches.is_empty() {
+        let space = if append.batches.is_empty() { Ok(()) } else { self.check_space_to_follow() };
+        // A follower without space still follows the log start, which is what frees space.
+        if append.batches.is_empty() || space.is_err() {
             let position = finish(&view);
+            if let Err(error) = space {
+                respond_once(&reply, Err(error));
+            }
             return match rises {
                 true => self.raise_log_start(&log_dir, append.log_start, reply),
                 false => respond_once(&reply, Ok(position)),

@@ -78,6 +78,12 @@ impl PartitionState {
         let Some(batch) = self.batch_to_forward(&append, &facts) else {
             return self.append_here(append, reply);
         };
+        // The source would store a batch that cannot be copied back, and so not be acknowledged.
+        if let Err(error) = self.check_space() {
+            self.producer_order.on_refused(&batch.header, self.host.clock.now());
+            self.note_refusal();
+            return respond(reply, Err(error));
+        }
         let acks = match append.acks {
             Acks::Leader => events::Acks::Leader,
             Acks::All | Acks::AllFailFast => events::Acks::All,

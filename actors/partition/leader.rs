@@ -282,6 +282,9 @@ impl PartitionState {
             let reason = RetryReason::NoLongerForwarded;
             return Err(Refusal::ForwardingFailed { reason, is_in_doubt: false }.into());
         }
+        if append.origin == Origin::Client {
+            self.check_space()?;
+        }
         self.check_acks(append.acks).map(|()| leader.epoch)
     }
 
@@ -402,7 +405,10 @@ impl PartitionState {
         };
         mirror.on_source_start(source.log_start);
         let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
-        let admitted = mirror.check_mirroring();
+        let mut admitted = mirror.check_mirroring();
+        if !batches.is_empty() {
+            admitted = admitted.and_then(|()| self.check_space());
+        }
         self.observe_copied_batches(&batches, history_end);
         self.observe_copy(CopyEvent::SourceEnd(source.high_watermark));
         let log_dir = match admitted.and_then(|()| self.host.log_dir()) {

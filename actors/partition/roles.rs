@@ -150,7 +150,9 @@ impl PartitionState {
     /// What is wrong with this replica.
     fn fault(&self) -> Option<ReplicaFault> {
         let incomplete = self.lease.view.loss().map(|_| ReplicaFault::Incomplete);
-        incomplete.or(self.is_damaged().then_some(ReplicaFault::Damaged))
+        incomplete
+            .or(self.is_damaged().then_some(ReplicaFault::Damaged))
+            .or(self.has_full_disk().then_some(ReplicaFault::DiskFull))
     }
 
     /// Reports this replica's fault to the controller, unless the image shows it already.

@@ -47,6 +47,10 @@ use response::apply;
 /// just learned of the partition a little later.
 const PARTITION_RETRIES: Retries = Retries::doubling_ms(5, 100);
 
+/// A partition's pause while the disk is full. It keeps fetching to learn of deletions, but the
+/// records of each response are discarded.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(3);
+
 /// The pause after a first failed request; it doubles up to `replica.fetch.backoff.ms`.
 const LINK_BACKOFF_MIN_MS: i64 = 20;
 
@@ -431,7 +435,8 @@ impl ReplicaFetcherState {
             return;
         };
         tracing::debug!(partition = %id, leader = %self.leader, %error, "fetch failed");
-        let pause = follower.retries.next_pause();
+        let pause =
+            if error.is_disk_full() { DISK_FULL_PAUSE } else { follower.retries.next_pause() };
         follower.is_compared = false;
         let leader_epoch = follower.leader_epoch;
         self.session.remove(id);

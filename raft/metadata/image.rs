@@ -4,6 +4,7 @@
 
 mod cluster;
 mod configs;
+mod full_disks;
 mod invariants;
 mod min_isr;
 mod mirrors;

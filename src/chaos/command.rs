@@ -136,7 +136,7 @@ impl Command {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskFault {
-    /// Writes fail for lack of space.
+    /// New records are refused for lack of space.
     Full,
     /// Writes and syncs are delayed.
     Slow,

@@ -29,7 +29,7 @@ enum Guide {
     Java,
     /// Run a cluster over several processes and machines.
     Cluster,
-    /// Replace a disk or a machine while the cluster serves.
+    /// Replace a disk or a machine, or free a full disk.
     Replace,
     /// Run the container image in place of apache/kafka.
     Container,

@@ -32,6 +32,7 @@ pub enum Cause {
     SourceDown,
     Failed,
     Offline,
+    DiskFull,
     SourceSilent,
     Paused,
     PartlyStopped,
@@ -49,6 +50,7 @@ impl Cause {
             Cause::SourceDown => "its source cannot be used",
             Cause::Failed => "partitions have failed",
             Cause::Offline => "partitions have no working leader here",
+            Cause::DiskFull => "topics are not being copied, because disks are full",
             Cause::SourceSilent => "the source does not respond to fetches",
             Cause::Paused => "topics are paused",
             Cause::PartlyStopped => "some topics are stopped, and no longer copied",
@@ -167,6 +169,8 @@ pub struct PartitionFacts<'a> {
     pub desired: DesiredState,
     /// Whether the mirror's settings exclude the topic, so that it may stay stopped.
     pub is_excluded: bool,
+    /// Whether it refuses new records because of full disks.
+    pub lacks_space: bool,
     /// When it last became writable.
     pub stopped_ms: Option<i64>,
     pub row: &'a DescribedMirrorPartition,
@@ -197,6 +201,7 @@ impl PartitionFacts<'_> {
             DesiredState::Active if is_source_down => Cause::SourceDown,
             DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
             DesiredState::Active if row.destination_offset < 0 => Cause::Offline,
+            DesiredState::Active if self.lacks_space => Cause::DiskFull,
             DesiredState::Active if is_current && !row.copy_incomplete => return None,
             DesiredState::Active if row.source_offset_age_ms >= SILENCE_MIN_MS => {
                 Cause::SourceSilent
@@ -348,7 +353,14 @@ mod tests {
     }
 
     fn facts(desired: DesiredState, row: &Row) -> PartitionFacts<'_> {
-        PartitionFacts { topic: "t", desired, is_excluded: false, stopped_ms: Some(50_000), row }
+        PartitionFacts {
+            topic: "t",
+            desired,
+            is_excluded: false,
+            lacks_space: false,
+            stopped_ms: Some(50_000),
+            row,
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use protocol::ids::NodeId;
 use protocol::messages::describe_mirror_details_response::MirrorSync;
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +88,8 @@ impl fmt::Display for Verdict {
 #[serde(rename_all = "kebab-case")]
 pub enum Subject {
     Copy,
+    /// The free space of this cluster's brokers.
+    Disks,
     /// Writes that the mirror forwards, and those that bypass it.
     Writes,
     Topics,
@@ -106,6 +109,7 @@ impl Subject {
     pub const fn title(self) -> &'static str {
         match self {
             Subject::Copy => "Copy",
+            Subject::Disks => "Disks",
             Subject::Writes => "Writes",
             Subject::Topics => "Topics",
             Subject::Groups => "Groups",
@@ -353,11 +357,40 @@ fn of_cause(cause: Cause) -> Finding {
         | Cause::Stopping
         | Cause::SourceDown
         | Cause::Offline
+        | Cause::DiskFull
         | Cause::SourceSilent
         | Cause::CatchingUp
         | Cause::SourceInUse
         | Cause::PushedBack => finding,
     }
+}
+
+/// Says that the disks of these brokers are full.
+#[must_use]
+pub fn full_disks_phrase(brokers: &BTreeSet<NodeId>) -> String {
+    let ids = Vec::from_iter(brokers.iter().map(ToString::to_string));
+    match &ids[..] {
+        [only] => format!("the disk of broker {only} is full"),
+        _ => format!("the disks of brokers {} are full", abbreviated(&ids, ids.len())),
+    }
+}
+
+/// A blocker if full disks keep applications from writing, and a warning while enough other
+/// brokers have space.
+#[must_use]
+pub fn of_full_disks(brokers: &BTreeSet<NodeId>, refuses_writes: bool) -> Option<Finding> {
+    if brokers.is_empty() {
+        return None;
+    }
+    let (severity, effect) = match refuses_writes {
+        true => (Severity::Blocker, "applications can read from the standby, but not write to it"),
+        false => (Severity::Warning, "the standby keeps fewer copies of new records"),
+    };
+    let text = format!("{}, so {effect}", full_disks_phrase(brokers));
+    Some(Subject::Disks.finding(severity, text).advise(
+        "Add disk space, or delete data as 'heliograph guide replace' describes. No restart is \
+         needed.",
+    ))
 }
 
 /// A blocker if the sync of group offsets has been failing for as long as a copy may lag.
@@ -454,7 +487,14 @@ mod tests {
         }));
         let partitions =
             Vec::from_iter(states.iter().zip(&rows).map(|(&(desired, topic), row)| {
-                PartitionFacts { topic, desired, is_excluded: false, stopped_ms: None, row }
+                PartitionFacts {
+                    topic,
+                    desired,
+                    is_excluded: false,
+                    lacks_space: false,
+                    stopped_ms: None,
+                    row,
+                }
             }));
         let protection = assess(&partitions, source_problem, Timeline::default(), 0);
         let findings = of_partitions(&partitions, source_problem);

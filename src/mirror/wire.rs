@@ -51,6 +51,7 @@ codes!(Cause {
     CatchingUp = 8,
     SourceInUse = 9,
     PushedBack = 10,
+    DiskFull = 11,
 });
 
 codes!(Subject {
@@ -64,6 +65,7 @@ codes!(Subject {
     Quotas = 7,
     Transactions = 8,
     Standby = 9,
+    Disks = 10,
 });
 
 codes!(Severity {

@@ -194,13 +194,13 @@ impl ActiveSegment {
         let position = self.staged_position();
         let failed = |error| Error::io("write", self.segment.path(), &error);
         if let Some(pending) = self.pending.take() {
-            pending.complete(files).map_err(failed)?;
+            pending.complete().map_err(failed)?;
         }
         if self.staged.is_empty() {
             return Ok(());
         }
         let file = self.segment.file(files)?;
-        write_chunks(files, &file, self.segment.path(), position, &self.staged).map_err(failed)?;
+        write_chunks(&file, position, &self.staged).map_err(failed)?;
         self.staged.clear();
         Ok(())
     }
@@ -211,8 +211,7 @@ impl ActiveSegment {
         assert!(self.pending.is_none(), "a segment has one pending write at most");
         let position = self.staged_position();
         let (file, chunks) = (self.segment.file(files)?, std::mem::take(&mut self.staged));
-        let path = self.segment.path().to_owned();
-        let write = Arc::new(PendingWrite::new(file, path, position, self.bytes, chunks));
+        let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
         Ok(Arc::clone(self.pending.insert(write)))
     }
 

@@ -60,7 +60,7 @@ impl Job {
     pub(crate) fn run(self, files: &Files) -> Option<Outcome> {
         match self {
             Job::Copy(slot, write) => {
-                write.run(files);
+                write.run();
                 return Some(Outcome::Copied(slot, write));
             }
             Job::Sync(job) => return Some(Outcome::Synced(job.run(files))),

@@ -41,6 +41,8 @@ pub(crate) enum Command {
     Done(Outcome),
     /// Sync the logs with this `flush.ms`.
     SyncDue(Duration),
+    /// Measure the disk's free space.
+    MeasureSpace,
     /// Run the periodic work due at `now`: retention, compaction, checkpoints, removals, expiry.
     Tick { now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()> },
     /// Run retention or compaction on one log, whether or not it is due.
@@ -105,6 +107,7 @@ impl QueueState {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::MeasureSpace
             | Command::Clean { .. }
             | Command::Tick { .. } => self.commands.push_back(command),
         }
@@ -178,6 +181,7 @@ impl Command {
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::MeasureSpace
             | Command::Clean { .. }
             | Command::Tick { .. }
             | Command::Close { .. } => None,
@@ -200,6 +204,7 @@ impl Command {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::MeasureSpace
             | Command::Clean { .. }
             | Command::Tick { .. }
             | Command::Close { .. } => None,
@@ -236,7 +241,7 @@ impl Command {
             | Command::SetAside { reply, .. }
             | Command::Tick { reply, .. }
             | Command::Close { reply, .. } => reply(Err(error)),
-            Command::Done(_) | Command::SyncDue(_) => {}
+            Command::Done(_) | Command::SyncDue(_) | Command::MeasureSpace => {}
         }
     }
 }

@@ -15,13 +15,13 @@ use protocol::ids::{Offset, TimestampMs};
 
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
+use crate::disk_space::WritePriority;
 use crate::error::Error;
 use crate::log_sync::sync_checkpoint;
 use crate::offset_index::relative_offset;
 use crate::open_files::Files;
 use crate::pending_write::Chunk;
 use crate::read_view::ReadView;
-use crate::reserve::RESERVE_BYTES;
 use crate::scan::Scan;
 use crate::segment::Segment;
 use crate::summary::Order;
@@ -327,17 +327,19 @@ impl CompactionJob {
     }
 }
 
-/// Space that compaction leaves free: above the reserve, at which appends are refused.
-const FREE_BYTES_MIN: u64 = 2 * RESERVE_BYTES;
-
-/// Checks that there is space for more than the next write.
+/// Checks that there is space for more than the next write. Compaction must not be what fills a
+/// disk. On one that is full already it may use a part of the reserve, since it frees space.
 fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
+    let free_min = match files.space.is_full() {
+        true => WritePriority::ReplicatedRecords.refused_below(),
+        false => 2 * WritePriority::NewRecords.refused_below(),
+    };
     // If the free space is unknown, a write to a full disk fails anyway.
     let free = files.disk.free_bytes(dir).unwrap_or(u64::MAX);
-    if free >= FREE_BYTES_MIN {
+    if free >= free_min {
         return Ok(());
     }
-    let reason = format!("{free} bytes are free, and compaction leaves {FREE_BYTES_MIN}");
+    let reason = format!("{free} bytes are free, and compaction leaves {free_min}");
     let full = std::io::Error::new(std::io::ErrorKind::StorageFull, reason);
     Err(Error::io("write", dir, &full))
 }

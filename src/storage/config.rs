@@ -1,6 +1,8 @@
 //! The settings that affect logs, as plain data. Kafka's setting names, their parsing and their
 //! defaults are in the `config` crate.
 
+use crate::disk_space::WritePriority;
+
 /// Whose clock sets the timestamps of produced records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimestampKind {
@@ -38,6 +40,8 @@ pub struct LogConfig {
     /// Whether the log is synced before its start rises, because later records replace the deleted
     /// ones: a power cut must not take both.
     pub syncs_before_deleting: bool,
+    /// How far the log's records may go into the reserve of a full disk.
+    pub priority: WritePriority,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
     pub producer_id_expiration_ms: i64,
     /// `file.delete.delay.ms`: how long files stay on the disk after the log has removed them.
@@ -87,6 +91,7 @@ impl Default for LogConfig {
             timestamp_type: TimestampKind::CreateTime,
             flush_messages: i64::MAX,
             syncs_before_deleting: false,
+            priority: WritePriority::NewRecords,
             flush_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3_600 * 1_000,
             file_delete_delay_ms: 0,

@@ -36,6 +36,9 @@ pub enum Error {
         /// The first failure.
         reason: Arc<str>,
     },
+    /// The disk has too little space for an append. Nothing was written, and the log stays open.
+    #[error("the broker's disk is full: enlarge it, or delete topics or records")]
+    DiskFull,
     /// A newer lease on this log was granted, or the log was deleted.
     #[error("lease {held} of log {log} is stale: the newest is {current}")]
     StaleLease {
@@ -238,7 +241,7 @@ impl Error {
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Io { .. } | Self::Closed { .. } | Self::CorruptFile { .. } => {
+            Self::Io { .. } | Self::Closed { .. } | Self::DiskFull | Self::CorruptFile { .. } => {
                 ErrorCode::KafkaStorageError
             }
             Self::StaleLease { .. }

@@ -43,13 +43,14 @@ pub mod epochs;
 pub mod producers;
 
 pub mod disk;
+pub mod disk_space;
 pub mod open_files;
-mod reserve;
 
 pub use cleaning::{Cleaning, CleaningKind};
 pub use compaction::reach::CompactionReach;
 pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
+pub use disk_space::WritePriority;
 pub use error::Error;
 pub use lease::{Append, Appended, DeferredReset, Follows, Lease, Reply, Truncated};
 pub use log_dir::{Driver, LogDir, LogDirOptions};

@@ -11,6 +11,7 @@
 //! | `log-start-offset-checkpoint` | per log: its first offset |
 //! | `replication-offset-checkpoint` | per log: its high watermark |
 //! | `.kafka_cleanshutdown` | the last stop was clean |
+//! | `.ballast` | holds space on a disk that is filling, see `disk_space.rs` |
 //! | `.lock` | locked while a process uses the directory; has the machine's boot id |
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,6 +28,7 @@ use crate::cleaning::Cleaning;
 use crate::command::{Command, Queue};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
+use crate::disk_space::DiskSpace;
 use crate::error::Error;
 use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
 use crate::log_id::LogId;
@@ -113,6 +115,7 @@ struct Shared {
     /// The positions in `found` of the logs that lost records, or may have.
     incomplete: Vec<usize>,
     set_aside: Arc<SetAsideFiles>,
+    space: Arc<DiskSpace>,
     on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
     on_failed: Option<OnFailed>,
     writer: WriterHandle,
@@ -139,6 +142,18 @@ impl LogDir {
     #[must_use]
     pub fn disk(&self) -> &Disk {
         &self.shared.disk
+    }
+
+    /// Which appends the disk has space for.
+    #[must_use]
+    pub fn space(&self) -> &DiskSpace {
+        &self.shared.space
+    }
+
+    /// Has the free space measured before any later append. Call this regularly: only then does
+    /// an idle directory notice that its disk is full, or has space again.
+    pub fn measure_space(&self) {
+        self.push(Command::MeasureSpace);
     }
 
     /// The directory's path.

@@ -16,8 +16,8 @@ use protocol::ids::TimestampMs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::disk::{Disk, DiskFile};
+use crate::disk_space::DiskSpace;
 use crate::error::Error;
-use crate::reserve::Reserve;
 use crate::set_aside::registry::SetAsideFiles;
 
 /// Upper limit for open files, whatever the system allows.
@@ -263,13 +263,14 @@ impl FileSlot {
 pub(crate) struct Files {
     pub(crate) disk: Disk,
     pub(crate) open: Arc<OpenFiles>,
-    pub(crate) reserve: Arc<Reserve>,
+    pub(crate) space: Arc<DiskSpace>,
     pub(crate) set_aside: Arc<SetAsideFiles>,
 }
 
 impl Files {
-    pub(crate) fn new(disk: Disk, open: Arc<OpenFiles>) -> Self {
-        Self { disk, open, reserve: Arc::default(), set_aside: Arc::default() }
+    pub(crate) fn new(disk: Disk, directory: &Path, open: Arc<OpenFiles>) -> Self {
+        let space = Arc::new(DiskSpace::new(disk.clone(), directory));
+        Self { disk, open, space, set_aside: Arc::default() }
     }
 }
 

@@ -37,7 +37,7 @@ use crate::config::LogConfig;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
 use crate::error::Error;
 use crate::last_use;
-use crate::lease::{Appended, Reply};
+use crate::lease::Appended;
 use crate::log_id::LogId;
 use crate::log_sync::sync_names;
 use crate::open_files::Files;
@@ -59,6 +59,7 @@ mod retention;
 mod stop;
 mod truncate;
 
+use append::StagedAppend;
 use compaction::CompactionState;
 pub(crate) use open::{LogCheckpoint, Opening, Recovery, RecoveryOutcome, Stop};
 
@@ -79,7 +80,7 @@ pub(crate) struct PartitionLog {
     /// Everything below this offset is durable.
     recovery_point: Offset,
     /// Staged appends, to be completed once they are written.
-    staged: Vec<(Reply<Appended>, Appended)>,
+    staged: Vec<StagedAppend>,
     /// Transactions aborted by staged markers, for the active segment's index.
     staged_aborts: Vec<AbortedTransaction>,
     comparisons: comparisons::Comparisons,
@@ -206,7 +207,7 @@ impl PartitionLog {
             self.closed = Some(Arc::from(error.to_string()));
         }
         let failure = self.check_open().expect_err("it was closed above");
-        for (reply, _) in self.staged.drain(..) {
+        for StagedAppend { reply, .. } in self.staged.drain(..) {
             reply(Err(failure.clone()));
         }
         failure
@@ -234,7 +235,7 @@ impl PartitionLog {
             self.recovery_point = self.next_offset;
         }
         let log_start = self.view.log_start();
-        for (reply, appended) in self.staged.drain(..) {
+        for StagedAppend { reply, appended, .. } in self.staged.drain(..) {
             reply(Ok(Appended { log_start, ..appended }));
         }
         self.check_in_debug();

@@ -2,7 +2,6 @@
 //! makes the batches visible to readers.
 
 use std::io::{self, IoSlice};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +9,6 @@ use parking_lot::Mutex;
 use protocol::batch::PREFIX_BYTES;
 
 use crate::disk::DiskFile;
-use crate::open_files::Files;
 
 /// A piece of the bytes that one write appends to a file.
 pub(crate) enum Chunk {
@@ -29,17 +27,8 @@ impl Chunk {
     }
 }
 
-/// Writes `chunks` in order, starting at `position`, if the disk has space for them. The space is
-/// checked here and not at staging, because the free space does not reflect queued writes.
-pub(crate) fn write_chunks(
-    files: &Files,
-    file: &DiskFile,
-    path: &Path,
-    position: u64,
-    chunks: &[Chunk],
-) -> io::Result<()> {
-    let bytes: usize = chunks.iter().map(|chunk| chunk.as_slice().len()).sum();
-    files.reserve.admit(&files.disk, path, u64::try_from(bytes).expect("a length fits"))?;
+/// Writes `chunks` in order, starting at `position`.
+pub(crate) fn write_chunks(file: &DiskFile, position: u64, chunks: &[Chunk]) -> io::Result<()> {
     let mut parts: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk.as_slice())).collect();
     file.write_vectored_at(position, &mut parts)
 }
@@ -56,7 +45,6 @@ pub(crate) struct PendingWrite {
 enum State {
     Due {
         file: Arc<DiskFile>,
-        path: PathBuf,
         position: u64,
         chunks: Vec<Chunk>,
     },
@@ -66,27 +54,21 @@ enum State {
 }
 
 impl PendingWrite {
-    pub(crate) fn new(
-        file: Arc<DiskFile>,
-        path: PathBuf,
-        position: u64,
-        end: u64,
-        chunks: Vec<Chunk>,
-    ) -> Self {
-        Self { end, state: Mutex::new(State::Due { file, path, position, chunks }) }
+    pub(crate) fn new(file: Arc<DiskFile>, position: u64, end: u64, chunks: Vec<Chunk>) -> Self {
+        Self { end, state: Mutex::new(State::Due { file, position, chunks }) }
     }
 
     /// Writes the bytes, unless the write has already run or was cancelled.
-    pub(crate) fn run(&self, files: &Files) {
+    pub(crate) fn run(&self) {
         let mut state = self.state.lock();
-        if let State::Due { file, path, position, chunks } = &*state {
-            *state = State::Done(write_chunks(files, file, path, *position, chunks));
+        if let State::Due { file, position, chunks } = &*state {
+            *state = State::Done(write_chunks(file, *position, chunks));
         }
     }
 
     /// Runs the write or waits for it, and returns its result.
-    pub(crate) fn complete(&self, files: &Files) -> io::Result<()> {
-        self.run(files);
+    pub(crate) fn complete(&self) -> io::Result<()> {
+        self.run();
         match std::mem::replace(&mut *self.state.lock(), State::Over) {
             State::Done(result) => result,
             State::Due { .. } | State::Over => Err(io::Error::other("the write was cancelled")),

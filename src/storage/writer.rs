@@ -275,6 +275,7 @@ impl Writer {
             }
             Command::Done(outcome) => self.on_done(outcome),
             Command::SyncDue(delay) => self.on_sync_due(delay),
+            Command::MeasureSpace => self.on_measure_space(),
             Command::Clean { cleaning, reply } => {
                 self.write_staged();
                 self.flush();

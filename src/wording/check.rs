@@ -142,6 +142,7 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<String> {
         Subject::Copy | Subject::Standby => false,
         Subject::Topics | Subject::Settings => is_old,
         Subject::Writes
+        | Subject::Disks
         | Subject::Groups
         | Subject::Logins
         | Subject::Acls

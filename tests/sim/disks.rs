@@ -2,6 +2,7 @@
 
 mod damaged_batches;
 mod failing_logs;
+mod full_disks;
 mod lost_records;
 mod power_loss;
 mod restored_nodes;

@@ -34,6 +34,7 @@ use crate::mirrors::MirrorHandle;
 use crate::mirrors::sync::comparison;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
+use crate::partition::full_disk;
 use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport, own_log};
@@ -194,7 +195,8 @@ async fn report(
     {
         let topic = partition.shared().topic.clone();
         let copied = SourcePartition { topic, topic_id: at.topic_id, partition: at.partition };
-        described.reason = throttle(&broker.host, mirror, &copied);
+        described.reason = lack_of_space(&broker.host.image(), at)
+            .or_else(|| throttle(&broker.host, mirror, &copied));
     }
     Some(with_obstacle(described, state, mirror.and_then(|mirror| mirror.obstacle(at))))
 }
@@ -257,6 +259,10 @@ fn with_obstacle(
     let obstacle = obstacle.filter(|_| should_copy(state) && row.attempt >= 0);
     let reason = obstacle.map(|obstacle| obstacle.to_string()).or(row.reason);
     DescribedMirrorPartition { reason, ..row }
+}
+
+fn lack_of_space(image: &MetadataImage, at: TopicIdPartition) -> Option<String> {
+    full_disk::refusal(image, at).map(|refusal| refusal.to_string())
 }
 
 /// The configured limit on the rate at which a partition is copied, if any.
@@ -435,8 +441,9 @@ async fn complete(
             if !role.is_read_only() {
                 let failed = reported.filter(|row| row.attempt < 0);
                 row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);
-                row.reason =
-                    missing_replicas(&broker.host, image, at).or_else(|| failed?.reason.clone());
+                row.reason = lack_of_space(image, at)
+                    .or_else(|| missing_replicas(&broker.host, image, at))
+                    .or_else(|| failed?.reason.clone());
             }
             rows.insert(key, row);
         }

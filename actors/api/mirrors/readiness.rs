@@ -1,19 +1,19 @@
 //! Collects the facts for a mirror's verdict, which descriptions, checks and metrics all show. The
 //! rules are in `mirror::protection` and `mirror::readiness`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::DesiredState;
 use mirror::protection::{PartitionFacts, Protection, assess};
 use mirror::readiness::{
-    Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_partitions,
-    of_waiting_offsets,
+    Comparison, Finding, Readiness, Severity, Subject, of_full_disks, of_offset_sync,
+    of_partitions, of_waiting_offsets,
 };
 use mirror::remedy::{Argument, Remedy};
 use mirror::watermarks::OFFSETS_WAIT;
-use protocol::ids::{NodeId, PartitionIndex};
+use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use protocol::messages::{
     CheckMirrorRequest, CheckMirrorResponse, DescribeMirrorDetailsRequest,
@@ -102,11 +102,21 @@ fn assess_copy(host: &Host, described: &DescribedMirror) -> (Protection, Vec<Fin
         };
         let is_excluded = excluded.matches(&topic.name);
         partitions.extend(rows.partitions.iter().map(|row| {
-            let partition = topic.partitions.get(&PartitionIndex(row.partition_index));
+            let index = PartitionIndex(row.partition_index);
+            let partition = topic.partitions.get(&index);
+            let lacks_space =
+                image.lacks_space(TopicIdPartition { topic_id: topic.id, partition: index });
             let stopped_ms = partition
                 .map(|partition| partition.history.stopped_at.0)
                 .filter(|time| *time >= 0);
-            PartitionFacts { topic: &rows.topic_name, desired, is_excluded, stopped_ms, row }
+            PartitionFacts {
+                topic: &rows.topic_name,
+                desired,
+                is_excluded,
+                lacks_space,
+                stopped_ms,
+                row,
+            }
         }));
     }
     let problem = described
@@ -143,6 +153,7 @@ pub fn readiness(
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));
     findings.extend(only_here(&image, mirror));
+    findings.extend(full_disks(host, &image, mirror));
     let offsets = described.syncs.iter().find(|sync| sync.name == Step::Groups.name());
     if !protection.state.is_stopped() {
         findings.extend(offsets.and_then(|sync| of_waiting_offsets(sync, now_ms)));
@@ -191,7 +202,9 @@ fn too_few_replicas(host: &Host, image: &raft::MetadataImage, mirror: &str) -> O
     let topics = image.mirror_topics(mirror).chain(image.topics.by_name(raft::CONSUMER_OFFSETS));
     let affected = topics.filter(|topic| {
         topic.partitions.values().any(|partition| {
-            let in_sync = partition.isr.len();
+            // Full disks have a finding of their own.
+            let full = image.full_replicas(partition).filter(|id| !partition.is_in_sync(*id));
+            let in_sync = partition.isr.len() + full.count();
             in_sync < partition.replication_factor()
                 && in_sync < settings.topic(&topic.name).min_insync_replicas
         })
@@ -200,6 +213,23 @@ fn too_few_replicas(host: &Host, image: &raft::MetadataImage, mirror: &str) -> O
         .finding(Severity::Blocker, "topics have too few replicas in sync here to accept writes")
         .advise("Restart the nodes that are down, or lower min.insync.replicas.")
         .about(affected.map(|topic| topic.name.as_str()))
+}
+
+/// Names the brokers that have no space for the mirror's topics.
+fn full_disks(host: &Host, image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
+    let settings = host.settings();
+    let mut brokers = BTreeSet::new();
+    let mut refuses_writes = false;
+    for topic in image.mirror_topics(mirror) {
+        // This minimum applies after a failover.
+        let configured = settings.topic(&topic.name).min_insync_replicas;
+        for partition in topic.partitions.values() {
+            brokers.extend(image.full_replicas(partition));
+            let min_isr = configured.min(partition.replication_factor());
+            refuses_writes |= image.lacks_space_for(partition, min_isr);
+        }
+    }
+    of_full_disks(&brokers, refuses_writes)
 }
 
 /// A blocker if topics stay closed to applications, because their ACLs cannot be copied.
@@ -351,7 +381,7 @@ fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
     let may_stop = access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror);
     let describes = |of, name: &str| access.allows(Operation::Describe, of, name);
     finding.names.retain(|name| match finding.subject {
-        Subject::Copy | Subject::Writes | Subject::Standby => true,
+        Subject::Copy | Subject::Writes | Subject::Disks | Subject::Standby => true,
         Subject::Settings => {
             let topic = name.split(' ').next().unwrap_or_default();
             access.allows(Operation::DescribeConfigs, ResourceType::Topic, topic)

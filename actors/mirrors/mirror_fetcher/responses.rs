@@ -314,6 +314,7 @@ impl MirrorFetcherState {
                     self.succeeded(id, high_watermark, Some(position.log_end), epoch);
                     self.halt(id, halt);
                 }
+                Err(error) if error.is_disk_full() => self.wait_for_space(id, high_watermark),
                 Err(error) => self.on_append_failed(id, &error),
             },
             // It was reassigned in the meantime: only now is its log end known.
@@ -386,6 +387,18 @@ impl MirrorFetcherState {
             Remedy::TryAgain => self.try_again(id),
             Remedy::End(event) => self.end(id, event),
         }
+    }
+
+    /// Keeps fetching slowly while disks are full: the responses say how much is missing, and
+    /// which records the source has deleted.
+    fn wait_for_space(&mut self, id: TopicIdPartition, source_end: Offset) {
+        if let Some(view) = self.running.get(&id).and_then(|it| it.shared().view()) {
+            let offsets = &self.shared.offsets;
+            offsets.release(id, &self.last_response);
+            offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());
+        }
+        self.sizing.set_behind(id, false);
+        self.try_again(id);
     }
 
     /// Retries from the log's current end, after a pause that grows.

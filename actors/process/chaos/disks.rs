@@ -38,7 +38,11 @@ pub async fn apply(
     }
     for id in &ids {
         injected.disk(*id).set(fault);
-        if let (None, Some(node)) = (fault, members[id].broker()) {
+        let Some(node) = members[id].broker() else { continue };
+        if let Ok(log_dir) = node.host.log_dir() {
+            log_dir.measure_space();
+        }
+        if fault.is_none() {
             // Otherwise partitions that went offline would wait for half a minute.
             node.host.tree.end_backoffs();
         }

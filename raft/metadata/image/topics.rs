@@ -369,14 +369,14 @@ impl PartitionImage {
         self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
     }
 
-    /// Whether the broker's replica is in sync and reports no fault.
+    /// Whether the broker's replica is in sync and reports no fault, except a full disk.
     pub fn is_healthy(&self, broker: NodeId) -> bool {
-        self.is_in_sync(broker) && self.fault_of(broker).is_none()
+        self.is_in_sync(broker) && (self.fault_of(broker).is_none() || self.has_full_disk(broker))
     }
 
     /// Whether the broker's replica can take the leadership over now.
     pub fn can_take_over(&self, broker: NodeId, is_active: impl Fn(NodeId) -> bool) -> bool {
-        self.is_healthy(broker) && is_active(broker)
+        self.is_healthy(broker) && !self.has_full_disk(broker) && is_active(broker)
     }
 
     /// Whether the broker's replica can take over once its broker is active and it has caught up.
@@ -396,7 +396,10 @@ impl PartitionImage {
     pub fn may_replace_leader(&self, broker: NodeId) -> bool {
         self.is_replica(broker)
             && self.truncation_cause(broker).is_none()
-            && self.fault_of(broker).is_none_or(|fault| fault == ReplicaFault::Damaged)
+            && matches!(
+                self.fault_of(broker),
+                None | Some(ReplicaFault::Damaged | ReplicaFault::DiskFull)
+            )
     }
 
     /// The eligibility once the leader's log no longer has all committed records.
@@ -407,14 +410,6 @@ impl PartitionImage {
             may_truncate: followers.map(with_cause).collect(),
             ..self.eligibility.clone()
         }
-    }
-
-    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
-    /// damaged leader.
-    pub fn may_join_isr(&self, broker: NodeId) -> bool {
-        let leaders = self.leader.and_then(|leader| self.fault_of(leader));
-        self.fault_of(broker)
-            .is_none_or(|fault| fault == ReplicaFault::Damaged && Some(fault) == leaders)
     }
 
     pub(crate) fn apply(&mut self, change: &PartitionChange) {

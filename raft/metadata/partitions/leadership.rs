@@ -131,6 +131,9 @@ impl<'a> Draft<'a> {
                 Some(ReplicaFault::Offline) => false,
                 Some(ReplicaFault::Incomplete) => !self.is_incomplete(id) && self.next.isr == [id],
                 Some(ReplicaFault::Damaged) => !self.can_spare(id),
+                Some(ReplicaFault::DiskFull) => {
+                    self.healthy_members() < self.image.min_isr(self.topic, &self.next)
+                }
             }
     }
 
@@ -193,8 +196,10 @@ impl<'a> Draft<'a> {
 
     fn elect(&mut self) {
         let next = &self.next;
-        let gives_way =
-            |id| next.fault_of(id) == Some(ReplicaFault::Damaged) && self.healthy_members() > 0;
+        let gives_way = |id| {
+            matches!(next.fault_of(id), Some(ReplicaFault::Damaged | ReplicaFault::DiskFull))
+                && self.healthy_members() > 0
+        };
         let current =
             next.leader.filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !gives_way(*id));
         self.next.leader = current.or_else(|| self.best(|id| next.is_in_sync(id)));

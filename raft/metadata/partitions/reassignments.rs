@@ -62,7 +62,7 @@ impl PartitionImage {
         let Some(Reassignment { adding, removing }) = self.reassignment.as_deref() else {
             return false;
         };
-        let is_ready = |id: &NodeId| self.can_take_over(*id, &is_active);
+        let is_ready = |id: &NodeId| self.is_healthy(*id) && is_active(*id);
         let is_awaited = |id: &&NodeId| adding.len() < removing.len() || adding.contains(id);
         let target = self.target_replicas();
         target.iter().any(is_ready) && target.iter().filter(is_awaited).all(is_ready)

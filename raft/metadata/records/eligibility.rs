@@ -50,6 +50,8 @@ pub enum ReplicaFault {
     Incomplete = 2,
     /// Its log has an unreadable batch: it leaves the ISR once a healthy member can lead.
     Damaged = 3,
+    /// Its log is intact, but cannot grow: see `image/full_disks.rs`.
+    DiskFull = 4,
 }
 
 impl ReplicaFault {
@@ -64,6 +66,7 @@ impl ReplicaFault {
             0 => None,
             2 => Some(Self::Incomplete),
             3 => Some(Self::Damaged),
+            4 => Some(Self::DiskFull),
             _ => Some(Self::Offline),
         }
     }

@@ -56,6 +56,7 @@ numbered!(ReplicaFault {
     1 => Offline,
     2 => Incomplete,
     3 => Damaged,
+    4 => DiskFull,
 });
 
 numbered!(Listing {

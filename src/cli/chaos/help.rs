@@ -97,9 +97,10 @@ Examples:
   heliograph chaos heal 1 2";
 
 pub const DISK: &str = "\
-A partition notices a full or failing disk when it next uses it. Its clients get
-errors that they retry; after about 6 s it goes offline, and another replica
-takes over. The node keeps running, and its metadata is not affected.
+A full disk refuses new records, and a replica that has space takes over.
+A partition notices a failing disk when it next uses it; after about 6 s it goes
+offline, and another replica takes over. Clients get errors that they retry.
+The node keeps running, and its metadata is not affected.
 
 Examples:
   heliograph chaos disk leader:orders-0 full

@@ -8,10 +8,14 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
+/// The free space of a disk with [`Fault::Full`]: too little for new records, and enough for all
+/// other writes.
+const FREE_BYTES_WHEN_FULL: u64 = 56 << 20;
+
 /// What is wrong with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// No space is free, and writes fail with ENOSPC.
+    /// Only the reserve is free, as if records had filled the disk.
     Full,
     /// Each write and each sync takes this much longer.
     Slow(Duration),
@@ -55,19 +59,16 @@ impl Injector {
         Injector { switch, skips_delays: AtomicBool::new(false) }
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.switch.get() == Some(Fault::Full)
+    pub(super) fn limit_free_bytes(&self, bytes: u64) -> u64 {
+        let is_full = self.switch.get() == Some(Fault::Full);
+        if is_full { bytes.min(FREE_BYTES_WHEN_FULL) } else { bytes }
     }
 
     pub(super) fn before_read(&self) -> io::Result<()> {
         if self.switch.get() == Some(Fault::Failing) { Err(Errno::IO.into()) } else { Ok(()) }
     }
 
-    pub(super) fn before_write(&self) -> io::Result<()> {
-        if self.is_full() { Err(Errno::NOSPC.into()) } else { self.before_update() }
-    }
-
-    /// For changes that need no space: syncs and truncations.
+    /// For writes, syncs and truncations.
     pub(super) fn before_update(&self) -> io::Result<()> {
         if self.switch.get().is_none() {
             return Ok(());

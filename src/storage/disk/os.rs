@@ -89,6 +89,11 @@ impl OsDisk {
         self.handle(options.read(true).write(true).create(true).truncate(false).mode(0o600), path)
     }
 
+    pub(super) fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        let created = self.create(path)?;
+        Ok(rustix::fs::fallocate(&*created.file, rustix::fs::FallocateFlags::empty(), 0, bytes)?)
+    }
+
     fn handle(&self, options: &OpenOptions, path: &Path) -> io::Result<OsFile> {
         let file = Arc::new(options.open(path)?);
         let OsDisk { cache, faults, syncs } = self.clone();
@@ -133,7 +138,7 @@ impl OsDisk {
 
     pub(super) fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let system = rustix::fs::statvfs(path)?;
-        Ok(if self.faults.is_full() { 0 } else { system.f_bavail.saturating_mul(system.f_frsize) })
+        Ok(self.faults.limit_free_bytes(system.f_bavail.saturating_mul(system.f_frsize)))
     }
 
     pub(super) fn create_dir(&self, dir: &Path) -> io::Result<()> {
@@ -295,7 +300,7 @@ impl OsFile {
         position: u64,
         parts: &mut [IoSlice<'_>],
     ) -> io::Result<()> {
-        self.faults.before_write()?;
+        self.faults.before_update()?;
         let mut parts = parts;
         let (start, mut position) = (position, position);
         // Skip empty parts at the front, because a write of 0 bytes would count as a full disk.

@@ -36,17 +36,14 @@ const LOGS_PER_THREAD_MIN: usize = 256;
 pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Shared, Error> {
     make_directory(&disk, path)?;
     let lock = last_use::take_lock(&disk, path)?;
+    let files = Files::new(disk.clone(), path, Arc::clone(&options.open_files));
+    files.space.measure();
     let (last_use, sync_failed) = last_use::read(&disk, path)?;
     let checkpoints = Checkpoints::read(&disk, path)?;
     // From here on, every stop is unclean unless the writer records a clean one.
     let clean_shutdown = take_clean_shutdown(&disk, path)?;
     let previous_broker_epoch = clean_shutdown.map(|mark| mark.broker_epoch);
-    let files = Files::new(disk.clone(), Arc::clone(&options.open_files));
-    let stop = match previous_broker_epoch {
-        Some(_) => Stop::Clean,
-        None if last_use != LastUse::OtherBoot => Stop::Killed,
-        None => Stop::Unclean,
-    };
+    let stop = last_stop(clean_shutdown, last_use);
     let dirs = subdirectories(&disk, path)?;
     let deleted = DeletedDirectories::find(path, &dirs);
     let logs = open_logs(&files, path, dirs, &options, &checkpoints, stop, sync_failed)?;
@@ -62,7 +59,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         Driver::Thread => Background::threads(&name, &queue),
     };
     let is_intact = clean_shutdown.is_some() || (found.is_empty() && missing.is_empty());
-    let set_aside = Arc::clone(&files.set_aside);
+    let Files { set_aside, space, .. } = files.clone();
     let mut writer = Writer::new(WriterParts {
         path: path.to_owned(),
         files,
@@ -101,10 +98,19 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         missing: missing_logs,
         incomplete,
         set_aside,
+        space,
         on_failed: options.on_failed,
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
         writer,
     })
+}
+
+fn last_stop(clean_shutdown: Option<CleanShutdown>, last_use: LastUse) -> Stop {
+    match clean_shutdown {
+        Some(_) => Stop::Clean,
+        None if last_use != LastUse::OtherBoot => Stop::Killed,
+        None => Stop::Unclean,
+    }
 }
 
 /// The positions of the logs that should not lead before they have followed another replica. With

@@ -12,6 +12,7 @@ use super::PartitionLog;
 use crate::active_segment::ActiveSegment;
 use crate::config::TimestampKind;
 use crate::disk::ReadMode;
+use crate::disk_space::{SpaceClaim, WritePriority};
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::lease::{Append, Appended, Reply};
@@ -30,18 +31,41 @@ pub(super) struct PlacedBatch {
 
 type Batches = SmallVec<[PlacedBatch; 1]>;
 
+/// An append that waits for the write of its group.
+pub(super) struct StagedAppend {
+    pub(super) reply: Reply<Appended>,
+    pub(super) appended: Appended,
+    _space: SpaceClaim,
+}
+
 impl PartitionLog {
     /// Stages an append. The reply is sent with the group's [`PartitionLog::flush`], or
     /// immediately if the append is refused.
     pub(crate) fn stage(&mut self, append: &Append, reply: Reply<Appended>) {
+        let space = match self.check_open().and_then(|()| self.claim_space(append)) {
+            Ok(space) => space,
+            Err(error) => return reply(Err(error)),
+        };
         match self.try_stage(append) {
-            Ok(appended) => self.staged.push((reply, appended)),
+            Ok(appended) => self.staged.push(StagedAppend { reply, appended, _space: space }),
             Err(error) => reply(Err(error)),
         }
     }
 
+    fn claim_space(&self, append: &Append) -> Result<SpaceClaim, Error> {
+        let is_control = || {
+            let mut batches = batch::split(append.batches.clone()).map_while(Result::ok);
+            batches.all(|batch| batch.header.is_control())
+        };
+        let priority = match append.origin {
+            Origin::Coordinator | Origin::Replica if is_control() => WritePriority::Control,
+            Origin::Replica => self.config.priority.max(WritePriority::ReplicatedRecords),
+            Origin::Client | Origin::Mirror | Origin::Coordinator => self.config.priority,
+        };
+        self.files.space.claim(priority, append.batches.len() as u64)
+    }
+
     fn try_stage(&mut self, append: &Append) -> Result<Appended, Error> {
-        self.check_open()?;
         if let Some(expected) = append.log_end.filter(|end| *end != self.next_offset) {
             return Err(Error::OtherEnd { expected, log_end: self.next_offset });
         }

@@ -431,11 +431,9 @@ const SPACE_NEEDED_BYTES: usize = 64 * 1_024;
 fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
     let path = dir.join("space.tmp");
     let needed = [0; SPACE_NEEDED_BYTES];
-    let file = files.disk.create(&path);
-    let written = file.and_then(|file| {
-        files.reserve.admit(&files.disk, &path, needed.len() as u64)?;
-        file.write_at(0, &needed)
-    });
+    // If another program has filled the disk, this frees the space of the ballast file.
+    files.space.measure();
+    let written = files.disk.create(&path).and_then(|file| file.write_at(0, &needed));
     remove(files, &path)?;
     written.map_err(|error| Error::io("write", &path, &error))
 }

@@ -72,6 +72,7 @@ impl Writer {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::MeasureSpace
             | Command::Clean { .. }
             | Command::Tick { .. }
             | Command::Close { .. } => return None,

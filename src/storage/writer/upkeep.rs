@@ -48,7 +48,9 @@ impl Writer {
     ) -> Result<(), Error> {
         (self.upkeep.now, self.upkeep.cleanup) = (now, cleanup);
         self.finish_deletions();
-        if is_due(&mut self.upkeep.retention_checked_at, now, cleanup.retention_check_ms, false) {
+        if is_due(&mut self.upkeep.retention_checked_at, now, cleanup.retention_check_ms, false)
+            || self.files.space.is_full()
+        {
             self.delete_expired(now);
         }
         if is_due(&mut self.upkeep.compaction_checked_at, now, cleanup.compaction_check_ms, true) {
@@ -81,6 +83,11 @@ impl Writer {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn on_measure_space(&mut self) {
+        self.files.space.measure();
+        self.files.space.keep_ballast();
     }
 
     pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: Reply<bool>) {
@@ -137,7 +144,8 @@ impl Writer {
         }
     }
 
-    /// Removes the files that logs have renamed, each after its log's `file.delete.delay.ms`.
+    /// Removes the files that logs have renamed, each after its log's `file.delete.delay.ms`, or
+    /// at once if the disk is full.
     fn remove_files(&mut self, now: TimestampMs) {
         // Recovery removes those of a closed log.
         let open = self.logs.iter_mut().flatten().filter(|log| log.closed_because().is_none());
@@ -148,7 +156,10 @@ impl Writer {
         for (file, delay_ms) in removed.collect::<Vec<_>>() {
             self.remove_later(Job::RemoveFile(file), delay_ms);
         }
-        let later = self.upkeep.removals.split_off(&TimestampMs(now.0.saturating_add(1)));
+        let later = match self.files.space.is_full() {
+            true => BTreeMap::new(),
+            false => self.upkeep.removals.split_off(&TimestampMs(now.0.saturating_add(1))),
+        };
         let due = std::mem::replace(&mut self.upkeep.removals, later);
         due.into_values().flatten().for_each(|job| self.start(job));
     }

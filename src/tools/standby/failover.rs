@@ -148,7 +148,9 @@ pub(super) async fn conclude(
     let checking = Status::check(connection, Duration::ZERO);
     if let Ok(Ok(status)) = tokio::time::timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
         // The other problems would be fixed on Kafka, or by copying more.
-        let problems = status.problems().filter(|problem| problem.subject == Subject::Logins);
+        let problems = status
+            .problems()
+            .filter(|problem| matches!(problem.subject, Subject::Logins | Subject::Disks));
         status.show_problems(dialog, problems);
     }
     dialog.say(&format!(

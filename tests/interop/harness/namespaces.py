@@ -12,7 +12,7 @@ import tempfile
 
 CLONE_NEWNET = 0x40000000
 CLIENT_HOST = "10.0.0.254"
-NEEDS_ROOT = "network namespaces need root"
+NEEDS_ROOT = "network namespaces and mounts need root"
 UNUSED_MAC = "02:00:00:00:00:ff"
 
 

@@ -1,6 +1,6 @@
 //! What happens to a node that cannot write any more. If its log writer fails, the node ends and
-//! others lead. If its disk is full, it runs on without its partitions, and takes them back once
-//! there is space again.
+//! others lead. If its writes fail although the disk reports free space, as under a quota, it runs
+//! on without its partitions, and takes them back once they succeed again.
 
 use std::time::Duration;
 

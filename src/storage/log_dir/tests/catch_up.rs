@@ -118,14 +118,6 @@ fn large_append_across_segments_is_synced_before_its_reply_if_required() {
 }
 
 #[test]
-fn queued_write_is_refused_if_only_the_disk_reserve_is_left() {
-    let Copying { bench, lease: _lease, jobs, replies } = copying();
-    bench.disk.set_free_bytes(crate::reserve::RESERVE_BYTES);
-    finish_all(&bench, &jobs);
-    assert_eq!(replies.take(), ["copied refused"]);
-}
-
-#[test]
 fn queued_write_is_not_completed_by_the_sync_timer_or_an_earlier_job() {
     let Copying { bench, lease, jobs, replies } = copying();
     bench.dir.settle(&lease, replies.note("settled"));

@@ -551,7 +551,8 @@ fn segments_deleted_meanwhile_do_not_stop_a_compaction() {
     let sealed = log_of(&run).sealed_lock();
     let swap = sealed.lock();
     let disk = Disk::Memory(run.bench.disk.clone());
-    let compaction = std::thread::spawn(move || job.run(&Files::new(disk, OpenFiles::new(10))));
+    let compaction =
+        std::thread::spawn(move || job.run(&Files::new(disk, Path::new(DIR), OpenFiles::new(10))));
     while !names(&run.bench).iter().any(|name| name.ends_with(".cleaned")) {
         std::thread::yield_now();
     }

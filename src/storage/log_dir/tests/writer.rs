@@ -10,7 +10,7 @@ use crate::background::{Background, Job};
 use crate::disk::MemoryDisk;
 use crate::log_dir::*;
 use crate::open_files::Files;
-use crate::reserve::RESERVE_BYTES;
+use crate::{Origin, WritePriority};
 
 /// Holds back the writer's background jobs.
 pub(super) fn hold_jobs(bench: &Bench) -> mpsc::Receiver<Job> {
@@ -24,7 +24,7 @@ pub(super) fn hold_jobs(bench: &Bench) -> mpsc::Receiver<Job> {
 
 /// Runs a job that was held back, and reports its outcome.
 pub(super) fn finish(bench: &Bench, job: Job) {
-    let files = Files::new(Disk::Memory(bench.disk.clone()), OpenFiles::new(10));
+    let files = Files::new(Disk::Memory(bench.disk.clone()), Path::new(DIR), OpenFiles::new(10));
     if let Some(outcome) = job.run(&files) {
         bench.dir.push(Command::Done(outcome));
         bench.dir.run_pending();
@@ -358,25 +358,21 @@ fn clean_close_waits_for_a_recovery_in_progress() {
     assert_eq!(bench.lease().view.log_end(), Offset(2));
 }
 
-/// The metadata store may be on the same disk, and must still be able to write.
 #[test]
-fn appends_leave_a_reserve_of_free_disk_space() {
+fn full_disk_refuses_records_but_keeps_the_log_open_for_internal_writes() {
     let bench = Bench::new();
     let lease = bench.lease();
-    bench.disk.set_free_bytes(RESERVE_BYTES + 1_000);
-    bench.produce(&lease, produced(1)).unwrap();
-    bench.disk.set_free_bytes(RESERVE_BYTES - 1);
-    let mut refused = None;
-    for _ in 0..100 {
-        refused = refused.or(bench.produce(&lease, produced(1)).err());
-    }
-    assert!(matches!(refused, Some(Error::Closed { .. })), "{refused:?}");
-    let again = call(&bench.dir, |reply| bench.dir.lease(id(), small(), reply)).unwrap_err();
-    assert!(again.to_string().contains("kept for the node's metadata"), "{again}");
-    let metadata = Disk::Memory(bench.disk.clone()).create(Path::new("/metadata")).unwrap();
-    metadata.write_at(0, b"still written").unwrap();
+    let config = LogConfig { priority: WritePriority::InternalTopics, ..small() };
+    let internal = call(&bench.dir, |reply| bench.dir.lease(partition(1), config, reply)).unwrap();
+    bench.disk.set_free_bytes(20 << 20);
+    bench.dir.measure_space();
+    assert_eq!(bench.produce(&lease, produced(1)), Err(Error::DiskFull));
+    bench.produce(&internal, produced(1)).unwrap();
+    let reset = protocol::control::mirror_pid_reset("source", TimestampMs(0));
+    bench.append(&lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
     bench.disk.set_free_bytes(u64::MAX);
-    bench.produce(&bench.lease(), produced(1)).unwrap();
+    bench.dir.measure_space();
+    assert_eq!(bench.produce(&lease, produced(1)).unwrap().first_offset, Offset(1));
 }
 
 #[test]

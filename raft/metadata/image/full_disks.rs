@@ -1,0 +1,56 @@
+//! What full disks mean for a partition, which the controller and the brokers must agree on.
+//!
+//! While enough replicas with space are in sync, a full one leaves the ISR, and writes go on
+//! without it. Otherwise the partition refuses new records. Its full replicas then stay in sync,
+//! so that markers are still committed and any of them can lead.
+
+use protocol::ids::{NodeId, TopicIdPartition};
+
+use super::{MetadataImage, PartitionImage};
+use crate::metadata::records::ReplicaFault;
+
+impl MetadataImage {
+    /// The active brokers that report a full disk for their replica of a partition.
+    pub fn full_replicas(&self, partition: &PartitionImage) -> impl Iterator<Item = NodeId> {
+        let replicas = partition.replicas.iter().copied();
+        replicas.filter(move |id| partition.has_full_disk(*id) && self.cluster.is_active(*id))
+    }
+
+    /// Whether a partition has full replicas, and fewer than `min_isr` in sync that have space.
+    pub fn lacks_space_for(&self, partition: &PartitionImage, min_isr: usize) -> bool {
+        let has_space =
+            |id: &&NodeId| partition.can_take_over(**id, |id| self.cluster.is_active(id));
+        self.full_replicas(partition).next().is_some()
+            && partition.isr.iter().filter(has_space).count() < min_isr
+    }
+
+    /// Whether a partition refuses new records because of full disks.
+    pub fn lacks_space(&self, id: TopicIdPartition) -> bool {
+        let Some(topic) = self.topics.by_id(id.topic_id) else { return false };
+        topic.partitions.get(&id.partition).is_some_and(|partition| {
+            // Every append gets here, and most need not look up the minimum.
+            !partition.eligibility.faults.is_empty()
+                && self.lacks_space_for(partition, self.min_isr(topic, partition))
+        })
+    }
+
+    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
+    /// damaged leader.
+    pub fn may_join_isr(&self, id: TopicIdPartition, broker: NodeId) -> bool {
+        let Some(partition) = self.topics.partition(id) else { return false };
+        let leaders_fault = partition.leader.and_then(|leader| partition.fault_of(leader));
+        match partition.fault_of(broker) {
+            None => true,
+            Some(ReplicaFault::Offline | ReplicaFault::Incomplete) => false,
+            Some(ReplicaFault::Damaged) => leaders_fault == Some(ReplicaFault::Damaged),
+            Some(ReplicaFault::DiskFull) => self.lacks_space(id),
+        }
+    }
+}
+
+impl PartitionImage {
+    /// Whether the broker reports that its replica is intact, but has no space to grow.
+    pub fn has_full_disk(&self, broker: NodeId) -> bool {
+        self.fault_of(broker) == Some(ReplicaFault::DiskFull)
+    }
+}
