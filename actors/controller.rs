@@ -4,7 +4,7 @@
 mod bootstrap;
 mod catch_up;
 pub(crate) mod decide;
-mod formats;
+pub(crate) mod formats;
 pub(crate) mod leader;
 mod membership;
 pub(crate) mod metadata_fetcher;
@@ -15,6 +15,7 @@ mod older_cluster;
 mod pattern_work;
 pub(crate) mod requests;
 mod sessions;
+mod superseded;
 mod transport;
 mod voter_changes;
 pub(crate) mod voters;
@@ -224,7 +225,8 @@ impl Supervisor for ControllerState {
 
     async fn start(myself: ActorRef<ControllerMsg>, args: Self::Args) -> ActorResult<Self> {
         let ControllerArgs { host, handle, store, progress, directory } = args;
-        let (store_path, progress_path) = (location(&store), progress.path.clone());
+        let (store_path, progress_path) =
+            (store.directory().display().to_string(), progress.path.clone());
         // The Raft core is not a child: it survives a killed owner, and the successor takes it
         // over.
         let consensus = match host.consensus() {
@@ -251,8 +253,9 @@ impl Supervisor for ControllerState {
                 older_cluster::watch(host, directory).await
             };
             let diverged = catch_up::watch_for_divergence(consensus, &store_path, &progress_path);
+            let rebuilt = superseded::watch(host, consensus, directory);
             if let Err(why) =
-                tokio::try_join!(joined, diverged, membership.run(), formats::watch(host))
+                tokio::try_join!(joined, diverged, rebuilt, membership.run(), formats::watch(host))
                 && actor.cast(ControllerMsg::GiveUp(why)).is_err()
             {
                 tracing::debug!("the controller part is gone");
@@ -351,14 +354,6 @@ async fn start_consensus(
     options.seed = Some(host.entropy.next_u64());
     let transport = Arc::new(LinkTransport::new(Arc::downgrade(host)));
     Consensus::start(options, transport).await
-}
-
-/// A store's location, for messages.
-fn location(store: &Store) -> String {
-    match store {
-        Store::Sled { dir, sync: _ } => dir.display().to_string(),
-        Store::Memory(_) => "memory".to_owned(),
-    }
 }
 
 /// Forwards every leadership change until the owner is gone.

@@ -368,7 +368,8 @@ impl Host {
 
     /// The random id of this node's cluster; zero until it has found one.
     pub fn instance_id(&self) -> Uuid {
-        self.identity.instance_id.unwrap_or_else(|| self.image().cluster.instance_id)
+        let current = Some(self.image().cluster.instance_id).filter(|id| !id.is_nil());
+        current.or(self.identity.instance_id).unwrap_or_default()
     }
 
     /// The controllers that a new cluster is created with; none if this node only joins one.

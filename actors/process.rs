@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod dev;
 pub mod http;
 pub mod internal_client;
+pub mod rebuild;
 pub mod server;
 
 use std::collections::BTreeMap;

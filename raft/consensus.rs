@@ -14,7 +14,6 @@
 //! [`StoreGuard`] reports it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,6 +39,7 @@ mod leadership;
 mod membership;
 mod metrics;
 mod observer;
+mod offline;
 mod progress;
 mod proposer;
 mod published;
@@ -62,6 +62,7 @@ pub use followers::FollowerProgress;
 pub use leadership::Leadership;
 pub use metrics::Metrics;
 pub use observer::Observer;
+pub use offline::OfflineStore;
 pub use options::{ConsensusOptions, QuorumTiming, Store};
 pub use progress::ProgressPath;
 pub use proposer::{LogIndex, fits_one_entry, into_entries};
@@ -134,10 +135,7 @@ impl Consensus {
         transport: Arc<dyn Transport>,
     ) -> Result<Consensus, Error> {
         let mut config = options.to_config()?;
-        let dir = match &options.store {
-            Store::Sled { dir, sync: _ } => dir.clone(),
-            Store::Memory(_) => PathBuf::from("memory"),
-        };
+        let dir = options.store.directory();
         let opened = StoreHandle::open(&options.store, options.progress.as_ref()).await?;
         let OpenStore { handle: store, guard, abort, last_progress } = opened;
         let log =

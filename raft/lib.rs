@@ -12,9 +12,10 @@ pub use metadata::decision::Decision;
 pub use metadata::delta::MetadataDelta;
 pub use metadata::error::{Error, ReplayError};
 pub use metadata::features::{
-    HELIOGRAPH_VERSION, MIRROR_VERSION, SUPPORTED_FEATURES, UnreadableFormats, bootstrap_records,
-    check_formats, registration_features,
+    HELIOGRAPH_VERSION, MIRROR_VERSION, UnreadableFormats, act_as_next_release, bootstrap_records,
+    check_formats, registration_features, supported_features,
 };
+pub use metadata::generation;
 pub use metadata::image::{
     ClusterImage, ConfigResource, ConfigsImage, ExplicitSettings, MetadataImage, MirrorImage,
     MirrorRole, MirrorTopic, MirrorsImage, PartitionImage, ProducerIdCursor, ResponsesImage,
@@ -31,6 +32,7 @@ pub use metadata::quotas::{
     ClientQuota, EntityName, MutationAllowance, Quota, QuotaEntity, QuotaGroup, QuotaKey,
     QuotaValue, QuotasImage,
 };
+pub use metadata::rebuild::{RebuildArgs, Recovery};
 pub use metadata::records::*;
 pub use metadata::scram::ScramImage;
 pub use metadata::topics::{

@@ -2,6 +2,7 @@
 //! replay builds from them, and one module for each area with the decisions that create them.
 
 pub mod acl;
+pub mod generation;
 
 pub(crate) mod cluster;
 pub(crate) mod configs;
@@ -18,6 +19,7 @@ pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
 pub(crate) mod quotas;
+pub(crate) mod rebuild;
 pub(crate) mod records;
 pub(crate) mod scram;
 pub(crate) mod topics;

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use super::cluster::await_topics::{SERVED_WAIT, wait_until_served};
 use super::configs::describe_configs::is_listed;
+use crate::controller::formats;
 use crate::controller::requests::ForController;
 use crate::error::Error;
 use crate::host::Host;
@@ -235,6 +236,19 @@ pub async fn update_features(
     let updates = request.feature_updates.iter();
     let updates: Vec<(String, i16)> =
         updates.map(|update| (update.feature.clone(), update.max_version_level)).collect();
+    let host = &context.broker.host;
+    if let Some((feature, level)) =
+        updates.iter().find(|(name, _)| name == raft::HELIOGRAPH_VERSION)
+        && *level > host.image().feature_level(feature)
+        && let Err(reason) = formats::check_voters_support(host, *level).await
+    {
+        let error = raft::Error::FeatureUpdate { feature: feature.clone(), level: *level, reason };
+        return UpdateFeaturesResponse {
+            error_code: error.code(),
+            error_message: Some(error.to_string()),
+            ..UpdateFeaturesResponse::default()
+        };
+    }
     let validate_only = request.validate_only;
     let mut response: UpdateFeaturesResponse = forward(&context, request).await;
     if response.error_code != 0 {

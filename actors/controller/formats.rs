@@ -1,10 +1,12 @@
 //! Queries the other voters for the formats in use. A voter of an older release may be
 //! unable to decode the very Raft calls that carry the level of `heliograph.version`, but every
-//! release understands ApiVersions.
+//! release understands ApiVersions. Before that level is raised, also checks that all voters
+//! support it: those without a broker have no registration that says so.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use protocol::ids::NodeId;
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -34,8 +36,36 @@ pub async fn watch(host: &Host) -> Result<Infallible, String> {
     }
 }
 
+/// Checks that every voter supports a higher level of `heliograph.version`.
+///
+/// # Errors
+/// One does not, or it is unknown whether it does. The message says what to do.
+pub async fn check_voters_support(host: &Host, level: i16) -> Result<(), String> {
+    let query = |voter| async move { (voter, api_versions(host, voter).await) };
+    for (voter, response) in join_all(host.voters().into_iter().map(query)).await {
+        let Some(response) = response else {
+            return Err(format!(
+                "Controller {voter} does not respond: start it, or remove it from the voters."
+            ));
+        };
+        let mut features = response.supported_features.iter();
+        if !features.any(|it| it.name == raft::HELIOGRAPH_VERSION && it.max_version >= level) {
+            return Err(format!(
+                "Controller {voter} does not support it: update that controller first."
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The finalized level; `None` if the voter does not respond or knows none yet.
 async fn level_at(host: &Host, voter: NodeId) -> Option<i16> {
+    let features = api_versions(host, voter).await?.finalized_features;
+    let ours = features.iter().find(|feature| feature.name == raft::HELIOGRAPH_VERSION)?;
+    Some(ours.max_version_level)
+}
+
+async fn api_versions(host: &Host, voter: NodeId) -> Option<ApiVersionsResponse> {
     let request = ApiVersionsRequest {
         client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -43,7 +73,5 @@ async fn level_at(host: &Host, voter: NodeId) -> Option<i16> {
     };
     let link = host.peers.link(voter, Plane::Control);
     let response = link.call(request.into(), RESPONSE_DEADLINE).await.ok()?;
-    let features = ApiVersionsResponse::try_from(response).ok()?.finalized_features;
-    let ours = features.iter().find(|feature| feature.name == raft::HELIOGRAPH_VERSION)?;
-    Some(ours.max_version_level)
+    ApiVersionsResponse::try_from(response).ok()
 }

@@ -3,7 +3,8 @@
 //! voter, it follows the metadata as an observer until it is one.
 //!
 //! It applies to be one if `controller.quorum.voters` lists it and a lost directory holds its
-//! place, or with `controller.quorum.auto.join.enable`. The leader decides.
+//! place or the quorum was rebuilt, or with `controller.quorum.auto.join.enable`. The leader
+//! decides.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::quorum_hello_response::ListedVoter;
 use protocol::messages::{JoinQuorumRequest, QuorumHelloResponse};
 use raft::consensus::{Consensus, QuorumMember};
+use raft::generation;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,13 +55,13 @@ impl Membership {
     pub async fn run(&self) -> Result<Infallible, String> {
         let (host, interval) = (&*self.host, self.host.config.timing.raft_election_max);
         // A controller that an operator has removed does not return until it is restarted.
-        let mut may_add = host.config.discovery.auto_join;
+        let mut has_voted = false;
         let mut checked = Vec::new();
         // Most starts end in an election by then, and need no search.
         sleep(host.config.timing.raft_heartbeat).await;
         loop {
             if self.is_voting() {
-                may_add = false;
+                has_voted = true;
                 let is_done = self.on_voting().await;
                 if std::mem::replace(&mut checked, host.voters()) != checked {
                     warn_of_outdated_settings(host);
@@ -82,7 +84,7 @@ impl Membership {
                     self.update_address(NodeId(leader.node_id), &member_of(listed)).await;
                     self.wait_for_change(interval).await;
                 }
-                None => self.observe(&leader, may_add).await?,
+                None => self.observe(&leader, !has_voted && adds_itself(host, &leader)).await?,
             }
         }
     }
@@ -210,11 +212,20 @@ impl Membership {
     }
 }
 
+/// Whether this controller applies to be a voter even if none has its node id. A rebuild leaves no
+/// places for the static voters to take over.
+fn adds_itself(host: &Host, leader: &QuorumHelloResponse) -> bool {
+    host.config.discovery.auto_join
+        || host.is_static_voter(host.node_id()) && generation::of(leader.instance_id) > 0
+}
+
 /// Warns if the settings would mislead this node after the loss of its disk.
 fn warn_of_outdated_settings(host: &Host) {
     let (config, node) = (&host.config, host.node_id());
     let (listed, voters) = (ids(&config.voters), ids(&host.voter_addresses()));
-    if !listed.is_empty() && listed != voters {
+    let is_growing = generation::of(host.instance_id()) > 0
+        && voters.iter().all(|voter| listed.contains(voter));
+    if !listed.is_empty() && listed != voters && !is_growing {
         tracing::warn!(
             %node,
             "'controller.quorum.voters' lists the nodes {listed:?}, but the voters are \

@@ -71,6 +71,15 @@ async fn fetch_from(
         let response = match link.call(Request::from(request), deadline).await {
             Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
             Ok(refusal) if refusal.error_code() == Refusal::OtherCluster.code().code() => {
+                // The rebuild may have happened since this leader was found.
+                let state = voters::hello(host, leader).await;
+                let instance_id = state.map_or(found.instance_id, |state| state.instance_id);
+                if raft::generation::supersedes(instance_id, host.instance_id()) {
+                    return Err(format!(
+                        "the quorum was rebuilt, so the metadata of node {node} is outdated. The \
+                         logs are left unchanged. Start this node again"
+                    ));
+                }
                 return Err(format!(
                     "controller {leader} now belongs to another cluster than node {node}, or has \
                      lost metadata. The logs are left unchanged. Restore the newest copy of the \

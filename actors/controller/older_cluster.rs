@@ -43,7 +43,7 @@ pub async fn watch(host: &Host, directory: &NodeDirectory) -> Result<(), String>
         }
         for (address, state) in survey_bootstrap_servers(host).await {
             let Ok(state) = state else { continue };
-            if state.instance_id == own {
+            if raft::generation::is_same_cluster(state.instance_id, own) {
                 unconfirmed.retain(|other| *other != address);
             } else if !state.instance_id.is_nil()
                 && state.instance_id < own

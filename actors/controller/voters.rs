@@ -26,6 +26,11 @@ const DEADLINE: Duration = Duration::from_secs(1);
 /// Maximum number of nodes and addresses that one search queries.
 const TARGETS_MAX: usize = 256;
 
+/// The last resort of a node without a quorum.
+pub const REBUILD_ADVICE: &str = "If most controllers have lost their disks for good, \
+    'heliograph rebuild-quorum' recovers the cluster from one that is left: see 'heliograph guide \
+    recover'";
+
 /// Each voter's state, or why it is unknown.
 pub type VoterStates = BTreeMap<NodeId, Result<QuorumHelloResponse, String>>;
 
@@ -107,6 +112,9 @@ async fn query(
     let is_namesake = host.config.roles.controller
         && state.node_id == host.node_id().0
         && raft_id(state.raft_id) != host.identity.raft_id();
+    if raft::generation::supersedes(host.instance_id(), state.instance_id) {
+        return (route, None);
+    }
     // The leader of another cluster ends this node, but only if nothing is left of its own.
     if is_namesake || is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await)
     {
@@ -222,7 +230,7 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
              the voters. Keep the other voters running. Restore 'metadata.log.dir' (by default \
              'log.dirs') on exactly {needed} of them, because more old copies could outvote newer \
              metadata. The rest rejoin with their new disks once a leader is elected. No log is \
-             deleted meanwhile",
+             deleted meanwhile. {REBUILD_ADVICE}",
             lost.join(" and ")
         )
     })
@@ -246,7 +254,11 @@ pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, St
     }
 }
 
-async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, String> {
+/// Queries whichever controller is at the other end of a connection.
+///
+/// # Errors
+/// Why its state is unknown.
+pub async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, String> {
     let response = connection.call(&Request::from(QuorumHelloRequest {}), DEADLINE).await;
     state_in(response.map_err(LinkError::from))
 }

@@ -13,7 +13,10 @@
 //! Kafka's tools name a voter by `directory.id`, which an operator may choose and so use twice.
 //! The Raft id comes from `voter.id` instead, which is always random.
 
+mod error;
 pub mod initial_users;
+
+pub use error::Error;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use std::sync::Arc;
 use config::{BrokerConfig, Voter};
 use parking_lot::Mutex;
 use protocol::ids::{DirectoryId, NodeId};
+use raft::generation;
 use storage::disk::Disk;
 use uuid::Uuid;
 
@@ -38,110 +42,6 @@ pub(crate) const PROGRESS_FILE: &str = "metadata-progress";
 
 /// The directory of Raft's store, in `metadata.log.dir`.
 pub(crate) const STORE_DIRECTORY: &str = "__cluster_metadata";
-
-/// Why a node cannot use a directory.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The directory cannot be read or written.
-    #[error("{path}: {cause}. Check the directory and its permissions")]
-    Io {
-        path: String,
-        /// The operating system's error.
-        cause: std::io::Error,
-    },
-    /// The file exists but cannot be parsed.
-    #[error("{path} is not valid: {why}. Restore it, or start with an empty directory")]
-    Invalid {
-        path: String,
-        /// What is wrong.
-        why: String,
-    },
-    /// The directory holds data, but no file identifies its owner.
-    #[error(
-        "{path} is missing, but its directory holds data of a node: restore the file from a \
-         backup, or start with an empty directory"
-    )]
-    Missing { path: String },
-    /// A voter has its metadata, but an empty log directory.
-    #[error(
-        "{path} is empty, although this node has run before: check 'log.dirs' and that its disk \
-         is mounted. If the logs are lost, 'heliograph kafka-storage format' lets the node rejoin \
-         without them"
-    )]
-    LostLogs {
-        /// The log directory.
-        path: String,
-    },
-    /// Another node's directory.
-    #[error("{path} belongs to node {found}, not to node {expected}: use another directory")]
-    OtherNode {
-        path: String,
-        /// The node it names.
-        found: i32,
-        /// This node.
-        expected: i32,
-    },
-    /// A log directory of Apache Kafka.
-    #[error(
-        "{path} was written by Apache Kafka, or is damaged: the directory is left unchanged. \
-         Restore the file from a backup, or use another directory and mirror that cluster to get \
-         its topics"
-    )]
-    ApacheKafka { path: String },
-    /// A directory in a format that this release does not read.
-    #[error(
-        "{path} was written by another version of Heliograph, whose format this one cannot read: \
-         start with an empty directory"
-    )]
-    OtherFormat { path: String },
-    /// The directory of an earlier cluster with the same id.
-    #[error(
-        "{path} belongs to another cluster with the same id, {cluster_id}: the controllers have \
-         created a new one. The logs are left unchanged. Restore the controllers' directories, or \
-         start this node with an empty one"
-    )]
-    OtherInstance {
-        path: String,
-        /// The id that both clusters have.
-        cluster_id: String,
-    },
-    /// The directory of a cluster that was created by mistake.
-    #[error(
-        "{path} belongs to a second cluster: this node was formatted with --standalone although \
-         the controller at {address} has an older one. Records written to this node since are \
-         only in this directory. To rejoin, move the node's directories aside and start it with \
-         --format. To read them, remove 'older.cluster' from that file, and start the node on \
-         other ports, as its own only bootstrap server"
-    )]
-    SecondCluster {
-        path: String,
-        /// A controller of the older cluster.
-        address: String,
-    },
-    /// The node was given another id than that of its cluster.
-    #[error(
-        "the cluster id is set to {given}, but this node's cluster is {actual}: correct \
-         CLUSTER_ID (or --cluster-id), or the node's directory and controllers"
-    )]
-    WrongClusterId {
-        /// The id from the environment or the command line.
-        given: String,
-        /// The id in the directory, or that of the controllers.
-        actual: String,
-    },
-    /// Another cluster's directory.
-    #[error(
-        "{path} belongs to cluster {found}, but this node's cluster is {expected}: its logs are \
-         left unchanged. Start the node with its own directory, or with an empty one"
-    )]
-    OtherCluster {
-        path: String,
-        /// The cluster it names.
-        found: String,
-        /// The cluster of the node's voters.
-        expected: String,
-    },
-}
 
 /// The directory that identifies a node: that of its logs or, if it has none, of its metadata.
 pub fn path_of(config: &BrokerConfig) -> &Path {
@@ -199,6 +99,10 @@ pub struct MetaProperties {
     pub voters: Vec<Voter>,
     /// Where the node met an older cluster than the one it created. It starts no more then.
     pub older_cluster: Option<String>,
+    /// Whether the quorum was rebuilt without this node. It starts no more as a controller then.
+    pub is_superseded: bool,
+    /// Whether a rebuild of the quorum from this directory has begun and not ended.
+    pub is_rebuilding: bool,
 }
 
 /// What `kafka-storage format` says about the first quorum.
@@ -235,7 +139,7 @@ impl MetaProperties {
     ///
     /// # Errors
     /// Also [`Error::LostLogs`]: only an operator may decide that they are gone for good. And
-    /// [`Error::SecondCluster`].
+    /// [`Error::SecondCluster`], [`Error::Rebuilding`] and [`Error::Superseded`].
     pub(crate) fn for_start(
         disk: &Disk,
         config: &BrokerConfig,
@@ -245,11 +149,17 @@ impl MetaProperties {
         if found.is_none() && copy_beside_store(disk, config)?.is_some() {
             return Err(Error::LostLogs { path: path_of(config).display().to_string() });
         }
-        if let Some(address) = found.as_ref().and_then(|found| found.older_cluster.clone()) {
-            let path = path_of(config).join(FILE).display().to_string();
-            return Err(Error::SecondCluster { path, address });
+        let path = path_of(config).join(FILE).display().to_string();
+        match found {
+            Some(MetaProperties { older_cluster: Some(address), .. }) => {
+                Err(Error::SecondCluster { path, address })
+            }
+            Some(found) if found.is_rebuilding => Err(Error::Rebuilding { path }),
+            Some(found) if found.is_superseded && config.roles.controller => {
+                Err(Error::Superseded { path })
+            }
+            found => Ok(found),
         }
-        Ok(found)
     }
 
     /// Creates the file of a node for which [`MetaProperties::of_node`] found none.
@@ -276,6 +186,8 @@ impl MetaProperties {
                 initial_voters: quorum.voters,
                 voters: Vec::new(),
                 older_cluster: None,
+                is_superseded: false,
+                is_rebuilding: false,
             },
         };
         let path = path_of(config);
@@ -311,12 +223,22 @@ impl MetaProperties {
             ("log.directory.id", of_logs.map(|id| id.to_string())),
             ("node.id", Some(self.node_id.to_string())),
             ("older.cluster", self.older_cluster.clone()),
+            ("rebuilding", self.is_rebuilding.then(|| "true".to_owned())),
+            ("superseded", self.is_superseded.then(|| "true".to_owned())),
             ("version", Some("1".to_owned())),
             ("voter.id", Some(self.voter_id.to_string())),
             ("voters", Some(list(&self.voters)).filter(|listed| !listed.is_empty())),
             ("written.by", Some(WRITER.to_owned())),
         ];
         entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
+    /// Replaces the files of a controller that does not run.
+    pub(crate) fn save(&self, disk: &Disk, config: &BrokerConfig) -> Result<(), Error> {
+        if config.metadata_log_dir != path_of(config) {
+            self.write(disk, &config.metadata_log_dir.join(FILE))?;
+        }
+        self.write(disk, &path_of(config).join(FILE))
     }
 
     fn write(&self, disk: &Disk, file: &Path) -> Result<(), Error> {
@@ -338,6 +260,7 @@ pub(crate) struct NodeDirectory {
     writing: Arc<Mutex<()>>,
     /// Stored only once the cluster has it, so that a typo can be corrected.
     given_cluster_id: Option<String>,
+    is_controller: bool,
 }
 
 impl NodeDirectory {
@@ -368,6 +291,7 @@ impl NodeDirectory {
             stored: Arc::new(Mutex::new(stored)),
             writing: Arc::default(),
             given_cluster_id: cluster_id.map(str::to_owned),
+            is_controller: config.roles.controller,
         })
     }
 
@@ -385,7 +309,8 @@ impl NodeDirectory {
         self.disk.may_block()
     }
 
-    /// Binds the directory to a cluster if it has none yet.
+    /// Binds the directory to a cluster if it has none yet. That of a mere broker has no metadata,
+    /// so it also moves on to a later generation of its cluster.
     ///
     /// # Errors
     /// It belongs to another cluster, or cannot be written.
@@ -398,8 +323,16 @@ impl NodeDirectory {
         if let Some(found) = stored.cluster_id.filter(|found| *found != cluster_id) {
             return Err(Error::OtherCluster { path, found, expected: cluster_id });
         }
-        if stored.instance_id.is_some_and(|bound| bound != instance_id) {
-            return Err(Error::OtherInstance { path, cluster_id });
+        if let Some(bound) = stored.instance_id.filter(|bound| *bound != instance_id) {
+            if !generation::is_same_cluster(instance_id, bound) {
+                return Err(Error::OtherInstance { path, cluster_id });
+            }
+            if !generation::supersedes(instance_id, bound) {
+                return Err(Error::OtherGeneration { path, generation: generation::of(bound) });
+            }
+            if self.is_controller {
+                return Err(self.mark_superseded().await);
+            }
         }
         check_cluster_id(self.given_cluster_id.as_deref(), &cluster_id)?;
         let (cluster_id, instance_id) = (Some(cluster_id), Some(instance_id));
@@ -433,6 +366,16 @@ impl NodeDirectory {
             tracing::error!(%error, "the older cluster was not recorded: do not restart the node");
         }
         Error::SecondCluster { path: self.file.display().to_string(), address }
+    }
+
+    /// Records that the quorum was rebuilt without this controller, so that it never forms one
+    /// with other former voters. Returns the reason for ending it.
+    pub async fn mark_superseded(&self) -> Error {
+        let stored = self.update(|stored| MetaProperties { is_superseded: true, ..stored }).await;
+        if let Err(error) = stored {
+            tracing::error!(%error, "the rebuild was not recorded: do not restart the node");
+        }
+        Error::Superseded { path: self.file.display().to_string() }
     }
 
     async fn update(
@@ -552,6 +495,8 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
         initial_voters: voters("initial.voters")?,
         voters: voters("voters")?.unwrap_or_default(),
         older_cluster: entries.get("older.cluster").cloned(),
+        is_superseded: entries.contains_key("superseded"),
+        is_rebuilding: entries.contains_key("rebuilding"),
     })
 }
 

@@ -264,6 +264,12 @@ const FENCED_RETRY: Duration = Duration::from_millis(10);
 async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch, Error> {
     host.wait_for_image(REGISTRATION_DEADLINE, |image| image.cluster.id().is_some()).await;
     let cluster_id = host.image().cluster.id().ok_or(Error::ControllerSilent)?.to_owned();
+    // The leader that a voter remembers may have rebuilt the quorum without it.
+    host.wait_for_quorum_leader(|leader| leader.is_some()).await;
+    let mut pauses = controller_client::retry_pauses();
+    while host.config.roles.controller && !host.has_quorum_leader() {
+        tokio::time::sleep(pauses().min(FENCED_RETRY)).await;
+    }
     let log_dir = host.log_dir()?;
     let advertised = host.advertised();
     let listeners = advertised.iter().map(|listener| Listener {

@@ -183,8 +183,9 @@ async fn waiting_for(host: &Host) -> Option<String> {
         up.clone().any(|state| state.empty) && up.clone().all(|state| state.voters.is_empty());
     Some(match voters::missing(host, &states) {
         Some(missing) if is_new => format!("{missing}: a new cluster needs all its controllers"),
-        Some(missing) if up.count() * 2 <= states.len() => {
-            format!("{missing}: the cluster needs a majority of its controllers")
+        Some(missing) if up.filter(|state| !state.empty).count() * 2 <= states.len() => {
+            let advice = voters::REBUILD_ADVICE;
+            format!("{missing}: the cluster needs a majority of its controllers. {advice}")
         }
         _ => "the controllers to elect a leader".to_owned(),
     })

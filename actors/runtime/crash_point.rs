@@ -20,6 +20,18 @@ pub fn crash_point(name: &str) {
 #[cfg(not(feature = "failpoints"))]
 pub fn crash_point(_name: &str) {}
 
+/// Makes the process act as the next release if the fail point `next-release` is set to `return`.
+#[cfg(feature = "failpoints")]
+pub fn choose_release() {
+    if fail::eval("next-release", drop).is_some() {
+        raft::act_as_next_release();
+    }
+}
+
+/// Does nothing: this build has no fail points.
+#[cfg(not(feature = "failpoints"))]
+pub fn choose_release() {}
+
 /// Like [`crash_point`], for one of many.
 #[cfg(feature = "failpoints")]
 pub(crate) fn crash_point_of(name: &str, of: impl std::fmt::Display) {

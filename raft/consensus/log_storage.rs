@@ -449,7 +449,7 @@ fn decode_frozen<T: Freeze>(
     Ok(decode_value(store, key, kind)?.map(|Frozen(value)| value))
 }
 
-fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
+pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
     let Frozen(entry) = envelope::decode(Kind::Entry, VERSION, bytes, ENTRY_BYTES_MAX)?;
     Ok(entry)
 }

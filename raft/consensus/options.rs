@@ -123,6 +123,17 @@ pub enum Store {
     Memory(MemoryStore),
 }
 
+impl Store {
+    /// Where it is, for messages.
+    #[must_use]
+    pub fn directory(&self) -> PathBuf {
+        match self {
+            Store::Sled { dir, sync: _ } => dir.clone(),
+            Store::Memory(_) => PathBuf::from("memory"),
+        }
+    }
+}
+
 /// Heartbeats and elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTiming {

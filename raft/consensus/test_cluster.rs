@@ -1,6 +1,7 @@
 //! A cluster in one process for tests, with links between its members that can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 

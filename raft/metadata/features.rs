@@ -4,6 +4,7 @@
 //! metadata and quorum, which stay where they are.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use protocol::ids::NodeId;
 use protocol::messages::broker_registration_request::Feature;
@@ -42,19 +43,34 @@ pub const HELIOGRAPH_VERSION: &str = "heliograph.version";
 /// The highest level of [`HELIOGRAPH_VERSION`] that this release reads. It reads all lower ones.
 const FORMATS_MAX: i16 = 1;
 
+/// See [`act_as_next_release`].
+static IS_NEXT_RELEASE: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process support one more level of [`HELIOGRAPH_VERSION`], to test upgrades. Only a
+/// build with fail points calls it, before any node starts.
+pub fn act_as_next_release() {
+    IS_NEXT_RELEASE.store(true, Ordering::Relaxed);
+}
+
+fn formats_max() -> i16 {
+    FORMATS_MAX + i16::from(IS_NEXT_RELEASE.load(Ordering::Relaxed))
+}
+
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 9] = [
-    (ELR_VERSION, 0, 1),
-    (GROUP_VERSION, 0, 1),
-    (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
-    ("kraft.version", 0, 1),
-    ("metadata.version", 7, 33),
-    (MIRROR_VERSION, 0, 1),
-    (SHARE_VERSION, 0, 1),
-    (STREAMS_VERSION, 0, 1),
-    (TRANSACTION_VERSION, 0, 2),
-];
+pub fn supported_features() -> [(&'static str, i16, i16); 9] {
+    [
+        (ELR_VERSION, 0, 1),
+        (GROUP_VERSION, 0, 1),
+        (HELIOGRAPH_VERSION, 1, formats_max()),
+        ("kraft.version", 0, 1),
+        ("metadata.version", 7, 33),
+        (MIRROR_VERSION, 0, 1),
+        (SHARE_VERSION, 0, 1),
+        (STREAMS_VERSION, 0, 1),
+        (TRANSACTION_VERSION, 0, 2),
+    ]
+}
 
 /// Feature levels of a new cluster.
 const FIRST_LEVELS: [(&str, i16); 9] = [
@@ -90,10 +106,11 @@ pub fn bootstrap_records(cluster_id: &str, instance_id: uuid::Uuid) -> Vec<Metad
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster writes the formats of {HELIOGRAPH_VERSION} {level}, but this release reads only \
-     up to {FORMATS_MAX}: run a newer release of Heliograph on this node"
+     up to {highest}: run a newer release of Heliograph on this node"
 )]
 pub struct UnreadableFormats {
     level: i16,
+    highest: i16,
 }
 
 /// Checks that this release reads the formats of a finalized level of [`HELIOGRAPH_VERSION`].
@@ -101,15 +118,16 @@ pub struct UnreadableFormats {
 /// # Errors
 /// The level is too high: the node must not take part in the cluster.
 pub fn check_formats(level: i16) -> Result<(), UnreadableFormats> {
-    if level > FORMATS_MAX { Err(UnreadableFormats { level }) } else { Ok(()) }
+    let highest = formats_max();
+    if level > highest { Err(UnreadableFormats { level, highest }) } else { Ok(()) }
 }
 
 /// The supported features, as a broker lists them in its registration.
 pub fn registration_features() -> Vec<Feature> {
-    let features = SUPPORTED_FEATURES.iter().map(|(name, lowest, highest)| Feature {
-        name: (*name).to_owned(),
-        min_supported_version: *lowest,
-        max_supported_version: *highest,
+    let features = supported_features().into_iter().map(|(name, lowest, highest)| Feature {
+        name: name.to_owned(),
+        min_supported_version: lowest,
+        max_supported_version: highest,
     });
     features.collect()
 }
@@ -298,9 +316,9 @@ impl MetadataImage {
 }
 
 fn check_supported(name: &str, level: i16) -> Result<(), String> {
-    let supported = SUPPORTED_FEATURES.iter().find(|(known, _, _)| *known == name);
+    let supported = supported_features().into_iter().find(|(known, _, _)| *known == name);
     match supported {
-        Some((_, lowest, highest)) if (*lowest..=*highest).contains(&level) => Ok(()),
+        Some((_, lowest, highest)) if (lowest..=highest).contains(&level) => Ok(()),
         Some((_, lowest, highest)) => {
             Err(format!("Heliograph supports levels {lowest} to {highest}."))
         }

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
+use crate::metadata::generation;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{MetadataRecord, ProducerIds};
 
@@ -19,13 +20,26 @@ pub const PRODUCER_IDS_BLOCK: i32 = 1000;
 /// from 0, and clients in JavaScript lose precision at 2^53.
 const FIRST_IDS: Range<i64> = 1 << 40..1 << 52;
 
+/// Each rebuild of the quorum gets this many ids above those, and begins in their first half.
+const IDS_PER_GENERATION: i64 = 1 << 44;
+
 /// A cluster's first producer id, from the random bits of its instance id.
 fn first_id(instance_id: Uuid) -> i64 {
     let random = instance_id.as_u64_pair().1.cast_signed();
-    FIRST_IDS.start + random.rem_euclid(FIRST_IDS.end - FIRST_IDS.start)
+    match i64::from(generation::of(instance_id)) {
+        0 => FIRST_IDS.start + random.rem_euclid(FIRST_IDS.end - FIRST_IDS.start),
+        later => {
+            FIRST_IDS.end + later * IDS_PER_GENERATION + random.rem_euclid(IDS_PER_GENERATION / 2)
+        }
+    }
 }
 
 impl MetadataImage {
+    /// The first producer id of this generation of the cluster, above those of earlier ones.
+    pub fn first_producer_id(&self) -> ProducerId {
+        ProducerId(first_id(self.cluster.instance_id))
+    }
+
     /// Whether a producer id is in one of the blocks that this cluster has allocated.
     pub fn has_issued(&self, producer_id: ProducerId) -> bool {
         (first_id(self.cluster.instance_id)..self.next_producer_id.0.0).contains(&producer_id.0)

@@ -35,7 +35,7 @@ use crate::metadata::quotas::{ClientQuota, MirrorQuota};
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRecord {
-    /// The cluster was created with this id. The first record of every log.
+    /// The cluster was created with this id. The first record of every log, and of a rebuild.
     ClusterCreated(ClusterCreated),
     /// The level of a finalized feature from now on.
     FeatureLevel(FeatureLevel),

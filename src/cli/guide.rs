@@ -31,6 +31,10 @@ enum Guide {
     Cluster,
     /// Replace a disk or a machine, or free a full disk.
     Replace,
+    /// Recover a cluster from one surviving node, or from a backup.
+    Recover,
+    /// Upgrade a cluster while it serves, and roll an upgrade back.
+    Upgrade,
     /// Run the container image in place of apache/kafka.
     Container,
     /// Secure a cluster with TLS, logins, ACLs and quotas.
@@ -99,6 +103,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Java => include_str!("../guides/java.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
         Guide::Replace => include_str!("../guides/replace.md"),
+        Guide::Recover => include_str!("../guides/recover.md"),
+        Guide::Upgrade => include_str!("../guides/upgrade.md"),
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),

@@ -8,6 +8,7 @@ mod demo;
 mod dev;
 mod drill;
 mod guide;
+mod rebuild_quorum;
 mod server;
 mod standby;
 mod storage_tool;
@@ -50,6 +51,7 @@ enum Command {
     Drill(drill::Arguments),
     Chaos(chaos::Arguments),
     Rebalance(rebalance::Arguments),
+    RebuildQuorum(rebuild_quorum::Arguments),
     #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
     #[command(name = "kafka-topics", version)]
@@ -91,6 +93,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     // Test builds crash at the fail points that FAILPOINTS names.
     #[cfg(feature = "failpoints")]
     let _scenario = fail::FailScenario::setup();
+    actors::runtime::crash_point::choose_release();
     let started = Instant::now();
     let arguments = with_subcommand(arguments);
     match Arguments::try_parse_from(&arguments) {
@@ -134,6 +137,9 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         }
         Command::Chaos(arguments) => chaos::run(arguments),
         Command::Rebalance(arguments) => rebalance::run(&arguments),
+        Command::RebuildQuorum(arguments) => {
+            exit_code("rebuild-quorum", rebuild_quorum::run(&arguments))
+        }
         Command::KafkaMirrors(arguments) => mirrors::run(&arguments),
         Command::KafkaTopics(arguments) => topics::run(&arguments),
         Command::KafkaConsoleProducer(arguments) => console_producer::run(&arguments),

@@ -337,7 +337,8 @@ fn cluster_id_of_environment(arguments: &Arguments) -> Result<Option<String>> {
     node_settings::cluster_id(text).map(Some).with_context(|| format!("{name} is invalid"))
 }
 
-fn key_and_value(argument: &str) -> Result<(String, String)> {
+/// Parses the argument of `--override`.
+pub fn key_and_value(argument: &str) -> Result<(String, String)> {
     let (key, value) = argument.split_once('=').context("write KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }

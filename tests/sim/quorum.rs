@@ -3,6 +3,7 @@
 mod first_metadata;
 mod formats;
 mod new_controller;
+mod rebuild;
 mod silent_broker;
 pub mod unreachable;
 mod voter_changes;

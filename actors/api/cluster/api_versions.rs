@@ -9,7 +9,7 @@ use protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use raft::{MetadataImage, SUPPORTED_FEATURES};
+use raft::MetadataImage;
 
 use crate::host::kafka_release::KafkaRelease;
 use crate::request::context::RequestContext;
@@ -118,7 +118,7 @@ fn supported_versions(key: ApiKey) -> ApiVersion {
 }
 
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
-    SUPPORTED_FEATURES
+    raft::supported_features()
         .iter()
         .filter(|(_, lowest, _)| version >= ZERO_LEVELS_FROM || *lowest > 0)
         .map(|(name, lowest, highest)| SupportedFeatureKey {

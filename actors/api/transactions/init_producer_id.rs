@@ -46,6 +46,7 @@ async fn init(
         return Ok(Producer { id, epoch: ProducerEpoch(0) });
     };
     let timeout_ms = request.transaction_timeout_ms;
-    let init = |fresh_id| ProducerRequest::Init { timeout_ms, current, fresh_id };
+    let first_id = context.broker.host.image().first_producer_id();
+    let init = |fresh_id| ProducerRequest::Init { timeout_ms, current, first_id, fresh_id };
     transactions::change(context, transactional_id, init).await
 }

@@ -37,7 +37,7 @@ async fn directory_is_bound_to_its_first_cluster_even_if_another_has_the_same_id
     let again = open(&disk).unwrap();
     again.bind("here", INSTANCE).await.unwrap();
     for (id, why) in [("elsewhere", "belongs to cluster here"), ("here", "with the same id")] {
-        let refused = again.bind(id, Uuid::from_u128(2)).await.unwrap_err().to_string();
+        let refused = again.bind(id, Uuid::max()).await.unwrap_err().to_string();
         assert!(refused.contains(why), "{refused}");
     }
     assert_eq!(open(&disk).unwrap().meta(), directory.meta());

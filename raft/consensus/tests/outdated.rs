@@ -1,6 +1,7 @@
 //! A member whose store lost its last entries, through a damaged file or an older copy of the
 //! directory, must not help to elect a leader that lacks what the member had acknowledged.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::RaftLogReader;

@@ -1,5 +1,6 @@
 //! openraft's own suite for logs and state machines, on both stores.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use openraft::StorageError;

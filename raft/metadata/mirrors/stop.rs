@@ -115,6 +115,17 @@ impl MetadataImage {
         Ok(Decision::new(records, response))
     }
 
+    /// The records that pause every topic that is not stopped. They also withdraw any consent to
+    /// discard local records: a broker may have new ones, from a failover after a backup.
+    pub(crate) fn pause_all_mirrors(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.topics.iter().filter_map(|topic| {
+            let member =
+                topic.mirror.as_ref().filter(|it| it.desired != MirrorDesired::Stopped)?;
+            let member = &MirrorTopic { keeps_local_records: true, ..member.clone() };
+            Some(desired_record(topic, member, MirrorDesired::Paused))
+        })
+    }
+
     /// Resumes paused topics of a mirror; one result per topic. An active one succeeds unchanged.
     ///
     /// # Errors

@@ -97,6 +97,9 @@ pub enum ProducerRequest {
         timeout_ms: i32,
         /// What the caller has been so far, if it is recovering from an error (KIP-360).
         current: Option<Producer>,
+        /// Lower ids are from before a rebuild of the quorum, and are replaced: their next epochs
+        /// may have been used after a backup.
+        first_id: ProducerId,
         /// For a new transactional id, or if the epochs are exhausted.
         fresh_id: Option<ProducerId>,
     },

@@ -71,7 +71,12 @@ fn machine(cluster: &Cluster) -> TransactionMachine {
 }
 
 fn init(current: Option<Producer>, fresh_id: Option<i64>) -> ProducerRequest {
-    ProducerRequest::Init { timeout_ms: TIMEOUT_MS, current, fresh_id: fresh_id.map(ProducerId) }
+    ProducerRequest::Init {
+        timeout_ms: TIMEOUT_MS,
+        current,
+        first_id: ProducerId(0),
+        fresh_id: fresh_id.map(ProducerId),
+    }
 }
 
 fn at_epoch(epoch: i16) -> Producer {

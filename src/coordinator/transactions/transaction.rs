@@ -115,7 +115,7 @@ impl Transaction {
     /// Decides on a request for an id without a state.
     pub(super) fn decide_unknown(now: TimestampMs, request: &ProducerRequest) -> Step {
         match *request {
-            ProducerRequest::Init { timeout_ms, current, fresh_id } => {
+            ProducerRequest::Init { timeout_ms, current, fresh_id, .. } => {
                 with_fresh_id(fresh_id, |id| Transaction {
                     predecessor: current,
                     ..Transaction::empty(now, first_epoch(id), timeout_ms)
@@ -129,8 +129,8 @@ impl Transaction {
 
     pub(super) fn decide(&self, now: TimestampMs, request: &ProducerRequest) -> Step {
         match *request {
-            ProducerRequest::Init { timeout_ms, current, fresh_id } => {
-                self.init(now, timeout_ms, current, fresh_id)
+            ProducerRequest::Init { timeout_ms, current, first_id, fresh_id } => {
+                self.init(now, timeout_ms, current, first_id, fresh_id)
             }
             ProducerRequest::AddPartitions { producer, ref partitions, protocol } => {
                 self.add(now, producer, partitions, protocol)
@@ -149,6 +149,7 @@ impl Transaction {
         now: TimestampMs,
         timeout_ms: i32,
         current: Option<Producer>,
+        first_id: ProducerId,
         fresh_id: Option<ProducerId>,
     ) -> Step {
         let is_repeated = current.is_some() && current == self.predecessor;
@@ -167,7 +168,7 @@ impl Transaction {
             ..Transaction::empty(now, producer, timeout_ms)
         };
         let producer = if is_owner { next_epoch(self.producer) } else { self.producer };
-        if producer.epoch > LAST_EPOCH {
+        if producer.epoch > LAST_EPOCH || producer.id < first_id {
             return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(producer.id)));
         }
         Step::Write(empty(producer, self.previous_id))

@@ -165,7 +165,11 @@ fn store_stop_point(context: Box<Context>, log: LogFacts, now: TimestampMs) -> O
 fn stop_point(context: &Context, log: &LogFacts) -> (LeaderEpoch, Offset) {
     let record = context.lead.record;
     let is_local = context.row.stops_uncompared() && log.newest_epoch > record.last_mirror_epoch;
-    if is_local && record.has_stop() {
+    // The row may have a later stop than a controller that was restored from a backup.
+    let stored_epoch = context.row.last_mirror_epoch;
+    if is_local && record.last_mirror_epoch < stored_epoch && stored_epoch < log.newest_epoch {
+        (stored_epoch, context.row.last_mirrored_offset)
+    } else if is_local && record.has_stop() {
         (record.last_mirror_epoch, record.last_mirrored_offset)
     } else if is_local && !record.mirrored_before {
         (LeaderEpoch::NONE, NEVER_COMPARED)

@@ -21,14 +21,14 @@ use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, seeds};
 use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
-const CONTROLLERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(super) const CONTROLLERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-fn client(simulation: &Simulation, name: &str) -> Client {
+pub(super) fn client(simulation: &Simulation, name: &str) -> Client {
     let random = Entropy::seeded(simulation.random.next_u64());
     Client::new(name, &simulation.running, random, &simulation.trace)
 }
 
-fn host(simulation: &Simulation, node: NodeId) -> Arc<Host> {
+pub(super) fn host(simulation: &Simulation, node: NodeId) -> Arc<Host> {
     Arc::clone(&simulation.running.lock().unwrap()[&node].host)
 }
 
@@ -61,7 +61,7 @@ async fn send(client: &Client, request: impl Into<Request>) -> Option<ErrorCode>
 
 /// Waits until exactly the present directories of `voters` are members, on each of them, and all
 /// nodes know that and are ready.
-async fn assert_members(simulation: &Simulation, voters: &[NodeId]) {
+pub(super) async fn assert_members(simulation: &Simulation, voters: &[NodeId]) {
     let hosts: Vec<_> = voters.iter().map(|node| host(simulation, *node)).collect();
     let expected: BTreeSet<_> = hosts.iter().map(|host| host.identity.raft_id()).collect();
     let end = Instant::now() + PATIENCE;

@@ -105,7 +105,12 @@ fn retried_epoch_bump_raises_the_epoch_once() {
 fn invalid_ids_and_timeouts_are_refused() {
     let mut world = World::new(Classic);
     for timeout_ms in [i32::MIN, 0, 900_001] {
-        let request = ProducerRequest::Init { timeout_ms, current: None, fresh_id: None };
+        let request = ProducerRequest::Init {
+            timeout_ms,
+            current: None,
+            first_id: ProducerId(0),
+            fresh_id: None,
+        };
         assert_eq!(world.call(request), Refused(ErrorCode::InvalidTransactionTimeout));
     }
     for transactional_id in [String::new(), "x".repeat(40_000)] {

@@ -1,0 +1,193 @@
+//! `heliograph rebuild-quorum`: shows how a cluster would continue from one controller's
+//! directory, and rebuilds the quorum once the operator agrees.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use actors::process::rebuild::{Plan, Recovery, Survivor};
+use anyhow::{Context, Result, ensure};
+use config::{BrokerConfig, Properties};
+use protocol::ids::NodeId;
+
+use crate::server::key_and_value;
+use crate::{container, node_settings};
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph rebuild-quorum server.properties --dry-run
+  heliograph rebuild-quorum server.properties
+  heliograph rebuild-quorum --container --generation 1 --yes
+
+Use this only if most controllers have lost their disks for good. Stop the node
+first, and run the command as the node's user. It shows its plan, and asks
+before it changes anything. 'heliograph guide recover' has the whole procedure.
+
+Exit codes:
+  0  the quorum is rebuilt, now or earlier; --dry-run; --help
+  1  invalid usage or settings, a refusal, or a failure";
+
+/// Recover a cluster from one surviving controller, or from the backup of one.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    /// The properties file of the surviving or restored node
+    #[arg(value_name = "FILE", required_unless_present = "container")]
+    file: Option<PathBuf>,
+    /// Read the settings as 'heliograph server --container' does
+    #[arg(long)]
+    container: bool,
+    /// Setting that overrides that of the file; can be repeated
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    overrides: Vec<(String, String)>,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Agree to the plan without being asked
+    #[arg(long)]
+    yes: bool,
+    /// The number of this rebuild in the life of the cluster, from 1; default: the directory's
+    /// next. A directory that has reached it is left unchanged
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    generation: Option<u8>,
+}
+
+/// Shows the plan, and carries it out if the operator agrees.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let overrides: Properties = arguments.overrides.iter().cloned().collect();
+    let config = match &arguments.file {
+        None => container::read(&overrides)?,
+        Some(file) if arguments.container => container::read_file(file, &overrides)?,
+        Some(file) => node_settings::read(file, &overrides)?,
+    };
+    let (node, next_steps) = (config.node_id, next_steps(&config));
+    let runtime = embedded::cluster::main_runtime()?;
+    let planned = runtime.block_on(Survivor::of_server(config).plan(arguments.generation))?;
+    let Some(rebuild) = planned else {
+        say(&format!("The quorum is rebuilt already, so nothing was changed.\n\n{next_steps}"));
+        return Ok(());
+    };
+    let running = runtime.block_on(rebuild.find_running_controllers())?;
+    say(&describe(&rebuild.plan, node, &running));
+    if arguments.dry_run {
+        say("\nThis was a dry run: nothing was changed.");
+        return Ok(());
+    }
+    if !arguments.yes {
+        confirm()?;
+        // The other controllers may have returned while the operator was thinking.
+        runtime.block_on(rebuild.find_running_controllers())?;
+    }
+    runtime.block_on(rebuild.apply()).context("the rebuild is not finished, so run it again")?;
+    say(&format!("\nThe quorum is rebuilt, with node {node} as its only voter.\n\n{next_steps}"));
+    Ok(())
+}
+
+fn say(text: &str) {
+    tools::say(&tools::layout::fit(text, tools::terminal_width()));
+}
+
+fn confirm() -> Result<()> {
+    let stdin = std::io::stdin();
+    ensure!(
+        stdin.is_terminal(),
+        "nothing was changed, because there is no terminal to answer on. To agree, add --yes"
+    );
+    eprint!("\nThis cannot be undone. Rebuild the quorum? [y/N] ");
+    let answer = stdin.lines().next().transpose()?.unwrap_or_default().trim().to_lowercase();
+    ensure!(answer == "y" || answer == "yes", "cancelled: nothing was changed");
+    Ok(())
+}
+
+fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
+    let Plan { cluster_id, generation, .. } = plan;
+    let mut lines = vec![format!(
+        "Node {node} becomes the only voter of cluster {cluster_id}, in generation {generation}."
+    )];
+    if plan.is_resumed {
+        lines.push("This finishes a rebuild that was interrupted.".to_owned());
+        return lines.join("\n");
+    }
+    if !plan.lost_voters.is_empty() {
+        let voters = listed(&plan.lost_voters);
+        lines.push(format!("These voters can return only with empty directories: {voters}."));
+    }
+    if !running.is_empty() {
+        lines.push(format!(
+            "WARNING: these controllers still run with their data: {}. If they are a majority \
+             together with node {node}, start that node instead of rebuilding. If one of them \
+             has newer data, rebuild from that one.",
+            listed(running)
+        ));
+    }
+    if !plan.mirrors.is_empty() {
+        lines.push(format!("These mirrors will be paused: {}.", listed(&plan.mirrors)));
+    }
+    lines.push(format!(
+        "If this directory is a backup, or node {node} stopped before the others, it lacks the \
+         topics, settings and records that came later. If the cluster has had generation \
+         {generation} before, choose a higher one with --generation."
+    ));
+    lines.extend(partition_lines(plan, node));
+    lines.join("\n")
+}
+
+/// Counts the partitions by how they continue, and names those that the node lacks.
+fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
+    let mut groups: BTreeMap<Recovery, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+    for (name, recovery) in &plan.partitions {
+        groups
+            .entry(*recovery)
+            .or_default()
+            .entry(&*name.topic)
+            .or_default()
+            .push(name.partition.0);
+    }
+    let mut lines = Vec::new();
+    for (recovery, topics) in groups {
+        let count: usize = topics.values().map(Vec::len).sum();
+        let share = format!("{count} of {} partitions", plan.partitions.len());
+        lines.push(match recovery {
+            Recovery::InSync => format!("\nNode {node} was in sync with {share}."),
+            Recovery::Behind => format!(
+                "\nNode {node} will lead {share} without having been in sync, as is usual after \
+                 a clean stop. Their newest records may be missing:"
+            ),
+            Recovery::WaitsFor(broker) => format!(
+                "\nBroker {broker} has the best replica of {share}. They have no leader until \
+                 it is started:"
+            ),
+            Recovery::Lost => format!(
+                "\nNode {node} LACKS {share}, and no remaining broker was in sync with them:"
+            ),
+        });
+        if recovery != Recovery::InSync {
+            lines.extend(topics.iter().map(|(topic, all)| format!("  {topic}: {}", listed(all))));
+        }
+    }
+    lines
+}
+
+fn next_steps(config: &BrokerConfig) -> String {
+    let joining = if config.voters.is_empty() && !config.discovery.auto_join {
+        "Make each a voter with 'heliograph kafka-metadata-quorum add-controller'."
+    } else {
+        "They become voters by themselves."
+    };
+    format!(
+        "Next steps ('heliograph guide recover' explains them):\n\
+         1. Start this node. Do not rebuild any other node.\n\
+         2. Restart the nodes that are only brokers, with their data, before clients write.\n\
+         3. Start the other controllers with empty directories and --format. {joining} Writes \
+         with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
+         4. If partitions still have no leader, give up their missing records with 'heliograph \
+         kafka-leader-election --election-type unclean --all-topic-partitions'.\n\
+         5. Mirrors are paused. If your applications use the source, resume the mirrors with \
+         'heliograph kafka-mirrors --resume'. If they use this cluster, run 'heliograph standby \
+         failover', with --force if the source still works."
+    )
+}
+
+fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
+}
