@@ -16,6 +16,7 @@ mod pattern_work;
 pub(crate) mod requests;
 mod sessions;
 mod superseded;
+mod survivors;
 mod transport;
 mod voter_changes;
 pub(crate) mod voters;

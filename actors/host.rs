@@ -15,6 +15,7 @@ pub(crate) mod leader_client;
 pub mod peers;
 pub(crate) mod ports;
 pub(crate) mod reachability;
+mod readiness;
 pub(crate) mod replica_reports;
 pub(crate) mod replication_throttle;
 pub(crate) mod security;
@@ -158,6 +159,7 @@ pub struct Host {
     log_dir: ArcSwapOption<LogDir>,
     broker_epoch: AtomicI64,
     was_unfenced: AtomicBool,
+    starting_replicas: readiness::StartingReplicas,
     advertised: ArcSwap<Vec<raft::AdvertisedListener>>,
 }
 
@@ -226,6 +228,7 @@ impl Host {
             log_dir: ArcSwapOption::empty(),
             broker_epoch: AtomicI64::new(-1),
             was_unfenced: AtomicBool::new(false),
+            starting_replicas: readiness::StartingReplicas::default(),
             advertised: ArcSwap::default(),
         };
         host.set_voters(host.founders().to_vec());
@@ -524,38 +527,6 @@ impl Host {
     /// Where this node serves metrics and health checks; `None` if it serves none.
     pub fn http_url(&self) -> Option<String> {
         self.peers.neighbours().ports.http(self.node_id())
-    }
-
-    /// Why clients cannot use this node now; `None` if they can.
-    pub fn why_not_ready(&self) -> Option<String> {
-        let image = self.image();
-        // Whoever replaces machines goes on to the next when this one is ready.
-        if self.quorum_role() == QuorumRole::Joining {
-            return Some("not ready: this node is not a voter yet".to_owned());
-        }
-        if let Some(advice) = self.displacement() {
-            return Some(format!("not ready: waiting for {advice}"));
-        }
-        if !self.config.roles.broker {
-            let is_ready = self.has_quorum_leader() && image.cluster.id().is_some();
-            return (!is_ready).then(|| "not ready: the quorum has no leader".to_owned());
-        }
-        // The image may still have the registration from before a restart.
-        let registered = image.cluster.broker(self.node_id());
-        let Some(broker) = registered.filter(|broker| broker.epoch == self.broker_epoch()) else {
-            return Some("not ready: this node is not registered yet".to_owned());
-        };
-        if broker.in_controlled_shutdown {
-            return Some("not ready: this node is shutting down".to_owned());
-        }
-        if broker.fenced {
-            return Some("not ready: the controller has fenced this node".to_owned());
-        }
-        // A node that is cut off never learns that it was fenced.
-        let silent = self.clock.now().0 - self.last_heartbeat_response.get().0;
-        let session = crate::runtime::clock::millis(self.config.timing.broker_session);
-        (silent > session)
-            .then(|| format!("not ready: no controller has answered for {} s", silent / 1_000))
     }
 
     /// The current values of the settings that can change at runtime: the broker's and every

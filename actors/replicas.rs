@@ -364,7 +364,7 @@ impl ReplicasState {
     /// when it runs again.
     fn report_if_offline(&self, image: &MetadataImage, id: TopicIdPartition) {
         if self.offline.contains(&id) {
-            self.host.replica_reports.set(image, id, Some(ReplicaFault::Offline));
+            self.host.replica_reports.set(image, id, Some(ReplicaFault::Offline), None);
         }
     }
 

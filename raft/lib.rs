@@ -26,7 +26,7 @@ pub use metadata::internal_topics::{
 };
 pub use metadata::mirror_name::MirrorName;
 pub use metadata::mirrors::{MirrorEventKind, StartArgs};
-pub use metadata::partitions::ELECTIONS_MAX;
+pub use metadata::partitions::{ELECTIONS_MAX, SurvivorProposal};
 pub use metadata::producer_ids::PRODUCER_IDS_BLOCK;
 pub use metadata::quotas::{
     ClientQuota, EntityName, MutationAllowance, Quota, QuotaEntity, QuotaGroup, QuotaKey,

@@ -44,6 +44,9 @@ const DELETION_CODE_FROM: i16 = 3;
 /// First version of UpdateFeatures whose response has no result for each feature.
 const NO_FEATURE_RESULTS_FROM: i16 = 2;
 
+/// `ElectionType`: an election that may lose records.
+const UNCLEAN_ELECTION: i8 = 1;
+
 /// `UpgradeType`: a downgrade that loses nothing.
 const SAFE_DOWNGRADE: i8 = 2;
 
@@ -203,6 +206,16 @@ pub async fn elect_leaders(
     context: RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
+    if request.election_type == UNCLEAN_ELECTION {
+        // The replicas of a partition that has only just lost its leader cannot be compared yet.
+        wait_until_seen(&context.broker.host, |image| {
+            let mut partitions = image.topics.partitions();
+            partitions.all(|(id, partition)| {
+                partition.leader.is_some() || image.awaited_log_ends(id).is_empty()
+            })
+        })
+        .await;
+    }
     let response: ElectLeadersResponse = forward(&context, request).await;
     wait_until_seen(&context.broker.host, |image| {
         response.replica_election_results.iter().all(|results| {

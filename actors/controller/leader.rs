@@ -20,6 +20,7 @@ use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::sessions::Sessions;
+use super::survivors::Survivors;
 use crate::error::{Error, Refusal};
 use crate::host::Host;
 use crate::host::directory::random_cluster_id;
@@ -135,6 +136,7 @@ pub struct ControllerLeaderState {
     proposed: u64,
     committed: u64,
     sessions: Sessions,
+    survivors: Survivors,
     mutation_quotas: MutationQuotas,
     pattern_threads: Arc<LongWork>,
     /// When automatic leader elections were last considered.
@@ -205,6 +207,7 @@ impl Worker for ControllerLeaderState {
             proposed: 0,
             committed: 0,
             sessions,
+            survivors: Survivors::new(session),
             balanced_at: now,
             balanced: false,
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
@@ -367,6 +370,7 @@ impl ControllerLeaderState {
             return Ok(());
         }
         self.balanced = false;
+        self.survivors.on_image_changed();
         self.record_registrations(&records);
         let records = self.working.image().with_clear_elr(records);
         for entry in consensus::into_entries(records) {
@@ -450,7 +454,22 @@ impl ControllerLeaderState {
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
         }
+        self.elect_survivors()?;
         self.balance()
+    }
+
+    fn elect_survivors(&mut self) -> ActorResult {
+        let wall_time = self.host.clock.wall_time();
+        let due = self.survivors.due(self.working.image(), Instant::now(), wall_time);
+        if due.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            partitions = due.len(),
+            "the last in-sync replica of mirror partitions is gone, so the most complete of the \
+             others leads. 'heliograph standby status' says which records may be missing"
+        );
+        self.propose(due.into_iter().flat_map(|proposal| proposal.records).collect(), None)
     }
 
     /// Periodically moves leadership back to preferred replicas, as Kafka does. Also runs unclean

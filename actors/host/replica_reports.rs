@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
-use raft::{MetadataImage, ReplicaFault};
+use raft::{LogEnd, MetadataImage, ReplicaFault};
 use tokio::sync::Notify;
 
 use crate::limits::log_limit::LogLimit;
@@ -28,11 +28,19 @@ pub struct SetAside {
     pub failures: LogLimit,
 }
 
+/// The condition of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Report {
+    fault: Option<ReplicaFault>,
+    /// Where its log ends in a leader epoch without a leader.
+    log_end: Option<(LeaderEpoch, LogEnd)>,
+}
+
 /// The replicas whose faults the controller may not know, or may still believe in.
 #[derive(Debug)]
 pub struct ReplicaReports {
     me: NodeId,
-    pending: Mutex<BTreeMap<TopicIdPartition, Option<ReplicaFault>>>,
+    pending: Mutex<BTreeMap<TopicIdPartition, Report>>,
     incomplete_leaders: Mutex<BTreeMap<TopicIdPartition, LeaderEpoch>>,
     added: Notify,
 }
@@ -48,12 +56,27 @@ impl ReplicaReports {
         }
     }
 
-    /// Notes the fault of a replica. Call it again whenever the partition changes in the image.
-    pub fn set(&self, image: &MetadataImage, id: TopicIdPartition, fault: Option<ReplicaFault>) {
+    /// Notes the fault of a replica, and the end of its log if that is open. Call it again
+    /// whenever the partition changes in the image.
+    pub fn set(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        fault: Option<ReplicaFault>,
+        log_end: Option<LogEnd>,
+    ) {
+        // A replica that leads as soon as its broker is active needs no comparison.
+        let compared = image.topics.partition(id).filter(|partition| {
+            let is_next = partition.is_in_sync(self.me)
+                || partition.isr.is_empty() && partition.eligibility.elr.contains(&self.me);
+            partition.leader.is_none() && !is_next
+        });
+        let log_end = compared.map(|partition| partition.leader_epoch).zip(log_end);
+        let report = Report { fault, log_end };
         let mut pending = self.pending.lock();
-        if !self.is_news(image, id, fault) {
+        if !self.is_news(image, id, report) {
             pending.remove(&id);
-        } else if pending.insert(id, fault) != Some(fault) {
+        } else if pending.insert(id, report) != Some(report) {
             self.added.notify_one();
         }
     }
@@ -61,11 +84,14 @@ impl ReplicaReports {
     /// The reports for the next heartbeat.
     pub(crate) fn pending(&self, image: &MetadataImage) -> Vec<ReplicaReport> {
         let mut pending = self.pending.lock();
-        pending.retain(|id, fault| self.is_news(image, *id, *fault));
-        let reports = pending.iter().map(|(id, fault)| ReplicaReport {
+        pending.retain(|id, report| self.is_news(image, *id, *report));
+        let reports = pending.iter().map(|(id, Report { fault, log_end })| ReplicaReport {
             topic_id: id.topic_id.0,
             partition_index: id.partition.0,
             fault: ReplicaFault::code(*fault),
+            leader_epoch: log_end.map_or(-1, |(epoch, _)| epoch.0),
+            last_epoch: log_end.map_or(-1, |(_, end)| end.epoch.0),
+            log_end_offset: log_end.map_or(-1, |(_, end)| end.offset.0),
         });
         reports.collect()
     }
@@ -98,14 +124,11 @@ impl ReplicaReports {
         self.added.notified().await;
     }
 
-    fn is_news(
-        &self,
-        image: &MetadataImage,
-        id: TopicIdPartition,
-        fault: Option<ReplicaFault>,
-    ) -> bool {
-        let partition = image.topics.partition(id);
-        partition
-            .is_some_and(|known| known.is_replica(self.me) && known.fault_of(self.me) != fault)
+    fn is_news(&self, image: &MetadataImage, id: TopicIdPartition, report: Report) -> bool {
+        let Some(known) = image.topics.partition(id) else { return false };
+        let has_new_end = report.log_end.is_some_and(|(epoch, end)| {
+            epoch == known.leader_epoch && known.eligibility.log_end_of(self.me) != Some(end)
+        });
+        known.is_replica(self.me) && (has_new_end || known.fault_of(self.me) != report.fault)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use raft::{MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
+use raft::{LogEnd, MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
 use storage::{Serving, ServingRole};
 
 use super::leader::LeaderState;
@@ -155,9 +155,11 @@ impl PartitionState {
             .or(self.has_full_disk().then_some(ReplicaFault::DiskFull))
     }
 
-    /// Reports this replica's fault to the controller, unless the image shows it already.
+    /// Reports this replica's condition to the controller, unless the image shows it already.
     pub(super) fn report_fault(&self) {
-        self.host.replica_reports.set(&self.host.image(), self.shared.id(), self.fault());
+        let (epoch, offset) = self.lease.view.newest_epoch_end();
+        let log_end = (!self.is_being_truncated()).then_some(LogEnd { epoch, offset });
+        self.host.replica_reports.set(&self.host.image(), self.shared.id(), self.fault(), log_end);
     }
 
     fn follow(&mut self, leader_epoch: LeaderEpoch) {

@@ -60,7 +60,7 @@ pub fn best_broker(cluster: &ClusterHandle) -> Option<Arc<Broker>> {
     let brokers = cluster.brokers().into_values();
     brokers
         .filter(|node| node.host.config.roles.broker && !node.host.runtimes.is_frozen())
-        .max_by_key(|node| (node.host.why_not_ready().is_none(), node.host.image_version()))
+        .max_by_key(|node| (node.host.why_unavailable().is_none(), node.host.image_version()))
 }
 
 struct InternalConnector {

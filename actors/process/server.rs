@@ -101,7 +101,7 @@ impl Server {
     }
 
     async fn becomes_ready(&self) -> bool {
-        let is_ready = |node: Arc<Broker>| node.host.why_not_ready().is_none();
+        let is_ready = |node: Arc<Broker>| node.host.why_unavailable().is_none();
         cluster::wait_until_ready(&self.brokers(), REPORT_POLL).await
             && self.cluster.members().values().all(|node| node.broker().is_some_and(is_ready))
     }
@@ -146,7 +146,9 @@ impl Server {
 
 /// What keeps a node from being ready; `None` if it is.
 async fn waiting_for(host: &Host) -> Option<String> {
-    host.why_not_ready()?;
+    if host.why_unavailable().is_none() {
+        return host.backlog().map(|backlog| backlog.awaited().to_owned());
+    }
     if let Some(advice) = host.displacement() {
         return Some(advice);
     }
@@ -154,7 +156,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
         return Some(missing_cluster(host).await);
     }
     let states = voters::survey(host).await;
-    host.why_not_ready()?;
+    host.why_unavailable()?;
     let up = states.values().flatten();
     if let Some(leader) = up.clone().find(|state| state.leads) {
         let leader = leader.node_id;

@@ -77,6 +77,12 @@ pub enum Error {
     /// No replica can lead at all.
     #[error("No broker with a replica of partition {partition} of topic '{topic}' is active.")]
     EligibleLeadersNotAvailable { topic: TopicName, partition: PartitionIndex },
+    /// An unclean election cannot compare the replicas yet.
+    #[error(
+        "Broker {broker} has not reported yet how complete its replica is. Try again. To elect \
+         another replica without comparing them, stop that broker."
+    )]
+    LogEndNotReported { broker: NodeId },
     /// There is nothing to cancel.
     #[error("Partition {partition} of topic '{topic}' is not being reassigned.")]
     NoReassignment { topic: TopicName, partition: PartitionIndex },
@@ -202,7 +208,7 @@ impl Error {
             Self::PreferredLeaderNotAvailable { .. } => {
                 ErrorCode::PreferredLeaderNotAvailable.code()
             }
-            Self::EligibleLeadersNotAvailable { .. } => {
+            Self::EligibleLeadersNotAvailable { .. } | Self::LogEndNotReported { .. } => {
                 ErrorCode::EligibleLeadersNotAvailable.code()
             }
             Self::NoReassignment { .. } => ErrorCode::NoReassignmentInProgress.code(),

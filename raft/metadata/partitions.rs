@@ -4,12 +4,14 @@
 mod elections;
 mod leadership;
 mod reassignments;
+mod survivors;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::epochs;
 use protocol::ids::{
-    BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicIdPartition,
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TopicId,
+    TopicIdPartition,
 };
 use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
 use protocol::messages::{
@@ -21,10 +23,11 @@ use protocol::messages::{
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, PartitionImage};
-use crate::metadata::records::{MetadataRecord, PartitionChange, ReplicaFault};
+use crate::metadata::records::{LogEnd, MetadataRecord, PartitionChange, ReplicaFault};
 
 pub use elections::ELECTIONS_MAX;
 pub(crate) use leadership::BrokerStatus;
+pub use survivors::SurvivorProposal;
 
 /// The setting that allows leaders that may lack committed records.
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
@@ -54,14 +57,27 @@ impl MetadataImage {
         let latest = BTreeMap::from_iter(reports.iter().map(|report| {
             let partition = PartitionIndex(report.partition_index);
             let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
-            (at, ReplicaFault::from_code(report.fault))
+            (at, report)
         }));
-        let changes = latest.into_iter().filter_map(|(at, fault)| {
-            let image =
-                self.topics.partition(at).filter(|image| image.fault_of(broker) != fault)?;
+        let changes = latest.into_iter().filter_map(|(at, report)| {
+            let image = self.topics.partition(at).filter(|image| image.is_replica(broker))?;
             let mut eligibility = image.eligibility.clone();
-            eligibility.faults.retain(|(id, _)| *id != broker);
-            eligibility.faults.extend(fault.map(|fault| (broker, fault)));
+            let fault = ReplicaFault::from_code(report.fault);
+            if fault != image.fault_of(broker) {
+                eligibility.faults.retain(|(id, _)| *id != broker);
+                eligibility.faults.extend(fault.map(|fault| (broker, fault)));
+            }
+            let end = LogEnd {
+                epoch: LeaderEpoch(report.last_epoch),
+                offset: Offset(report.log_end_offset),
+            };
+            if end.offset >= Offset::ZERO
+                && report.leader_epoch == image.leader_epoch.0
+                && eligibility.log_end_of(broker) != Some(end)
+            {
+                eligibility.log_ends.retain(|(id, _)| *id != broker);
+                eligibility.log_ends.push((broker, end));
+            }
             let unchanged = PartitionChange::new(at.topic_id, at.partition);
             self.settle(PartitionChange { eligibility: Some(eligibility), ..unchanged }, None)
         });

@@ -78,6 +78,8 @@ impl MetadataImage {
                 let truncating = image.eligibility.may_truncate.iter().map(|(id, _)| *id);
                 let eligibility = Eligibility {
                     elr: Vec::new(),
+                    log_ends: Vec::new(),
+                    survivors: Vec::new(),
                     may_truncate: truncating
                         .map(|id| (id, TruncationCause::UncleanElection))
                         .collect(),

@@ -11,7 +11,9 @@ mod mirror_status;
 mod mirror_stop;
 mod numbers;
 
-pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault, TruncationCause};
+pub use eligibility::{
+    Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
+};
 pub use mirror_status::{MirrorSourceTopicId, MirrorStatus};
 pub use mirror_stop::{Failover, MirrorStop, PushBack};
 
@@ -511,6 +513,8 @@ pub struct MirrorHistory {
     pub may_lack_tombstones: bool,
     /// Where the copy begins, if it was started late; otherwise 0.
     pub copy_start: Offset,
+    /// The last election of a replica that may have lacked copied records.
+    pub survivor_election: Option<SurvivorElection>,
 }
 
 impl Default for MirrorHistory {
@@ -522,6 +526,7 @@ impl Default for MirrorHistory {
             fetched_at: TimestampMs::NONE,
             may_lack_tombstones: false,
             copy_start: Offset::ZERO,
+            survivor_election: None,
         }
     }
 }

@@ -7,6 +7,7 @@
 
 mod arguments;
 mod commands;
+mod log_ends;
 mod reassignments;
 mod show;
 
@@ -120,7 +121,7 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
     let mirror = ["m", "n"][usize::from(number % 2)];
     let broker = 1 + broker % 4;
     let other = 1 + number % 4;
-    match kind % 29 {
+    match kind % 32 {
         0 | 1 => format!("register {broker} dir={broker} incarnation={epoch} epoch={epoch}"),
         2..=4 => format!("heartbeat {broker}"),
         5 => format!("heartbeat {broker} shutdown"),
@@ -150,6 +151,8 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
         24 => format!("reassign {name} 0:{broker}"),
         25 | 26 => format!("reassign {name} 0:{broker},{other} 1:{other}"),
         27 => format!("reassign {name} 0:cancel 1:cancel"),
+        28 | 29 => format!("log-end {broker} {name} {number}@{other}"),
+        30 => "survivors".to_owned(),
         _ => {
             let on = number.is_multiple_of(2);
             format!("alter topic {name} set:unclean.leader.election.enable={on}")

@@ -222,7 +222,7 @@ fn problems(chaos: &Chaos, controller: Option<i32>) -> Vec<String> {
     let no_controller = "No controller is known. Until a majority of the voters elects one, \
                          leaders and ISRs cannot change, and may be out of date.";
     let not_ready = running.iter().filter_map(|(id, node)| {
-        let why = node.host.why_not_ready().filter(|_| !node.host.runtimes.is_frozen())?;
+        let why = node.host.why_unavailable().filter(|_| !node.host.runtimes.is_frozen())?;
         Some(format!("Node {id} is {why}."))
     });
     controller.is_none().then(|| no_controller.to_owned()).into_iter().chain(not_ready).collect()

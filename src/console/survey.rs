@@ -62,7 +62,7 @@ impl Survey<'_> {
         let _turn = take_turn(&console.shared.reads).await?;
         let broker = best_broker(console)?;
         let client = internal_client::client(console.chaos.cluster(), CLIENT_ID, routing);
-        let outdated = broker.host.why_not_ready().map(|why| {
+        let outdated = broker.host.why_unavailable().map(|why| {
             format!("This is the view of node {}, which is {why}.", broker.host.node_id())
         });
         Ok(Survey {

@@ -13,6 +13,10 @@ use crate::readiness::{Verdict, abbreviated};
 use crate::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
+/// Begins the problem of a topic whose new leader may lack records that had been copied.
+pub const SURVIVOR_LEADS: &str = "the last in-sync replica was lost and the most complete other \
+    one took over, so records may be missing unless they were copied again";
+
 /// How often a [`Timeline`] is renewed while nothing changes.
 const RENEWAL_MS: i64 = 60_000;
 

@@ -6,6 +6,7 @@ use client::mirrors::stop::report::Report;
 use client::standby::failover::{Assessment, Standby};
 use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
+use mirror::protection::SURVIVOR_LEADS;
 
 use crate::applications;
 use crate::text::partition_list;
@@ -93,7 +94,16 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
     if report.is_complete() {
         return Vec::new();
     }
-    applications::before_start_on_standby(standby.topics())
+    // The election may have happened after the forecast.
+    let mut elections = crate::problems::of_topics(&report.description.rows);
+    elections.retain(|problem| problem.contains(SURVIVOR_LEADS));
+    let shown = elections.iter().take(WARNINGS_MAX);
+    let mut lines = Vec::from_iter(shown.map(|problem| format!("Warning: {problem}.")));
+    if elections.len() > WARNINGS_MAX {
+        lines.push("The report of the failover names more such topics.".to_owned());
+    }
+    lines.extend(applications::before_start_on_standby(standby.topics()));
+    lines
 }
 
 /// Three lines on what the standby lacks: records, progress of groups, and transactions.

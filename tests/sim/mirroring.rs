@@ -24,6 +24,7 @@ mod push_back;
 mod site;
 mod standby;
 mod story;
+mod survivors;
 mod tool;
 mod transactional_producer;
 mod transactions;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
+use mirror::protection::SURVIVOR_LEADS;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::offset_origin::OffsetOrigin;
@@ -49,6 +50,7 @@ impl TopicNotes {
         for topic in image.mirror_topics(&mirror.name) {
             let status = mirror.syncs.topic(topic.id);
             let mut problems = group_problems(&status);
+            problems.extend(missing_after_election(image, mirror, topic));
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);
@@ -143,6 +145,21 @@ fn group_problems(status: &TopicStatus) -> Vec<String> {
         Some(format!("{text}: {names}"))
     });
     problems.chain(behind_start::describe(behind)).collect()
+}
+
+/// Says which copied records may be missing, until the mirror has caught up with its source again.
+fn missing_after_election(
+    image: &MetadataImage,
+    mirror: &MirrorShared,
+    topic: &TopicImage,
+) -> Option<String> {
+    let complete_ms = image.mirrors.timeline(&mirror.name).protected_ms;
+    let places = topic.partitions.iter().filter_map(|(index, partition)| {
+        let election = partition.history.survivor_election?;
+        let place = || format!("partition {index} from offset {}", election.log_end);
+        (complete_ms < Some(election.time.0)).then(place)
+    });
+    Some(format!("{SURVIVOR_LEADS}: {}", abbreviate(places)?))
 }
 
 /// Whether the topic may keep consumers waiting after a push-back. They are told only to retry.

@@ -56,7 +56,7 @@ pub struct Groups {
 
 pub async fn collect(broker: &Broker) -> Groups {
     // A node that is cut off does not know that others have taken over its groups.
-    let is_ready = broker.host.why_not_ready().is_none();
+    let is_ready = broker.host.why_unavailable().is_none();
     let count = locate::partition_count(&broker.host.image(), ShardKind::Group);
     let shards = (0..count.filter(|_| is_ready).unwrap_or(0)).map(async |index| {
         let mut groups = Vec::new();

@@ -62,7 +62,7 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
     mirror_names.retain(|name| {
         mirror_coordinator(&image, name).or(fallback_broker) == Some(host.node_id())
     });
-    if mirror_names.is_empty() || host.why_not_ready().is_some() {
+    if mirror_names.is_empty() || host.why_unavailable().is_some() {
         return Vec::new();
     }
     let request = DescribeMirrorDetailsRequest {

@@ -7,7 +7,8 @@ use mirror::removal::StartPlan;
 use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
 };
-use protocol::ids::{LeaderEpoch, Offset};
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use raft::{MetadataImage, MirrorDesired, MirrorRole};
 use tokio::time::Instant;
 
 use super::services::{StopRecord, StoreError};
@@ -23,8 +24,10 @@ impl MirrorRunner {
     pub(super) fn read_state(&self) {
         let report = self.reporter();
         let read = self.services.read_state(&self.mirror, self.shared.id());
+        let (host, id) = (Arc::clone(&self.host), self.shared.id());
         self.spawn(async move {
-            report(read.await.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
+            let row = read.await.map(|row| row.map(|row| trusted(&host.image(), id, row)));
+            report(row.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
         });
     }
 
@@ -158,4 +161,17 @@ impl MirrorRunner {
         });
         self.recording = Some((leader_epoch, AbortOnDrop::new(recording)));
     }
+}
+
+/// After the election of a survivor, a STOPPED row may be that of an earlier failover, or the log
+/// may lack the stop's markers. A failover then repeats its steps instead of relying on the row.
+fn trusted(image: &MetadataImage, id: TopicIdPartition, row: StoredState) -> StoredState {
+    let is_stopping = matches!(
+        image.mirror_of(id.topic_id, id.partition),
+        Some(MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. })
+    );
+    if is_stopping && row.state == MirroringState::Stopped && image.may_state_differ_from_log(id) {
+        return StoredState { state: MirroringState::Stopping, ..row };
+    }
+    row
 }

@@ -85,7 +85,7 @@ async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), Pr
 
 async fn check_contact(node: Arc<Broker>, since: Instant) -> Result<(), Problem> {
     let (host, id) = (&node.host, node.host.node_id());
-    if let Some(state) = host.why_not_ready() {
+    if let Some(state) = host.why_unavailable() {
         return Err(Problem::NotReady { node: id, state });
     }
     // Without a new heartbeat, its session could be about to expire.

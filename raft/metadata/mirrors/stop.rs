@@ -67,7 +67,10 @@ impl MetadataImage {
         }
         let stopped = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         let stopped = stopped.filter_map(|(name, _)| self.topics.by_name(name));
-        records.extend(stopped.flat_map(|topic| topic.reopening_records()));
+        for topic in stopped {
+            records.extend(topic.reopening_records());
+            records.extend(topic.records_confirming_survivors());
+        }
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after = patterns::without_included(before, &request.patterns);
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));

@@ -11,11 +11,11 @@ use protocol::messages::{
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
-use crate::metadata::image::{MetadataImage, StopState};
+use crate::metadata::image::{MetadataImage, PartitionImage, StopState};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, PartitionChange,
-    Truncation,
+    Eligibility, Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
+    PartitionChange, Truncation,
 };
 
 impl MetadataImage {
@@ -114,7 +114,7 @@ impl MetadataImage {
         };
         let history = image.history.after_stop(stop.log_end, now).into_record(topic_id, partition);
         let record = MirrorPartitionStopped { topic_id, partition, stop };
-        let raised = raise_epoch(topic_id, partition, current);
+        let raised = open_for_writes(topic_id, partition, image);
         Ok(vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)])
     }
 }
@@ -129,14 +129,17 @@ fn check_epoch(request: LeaderEpoch, current: LeaderEpoch) -> Result<(), Error> 
     Ok(())
 }
 
-/// The leader epoch of a mirror partition is already above every source epoch that is known here.
-fn raise_epoch(
+/// Raises the leader epoch, which is already above every source epoch that is known here. Replicas
+/// outside the ISR miss clients' writes from now on, so they are no longer survivors.
+fn open_for_writes(
     topic_id: TopicId,
     partition: PartitionIndex,
-    current: LeaderEpoch,
+    image: &PartitionImage,
 ) -> MetadataRecord {
-    let raised = current.0.saturating_add(epochs::STOP_INCREMENT).min(epochs::BUMP_MAX);
+    let raised = image.leader_epoch.0.saturating_add(epochs::STOP_INCREMENT).min(epochs::BUMP_MAX);
+    let eligibility = Eligibility { survivors: Vec::new(), ..image.eligibility.clone() };
     MetadataRecord::PartitionChange(PartitionChange {
+        eligibility: (eligibility != image.eligibility).then_some(eligibility),
         min_leader_epoch: Some(LeaderEpoch(raised - 1)),
         ..PartitionChange::new(topic_id, partition)
     })

@@ -28,7 +28,7 @@ const REQUESTED_MAX: usize = 10_000;
 enum Election {
     /// Elects the preferred replica if it is in sync.
     Preferred,
-    /// Elects any active replica for a leaderless partition, whatever records it lacks.
+    /// Elects the most complete active replica for a leaderless partition, whatever it lacks.
     Unclean,
 }
 
@@ -195,7 +195,10 @@ impl Elections {
                 .ok_or(Error::PreferredLeaderNotAvailable { topic: name, partition })?,
             Election::Unclean => image
                 .settle_uncleanly(PartitionChange::new(topic.id, partition))
-                .ok_or(Error::EligibleLeadersNotAvailable { topic: name, partition })?,
+                .ok_or_else(|| match image.awaited_log_ends(at).first() {
+                    Some(broker) => Error::LogEndNotReported { broker: *broker },
+                    None => Error::EligibleLeadersNotAvailable { topic: name, partition },
+                })?,
         };
         self.done.insert(at);
         self.records.push(MetadataRecord::PartitionChange(change));

@@ -7,7 +7,10 @@
 //! 2. if the ISR is empty, an eligible leader replica;
 //! 3. if there are none either, the best last known one: records that it had not synced may be
 //!    lost;
-//! 4. if unclean elections are allowed, any replica.
+//! 4. if unclean elections are allowed, the most complete replica, once all that can lead have
+//!    reported where their logs end.
+//!
+//! A mirror partition has one more resort, which `survivors.rs` explains.
 //!
 //! Unlike Kafka, step 3 passes over a replica that has lost its disk or reports lost records: the
 //! others would truncate their logs to match.
@@ -15,7 +18,9 @@
 //! Only step 4 gives up committed records. After any other, a follower that has more of them than
 //! its leader reports it, and the leader is replaced.
 
-use protocol::ids::{NodeId, TopicIdPartition};
+use std::cmp::Reverse;
+
+use protocol::ids::{NodeId, Offset, TopicIdPartition};
 
 use super::UNCLEAN_ELECTION;
 use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
@@ -60,6 +65,40 @@ impl MetadataImage {
         let mut draft = Draft::new(self, &wanted, None)?;
         draft.elect();
         draft.elect_uncleanly(|_, _| true);
+        draft.into_change(wanted)
+    }
+
+    /// The brokers whose reports an unclean election still waits for.
+    pub fn awaited_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
+        let unchanged = PartitionChange::new(at.topic_id, at.partition);
+        let draft = Draft::new(self, &unchanged, None).filter(|draft| draft.next.leader.is_none());
+        draft.map(|draft| draft.unreported(|_| true)).unwrap_or_default()
+    }
+
+    /// Elects the most complete survivor that has reported its log's end, if there is one.
+    pub(super) fn settle_with_survivor(
+        &self,
+        at: TopicIdPartition,
+        is_stopping: bool,
+    ) -> Option<PartitionChange> {
+        let wanted = PartitionChange::new(at.topic_id, at.partition);
+        let mut draft = Draft::new(self, &wanted, None)?;
+        let next = &draft.next;
+        // A replica that has missed a mirror's truncation still has the discarded records.
+        let is_candidate = |id| {
+            next.eligibility.log_end_of(id).is_some()
+                && next.truncation_cause(id) != Some(TruncationCause::Mirror)
+        };
+        let is_survivor = |id| next.eligibility.survivors.contains(&id);
+        draft.able(|id| is_survivor(id) && is_candidate(id)).next()?;
+        // A replica on a new disk may have copied more than the survivors have.
+        let leader = draft.most_complete(|id| {
+            is_candidate(id) && (is_survivor(id) || draft.has_lost_disk(id) && !draft.is_new(id))
+        })?;
+        draft.lead_in_place_of_eligible(leader);
+        if is_stopping {
+            draft.next.eligibility = draft.next.giving_up_records_outside_isr();
+        }
         draft.into_change(wanted)
     }
 
@@ -119,6 +158,14 @@ impl<'a> Draft<'a> {
         let isr = draft.next.isr.iter().copied();
         draft.next.isr = isr.filter(|id| draft.stays_in_sync(*id)).collect();
         draft.track_former_members();
+        if let Some(
+            BrokerStatus::Restarted(broker)
+            | BrokerStatus::Unclean(broker)
+            | BrokerStatus::Emptied(broker),
+        ) = status
+        {
+            draft.next.eligibility.log_ends.retain(|(id, _)| *id != broker);
+        }
         Some(draft)
     }
 
@@ -211,13 +258,14 @@ impl<'a> Draft<'a> {
         if self.next.leader.is_some() {
             return;
         }
-        if matches!(self.next.replicas[..], [only] if self.has_lost_disk(only))
-            && self.can_be_copied_again()
-        {
+        let replicas = &self.next.replicas;
+        if replicas.iter().all(|id| self.has_lost_disk(*id)) && self.can_be_copied_again() {
             self.elect_uncleanly(|_, _| true);
-        } else if self.image.is_unclean_allowed(self.topic) {
-            // Only an operator may choose a replica that can be empty.
-            self.elect_uncleanly(|draft, id| !draft.has_lost_disk(id) && !draft.is_new(id));
+        } else if self.image.is_unclean_allowed(self.topic)
+            // Only an operator may choose among replicas that can all be empty.
+            && self.able(|id| !self.has_lost_disk(id) && !self.is_new(id)).next().is_some()
+        {
+            self.elect_uncleanly(|draft, id| !draft.is_new(id));
         }
     }
 
@@ -246,18 +294,23 @@ impl<'a> Draft<'a> {
         best.filter(|id| self.can_lead(*id))
     }
 
-    /// Gives a leaderless partition any leader that `accepts` allows. The other replicas will drop
-    /// what it lacks, so they are no longer eligible.
+    /// Gives a leaderless partition the most complete leader that `accepts` allows. The other
+    /// replicas will drop what it lacks.
     fn elect_uncleanly(&mut self, accepts: impl Fn(&Self, NodeId) -> bool) {
         if self.next.leader.is_none()
-            && let Some(leader) = self.best(|id| accepts(self, id))
+            && self.unreported(|id| accepts(self, id)).is_empty()
+            && let Some(leader) = self.most_complete(|id| accepts(self, id))
         {
-            self.next.eligibility.elr.clear();
-            self.next.eligibility.last_known_elr.clear();
-            self.lead_alone(leader);
+            self.lead_in_place_of_eligible(leader);
             self.next.eligibility =
                 self.next.allowing_truncation(TruncationCause::UncleanElection);
         }
+    }
+
+    fn lead_in_place_of_eligible(&mut self, leader: NodeId) {
+        self.next.eligibility.elr.clear();
+        self.next.eligibility.last_known_elr.clear();
+        self.lead_alone(leader);
     }
 
     fn lead_alone(&mut self, leader: NodeId) {
@@ -266,15 +319,42 @@ impl<'a> Draft<'a> {
         self.next.eligibility.last_known_elr.retain(|known| known.broker != leader);
     }
 
+    /// The selected replicas that can lead.
+    fn able(&self, selects: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
+        self.next.replicas.iter().copied().filter(move |id| selects(*id) && self.can_lead(*id))
+    }
+
+    /// The selected replicas whose log ends must be known before they can be compared.
+    fn unreported(&self, selects: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let mut able = Vec::from_iter(self.able(selects));
+        let has_choice = able.len() > 1;
+        able.retain(|id| has_choice && self.next.eligibility.log_end_of(*id).is_none());
+        able
+    }
+
     /// The first of the selected replicas that can lead, preferably one with most records.
     fn best(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let replicas = self.next.replicas.iter().copied();
-        let able = replicas.filter(|id| selects(*id) && self.can_lead(*id));
+        self.able(selects).min_by_key(|id| self.preference(*id))
+    }
+
+    /// Orders replicas by what their history says about their logs; the least is the best.
+    fn preference(&self, id: NodeId) -> impl Ord {
         let last_known = &self.next.eligibility.last_known_elr;
-        able.min_by_key(|&id| {
-            let rank = last_known.iter().position(|known| known.broker == id);
-            let has_fault = self.next.fault_of(id).is_some();
-            (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), self.is_new(id), has_fault)
+        let rank = last_known.iter().position(|known| known.broker == id);
+        let has_fault = self.next.fault_of(id).is_some();
+        (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), self.is_new(id), has_fault)
+    }
+
+    /// Like [`Self::best`], but by the replicas' reports: undamaged first, then the newest epoch,
+    /// then the highest offset. An empty log is never damaged, but is worse than any other.
+    fn most_complete(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        self.able(selects).min_by_key(|&id| {
+            let end = self.next.eligibility.log_end_of(id);
+            let is_empty = end.is_none_or(|end| end.offset == Offset::ZERO);
+            let is_damaged = self.next.fault_of(id) == Some(ReplicaFault::Damaged);
+            // The records that a mirror has discarded often have the newest epoch.
+            let has_discarded = self.next.truncation_cause(id) == Some(TruncationCause::Mirror);
+            (is_empty, is_damaged, has_discarded, Reverse(end), self.preference(id))
         })
     }
 
@@ -335,8 +415,23 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The replicas that have left the ISR since the partition became a copy, and have their logs.
+    fn survivors(&self) -> Vec<NodeId> {
+        let (before, next) = (self.before, &self.next);
+        if !self.image.is_only_a_copy(self.topic, next) {
+            return Vec::new();
+        }
+        let survives = |id: &NodeId| {
+            (before.is_in_sync(*id) || before.eligibility.survivors.contains(id))
+                && !next.is_in_sync(*id)
+                && !next.eligibility.emptied.contains(id)
+        };
+        next.replicas.iter().copied().filter(survives).collect()
+    }
+
     fn into_change(mut self, wanted: PartitionChange) -> Option<PartitionChange> {
         self.complete_reassignment();
+        self.next.eligibility.survivors = self.survivors();
         let Draft { image, topic, status, before, mut next } = self;
         if image.may_commit(topic, &next) {
             next.eligibility.elr.clear();
@@ -348,6 +443,9 @@ impl<'a> Draft<'a> {
         }
         next.eligibility.emptied.retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
         next.eligibility.may_truncate.retain(|(id, _)| next.replicas.contains(id));
+        next.eligibility
+            .log_ends
+            .retain(|(id, _)| next.leader.is_none() && next.replicas.contains(id));
         let has_other_replicas = next.replicas.len() != before.replicas.len()
             || !next.replicas.iter().all(|id| before.is_replica(*id));
         let change = PartitionChange {

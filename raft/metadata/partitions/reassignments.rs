@@ -51,7 +51,7 @@ impl PartitionImage {
     }
 
     /// The replicas that a reassignment is adding.
-    pub(super) fn adding(&self) -> &[NodeId] {
+    pub fn adding(&self) -> &[NodeId] {
         self.reassignment.as_ref().map_or(&[], |change| &change.adding)
     }
 

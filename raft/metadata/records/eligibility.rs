@@ -1,7 +1,7 @@
 //! The part of a partition's record that says which replicas may lead besides the ISR (KIP-966),
 //! and which may not.
 
-use protocol::ids::{DirectoryId, NodeId};
+use protocol::ids::{DirectoryId, LeaderEpoch, NodeId, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 /// Which replicas of a partition may lead. Empty while the partition is healthy.
@@ -21,6 +21,36 @@ pub struct Eligibility {
     /// until a leader has seen their logs match its own. Any other replica that has committed
     /// records beyond its leader's reports that leader.
     pub may_truncate: Vec<(NodeId, TruncationCause)>,
+    /// Where the replicas' logs end, as their brokers report while the partition has no leader.
+    pub log_ends: Vec<(NodeId, LogEnd)>,
+    /// The replicas that left the ISR while the partition was only a mirror's copy. They may lack
+    /// copied records, but none that a client has written here.
+    pub survivors: Vec<NodeId>,
+}
+
+impl Eligibility {
+    /// Where the log of the broker's replica ends, if it has reported that.
+    pub fn log_end_of(&self, broker: NodeId) -> Option<LogEnd> {
+        self.log_ends.iter().find(|(id, _)| *id == broker).map(|(_, end)| *end)
+    }
+}
+
+/// The end of a replica's log. The greater of two is the more complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The leader epoch of the last record; `NONE` without one.
+    pub epoch: LeaderEpoch,
+    /// The offset after the last record.
+    pub offset: Offset,
+}
+
+/// The election of a replica that may lack records which a mirror had already copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurvivorElection {
+    /// The controller's wall time.
+    pub time: TimestampMs,
+    /// The offset from which records may be missing.
+    pub log_end: Offset,
 }
 
 /// Why a partition has given up committed records. If both apply, the greater one counts.

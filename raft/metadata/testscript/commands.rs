@@ -10,7 +10,7 @@ use protocol::messages::*;
 use uuid::Uuid;
 
 use super::arguments::{Arguments, numbers, parse};
-use super::{Script, reassignments, show};
+use super::{Script, log_ends, reassignments, show};
 use crate::metadata::cluster::RegistrationArgs;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -89,6 +89,8 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
             let decision = script.image.decide_leaderless_partitions(100);
             finish(script, Ok(decision), |changed| vec![format!("= {changed} elected")])
         }
+        "log-end" => log_ends::report(script, &args),
+        "survivors" => log_ends::elect_survivors(script),
         "elect" => elect(script, &args),
         "reassign" => reassignments::alter(script, &args),
         "reassignments" => reassignments::list(script, &args),
@@ -230,6 +232,7 @@ fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
                 topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
                 partition_index: 0,
                 fault: BTreeMap::from_iter(faults)[fault],
+                ..Default::default()
             }
         });
     let leader = args.text("incomplete_leader").and_then(|text| text.split_once(':'));

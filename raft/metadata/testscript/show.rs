@@ -136,13 +136,16 @@ fn eligibility(eligibility: &Eligibility) -> String {
         ("elr", &eligibility.elr),
         ("last_known", &last_known),
         ("emptied", &eligibility.emptied),
+        ("survivors", &eligibility.survivors),
     ];
     let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
     let faults = eligibility.faults.iter().map(|(id, fault)| format!(" {id}:{fault:?}"));
     let causes = eligibility.may_truncate.iter();
     let causes = causes.map(|(id, cause)| format!(" {id}:may_truncate({cause:?})"));
     let lists = lists.map(|(name, list)| format!(" {name}={}", ids(list)));
-    lists.chain(faults).chain(causes).collect()
+    let ends = eligibility.log_ends.iter();
+    let ends = ends.map(|(id, end)| format!(" {id}:end({}@{})", end.offset, end.epoch));
+    lists.chain(faults).chain(causes).chain(ends).collect()
 }
 
 /// Small ids as numbers, others in Kafka's text form.
@@ -239,13 +242,15 @@ pub(super) fn mirrors(image: &MetadataImage) -> Vec<String> {
 fn history(topic: &str, record: &crate::MirrorPartitionHistory) -> String {
     let history = &record.history;
     let offsets: Vec<i64> = history.truncations.iter().map(|one| one.offset.0).collect();
+    let survivor = history.survivor_election.map(|found| format!(" survivor={}", found.log_end));
     format!(
-        "MirrorPartitionHistory {topic}-{} truncations={offsets:?} stopped={} fetched={}{}{}{}",
+        "MirrorPartitionHistory {topic}-{} truncations={offsets:?} stopped={} fetched={}{}{}{}{}",
         record.partition,
         history.stopped_at,
         history.fetched_at,
         if history.has_copied_offsets { " offsets-copied" } else { "" },
         if history.may_lack_tombstones { " late" } else { "" },
         if history.copy_start.0 > 0 { format!(" from={}", history.copy_start) } else { "".into() },
+        survivor.unwrap_or_default(),
     )
 }

@@ -70,7 +70,7 @@ async fn serves_without(simulation: &mut Simulation, victim: NodeId, is_silent: 
     assert!(!witness.host.wait_for_image(A_WHILE, fences_another).await, "a broker was fenced");
     assert!(controller(simulation).is_some_and(|controller| controller != victim));
     assert!(is_fenced(&witness.host.image(), victim), "it serves with outdated metadata");
-    assert!(admin.node(victim).unwrap().host.why_not_ready().is_some());
+    assert!(admin.node(victim).unwrap().host.why_unavailable().is_some());
     let warning = format!("no other controller can reach node {victim}");
     assert!(simulation.trace.tail(usize::MAX).contains(&warning));
     let mut written = Vec::new();

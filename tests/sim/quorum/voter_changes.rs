@@ -71,7 +71,7 @@ pub(super) async fn assert_members(simulation: &Simulation, voters: &[NodeId]) {
         if all.iter().all(|one| !one.is_changing && one.members.keys().eq(&expected))
             && hosts.iter().all(|host| host.quorum_role() == QuorumRole::Voter)
             && running.values().all(|node| node.host.voters() == voters)
-            && running.values().all(|node| node.host.why_not_ready().is_none())
+            && running.values().all(|node| node.host.why_unavailable().is_none())
         {
             return;
         }

@@ -79,6 +79,15 @@ fn assert_holds(simulation: &Simulation, node: NodeId, topic: &str, records: &Ac
     check::holds(&log, records).unwrap();
 }
 
+async fn elect_uncleanly(simulation: &Simulation) {
+    let request = ElectLeadersRequest {
+        election_type: UNCLEAN,
+        topic_partitions: None,
+        ..ElectLeadersRequest::default()
+    };
+    client(simulation, "operator").call(FIRST, request).await.unwrap();
+}
+
 /// With a minimum of 1, a broker that was alone in sync would acknowledge writes by itself.
 async fn restart_everything(simulation: &mut Simulation) {
     create(simulation, "t", &[1, 2, 3], "1").await;
@@ -158,12 +167,7 @@ async fn lose_two_disks(simulation: &mut Simulation) {
     for (topic, _) in topics {
         assert_eq!(wait_until(simulation, topic, |_| true).await.leader, None);
     }
-    let request = ElectLeadersRequest {
-        election_type: UNCLEAN,
-        topic_partitions: None,
-        ..ElectLeadersRequest::default()
-    };
-    client(simulation, "operator").call(FIRST, request).await.unwrap();
+    elect_uncleanly(simulation).await;
     for (topic, _) in topics {
         wait_until(simulation, topic, |it| it.isr.len() == 2).await;
         assert_holds(simulation, FOURTH, topic, &write(simulation, topic, "after").await);
@@ -171,6 +175,30 @@ async fn lose_two_disks(simulation: &mut Simulation) {
     for node in [FOURTH, FIFTH] {
         assert_holds(simulation, node, "shared", &records);
     }
+}
+
+/// The replicas leave one by one, and the last is lost. The preferred one has the fewest records.
+async fn lose_the_longest_log(simulation: &mut Simulation) {
+    create(simulation, "t", &[4, 5, 3], "1").await;
+    let mut written = Vec::new();
+    for node in [FOURTH, FIFTH, NodeId(3)] {
+        written.push(write(simulation, "t", &format!("until-{node}")).await);
+        simulation.crash(&[node], Crash::Kill).await;
+        wait_until(simulation, "t", |it| !it.is_in_sync(node)).await;
+    }
+    simulation.restart(FOURTH).await;
+    simulation.restart(FIFTH).await;
+    sleep(Duration::from_secs(1)).await;
+    elect_uncleanly(simulation).await;
+    wait_until(simulation, "t", |it| it.isr.len() == 2).await;
+    for records in &written[..2] {
+        assert_holds(simulation, FOURTH, "t", records);
+    }
+}
+
+#[test]
+fn unclean_election_keeps_the_records_of_the_most_complete_replica() {
+    simulation::run(35, 5, async |simulation| Box::pin(lose_the_longest_log(simulation)).await);
 }
 
 #[test]

@@ -134,3 +134,33 @@ fn leader_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
 fn follower_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
     run("follower", "0:3,1:3,2:3,3:3,4:3,5:3", 1);
 }
+
+/// Replaces each node's disk as soon as the node before it is ready, as a rollout does.
+async fn roll_onto_empty_disks(simulation: &mut Simulation) {
+    let random = Entropy::seeded(simulation.random.next_u64());
+    let client = Client::new("admin", &simulation.running, random, &simulation.trace);
+    let settings = [("follower.replication.throttled.replicas", "*"), ("retention.ms", "-1")];
+    client.create("slow", PARTITIONS, 3, &settings).await;
+    client.wait_for_topic("slow", PARTITIONS).await;
+    let rate = "follower.replication.throttled.rate";
+    alter(&client, ResourceKind::Broker, "", rate, Some(RATE)).await;
+    write(&client, "slow", 3).await;
+    for node in simulation.nodes() {
+        simulation.stop(node).await;
+        simulation.replace_disk(node);
+        simulation.restart(node).await;
+        let give_up = tokio::time::Instant::now() + simulation::PATIENCE;
+        while let Some(why) = client.node(node).unwrap().host.why_not_ready() {
+            assert!(tokio::time::Instant::now() < give_up, "node {node} is {why}");
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+    assert_eq!(progress(&client, "slow"), (3 * i64::from(PARTITIONS), PARTITIONS));
+}
+
+#[test]
+fn rollout_onto_empty_disks_that_waits_for_readiness_loses_nothing() {
+    for seed in simulation::seeds(1) {
+        simulation::run(seed, 3, async |it| Box::pin(roll_onto_empty_disks(it)).await);
+    }
+}

@@ -1,0 +1,117 @@
+//! Keeps mirror partitions as available as local ones.
+//!
+//! A mirror partition commits with one replica, and so does `__mirror_state`. The last replica in
+//! sync is therefore the only eligible one, where a local topic has `min.insync.replicas` of them.
+//! If that replica is lost or stays away, the most complete *survivor* leads: a replica that left
+//! the ISR while the partition was only a copy. It lacks no write that this cluster has
+//! acknowledged to a client.
+//!
+//! Such an election gives up no records yet. A replica that returns with more reports its leader
+//! and takes over. Only a failover ends that, because clients then write at the survivor's end.
+
+use protocol::ids::{NodeId, TimestampMs, TopicIdPartition};
+
+use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use crate::metadata::internal_topics::MIRROR_STATE;
+use crate::metadata::records::{
+    Eligibility, MetadataRecord, MirrorDesired, MirrorHistory, PartitionChange, ResourceKind,
+    SurvivorElection, TruncationCause,
+};
+
+/// An election that the controller may carry out now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SurvivorProposal {
+    pub partition: TopicIdPartition,
+    /// Whether all replicas have been compared. Otherwise a better one may still be starting.
+    pub is_final: bool,
+    /// The history comes first, so that no election is recorded without it.
+    pub records: [MetadataRecord; 2],
+}
+
+impl MetadataImage {
+    /// Whether a partition takes only records that no client has been promised to find here.
+    /// Forwarding makes that promise until the partition is STOPPED, and so does a drain.
+    pub(super) fn is_only_a_copy(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
+        let Some(member) = &topic.mirror else { return &*topic.name == MIRROR_STATE };
+        let settings = self.configs.settings(ResourceKind::Mirror, &member.mirror);
+        topic.mirror_role(partition).is_read_only()
+            && !member.is_drained
+            && !config::forwards_writes(settings)
+    }
+
+    /// The elections of survivors that are possible. `now` is the wall time.
+    pub fn survivor_proposals(&self, now: TimestampMs) -> impl Iterator<Item = SurvivorProposal> {
+        let leaderless = self.topics.partitions().filter(|(_, image)| image.isr.is_empty());
+        leaderless.filter_map(move |(at, partition)| self.propose_survivor(at, partition, now))
+    }
+
+    fn propose_survivor(
+        &self,
+        at: TopicIdPartition,
+        partition: &PartitionImage,
+        now: TimestampMs,
+    ) -> Option<SurvivorProposal> {
+        let topic = self.topics.by_id(at.topic_id)?;
+        if !self.is_only_a_copy(topic, partition) {
+            return None;
+        }
+        let is_stopping =
+            topic.mirror.as_ref().is_some_and(|member| member.desired == MirrorDesired::Stopped);
+        let change = self.settle_with_survivor(at, is_stopping)?;
+        let log_end = partition.eligibility.log_end_of(change.leader??)?.offset;
+        let history = MirrorHistory {
+            survivor_election: Some(SurvivorElection { time: now, log_end }),
+            ..MirrorHistory::clone(&partition.history)
+        };
+        let is_compared = |id: &NodeId| {
+            self.cluster.is_active(*id) && partition.eligibility.log_end_of(*id).is_some()
+        };
+        Some(SurvivorProposal {
+            partition: at,
+            is_final: partition.eligibility.elr.is_empty()
+                && partition.replicas.iter().all(is_compared),
+            records: [
+                history.into_record(at.topic_id, at.partition),
+                MetadataRecord::PartitionChange(change),
+            ],
+        })
+    }
+
+    /// Whether the stored mirror state of a partition may be older or newer than its log, because
+    /// a survivor was elected for one of the two.
+    pub fn may_state_differ_from_log(&self, at: TopicIdPartition) -> bool {
+        let states = self.topics.by_name(MIRROR_STATE).into_iter();
+        let states = states.flat_map(|topic| topic.partitions.values());
+        let mut both = states.chain(self.topics.partition(at));
+        both.any(|partition| partition.history.survivor_election.is_some())
+    }
+}
+
+impl TopicImage {
+    /// The records with which a failover gives up what elected survivors still lack.
+    pub(crate) fn records_confirming_survivors(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.partitions.iter().filter_map(|(index, partition)| {
+            partition.history.survivor_election?;
+            let eligibility = partition.giving_up_records_outside_isr();
+            let is_needed =
+                self.mirror_role(partition).is_read_only() && eligibility != partition.eligibility;
+            is_needed.then(|| {
+                MetadataRecord::PartitionChange(PartitionChange {
+                    eligibility: Some(eligibility),
+                    ..PartitionChange::new(self.id, *index)
+                })
+            })
+        })
+    }
+}
+
+impl PartitionImage {
+    /// The eligibility with which the replicas outside the ISR set aside what their leader lacks.
+    pub(super) fn giving_up_records_outside_isr(&self) -> Eligibility {
+        let outside = self.replicas.iter().copied().filter(|id| !self.is_in_sync(*id));
+        let unlisted = outside.filter(|id| self.truncation_cause(*id).is_none());
+        let mut eligibility = self.eligibility.clone();
+        eligibility.may_truncate.extend(unlisted.map(|id| (id, TruncationCause::UncleanElection)));
+        eligibility
+    }
+}
