@@ -88,7 +88,9 @@ add_script() {
 
 add_tools() {
   local tool
-  mkdir -p "$scripts"
+  mkdir -p "$scripts" "$system/opt/bitnami/kafka"
+  # Health checks that were written for Bitnami's image name this directory.
+  ln -s /opt/kafka/bin "$system/opt/bitnami/kafka/bin"
   for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
     ln -s heliograph "$system/usr/bin/$tool"
     add_script "$tool" "$tool"
@@ -131,6 +133,7 @@ add_notices() {
   for licence in /usr/share/common-licenses/*; do
     if grep -qrF "$licence" "$documents"; then gzip -9n <"$licence" >"$system$licence.gz"; fi
   done
+  gzip -9n "$documents"/*/copyright
 }
 
 # A named volume takes its owner from the directory that it covers, so the usual ones all exist.

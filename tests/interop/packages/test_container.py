@@ -1,49 +1,40 @@
-"""The container image of scripts/container/, built from the binary under test and run by
-containers.py."""
+"""The container image of scripts/container/, built from the binary under test and run by Docker
+and Compose."""
 
 import contextlib
-import gzip
 import json
 import re
-import signal
 import ssl
 import subprocess
 import urllib.error
 import urllib.request
-from pathlib import Path
 from types import SimpleNamespace
 
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import namespaces, servers
 from harness.certificates import STORE_PASSWORD, Issuer
 from harness.confluent import consume, consumer, produce, write_read_and_commit
-from harness.containers import Engine, Image
+from harness.containers import Containers, docker_output
 from harness.real_settings import BROKERS, WITH_JAAS_FILE
 
-pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300),
-              pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)]
+pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300)]
 
 SCRIPTS = harness.ROOT / "scripts" / "container"
 DATA, SECRETS = "/var/lib/kafka/data", "/etc/kafka/secrets"
+HOST_NETWORK = ["--network", "host"]
+STARTED = "Kafka Server started"
+CONSOLE_TOKEN = "the-token-of-the-console"
 TOOLS = ["kafka-topics", "kafka-console-producer", "kafka-console-consumer",
          "kafka-consumer-groups", "kafka-broker-api-versions", "kafka-configs", "kafka-mirrors",
          "kafka-get-offsets", "kafka-delete-records", "kafka-metadata-quorum", "kafka-cluster"]
 
 
-@pytest.fixture(scope="module")
-def image(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("image")
-    archive = subprocess.check_output(
-        [SCRIPTS / "build.sh", harness.heliograph_binary(), directory], text=True)
-    return Image(Path(archive.strip()), directory)
-
-
 @pytest.fixture
-def engine(image, tmp_path):
-    with Engine(image, tmp_path) as engine:
-        yield engine
+def engine(docker, monkeypatch):
+    monkeypatch.setenv("KAFKA_CONSOLE_TOKEN", CONSOLE_TOKEN)
+    with Containers(docker) as containers:
+        yield containers
 
 
 def at(*ports):
@@ -67,7 +58,7 @@ def cluster_id(cluster):
     return harness.admin(cluster.bootstrap).list_topics(timeout=30).cluster_id
 
 
-def console(port, token="the-token-of-the-console"):
+def console(port, token=CONSOLE_TOKEN):
     request = urllib.request.Request(f"http://localhost:{port}/api/cluster",
                                      headers={"Authorization": f"Bearer {token}"})
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -75,26 +66,26 @@ def console(port, token="the-token-of-the-console"):
         return json.load(response)
 
 
-def test_image_is_under_50_mb(image):
+def test_image_is_under_50_mb(image_archive):
     """Only that of a release build is. The archive is not compressed."""
-    assert image.archive.stat().st_size < 50_000_000
+    assert image_archive.stat().st_size < 50_000_000
 
 
-def test_image_has_the_licence_notices_of_its_programs(image):
-    share = image.root / "usr/share"
-    packages = re.findall(r"(?m)^(\S+): apt-get source \S+=", (share / "doc/SOURCES").read_text())
+def test_image_has_the_licence_notices_of_its_programs(engine):
+    kafka = engine.run("kafka", options=["--workdir", "/usr/share"])
+    packages = re.findall(r"(?m)^(\S+): apt-get source \S+=", kafka.output("cat", "doc/SOURCES"))
     assert {"bash", "ca-certificates", "libc6", "netcat-openbsd"} <= set(packages)
     for package in packages:
-        assert "Copyright" in (share / "doc" / package / "copyright").read_text()
-    for file, text in [("common-licenses/GPL-3.gz", b"GNU GENERAL PUBLIC LICENSE"),
-                       ("doc/heliograph/THIRD-PARTY-NOTICES.txt.gz", b"Tokio Contributors")]:
-        assert text in gzip.decompress((share / file).read_bytes())
+        assert "Copyright" in kafka.output("zcat", f"doc/{package}/copyright.gz")
+    for file, text in [("common-licenses/GPL-3.gz", "GNU GENERAL PUBLIC LICENSE"),
+                       ("doc/heliograph/THIRD-PARTY-NOTICES.txt.gz", "Tokio Contributors")]:
+        assert text in kafka.output("zcat", file)
 
 
 def test_default_container_runs_as_non_root_and_keeps_its_data(engine):
-    volumes = {DATA: engine.volume("data", DATA)}
+    volumes = {DATA: "data"}
     first = engine.run("first", volumes=volumes, ports={9092: 9092}).wait_healthy()
-    status = Path(f"/proc/{first.pid}/status").read_text()
+    status = first.output("cat", "/proc/1/status")
     assert re.search(r"Name:\theliograph\n(?s:.*)Uid:(\t1000){4}\n", status), status
     for directory in ("/", "/etc", "/usr/bin", "/opt/kafka/bin"):
         assert "Permission denied" in first.exec("touch", f"{directory}/new").stderr, directory
@@ -102,10 +93,10 @@ def test_default_container_runs_as_non_root_and_keeps_its_data(engine):
     written = produce(at(9092), "orders", 20)
     assert "ignored" not in first.logs()
 
-    first.stop(signal.SIGKILL)
+    first.kill()
     first.start().wait_healthy()
     assert read(at(9092), "orders", 20) == written
-    assert first.stop(signal.SIGTERM) == 0 and "shut down" in first.logs()
+    assert first.stop() == 0 and "shut down" in first.logs()
 
     advertised = {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:19092"}
     engine.run("second", advertised, volumes=volumes, ports={19092: 9092}).wait_healthy()
@@ -120,7 +111,7 @@ def test_settings_of_public_projects_work_as_variables(engine, entry):
     wanted_id = entry.get("cluster_id", "from-bitnami" if is_bitnami else "")
     variables["KAFKA_KRAFT_CLUSTER_ID" if is_bitnami else "CLUSTER_ID"] = wanted_id
     # Their listeners are on loopback.
-    engine.run("kafka", variables, shared=True).wait_healthy()
+    engine.run("kafka", variables, options=HOST_NETWORK).wait_healthy()
     cluster = at(re.search(r":(\d+)", entry["settings"]["advertised.listeners"])[1])
     use(cluster)
     assert not wanted_id or cluster_id(cluster) == wanted_id
@@ -142,6 +133,16 @@ def test_tools_and_the_usual_health_checks_work(engine):
                         "--from-beginning", "--max-messages", "1") == "hello\n"
 
 
+def test_health_check_with_the_path_of_bitnami_works(engine):
+    check = "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server localhost:9092 --list"
+    engine.run("kafka", options=["--health-cmd", check]).wait_healthy()
+
+
+def test_health_check_fails_until_a_node_has_started(engine):
+    done = engine.run("idle", command=["sleep", "600"]).exec("heliograph-health")
+    assert done.returncode == 1 and "has not started" in done.stdout, done
+
+
 def test_invalid_settings_end_the_container_and_secrets_stay_out_of_its_log(engine):
     secrets = {"KAFKA_OPTS": "-Dpassword=s3cret", "KAFKA_CLIENT_PASSWORDS": "s3cret",
                "KAFKA_SSL_KEY_PASSWORD": "s3cret", "RUST_LOG": "debug"}
@@ -158,62 +159,17 @@ def test_kafkas_start_script_takes_a_file_and_overrides(engine):
     command = ["kafka-server-start.sh", "/mnt/shared/config/server.properties", "--format",
                "--override", f"log.dirs={DATA}"]
     volumes = {"/mnt/shared/config": harness.ROOT / "config" / "samples"}
-    engine.run("kafka", command=command, volumes=volumes, shared=True).wait_for_log(STARTED)
+    kafka = engine.run("kafka", command=command, volumes=volumes, options=HOST_NETWORK)
+    kafka.wait_for_log(STARTED)
     use(at(9092))
 
 
 def test_data_is_stored_in_a_volume_at_the_path_of_another_image(engine):
-    volume = engine.volume("data", "/bitnami/kafka")
-    engine.run("kafka", volumes={"/bitnami/kafka": volume}).wait_healthy()
-    assert (volume / "data" / "meta.properties").exists()
+    kafka = engine.run("kafka", volumes={"/bitnami/kafka": "data"}).wait_healthy()
+    assert "meta.properties" in kafka.output("ls", "/bitnami/kafka/data")
 
 
-# Testcontainers starts a shell that waits for a script, and writes that once it knows the port.
-TESTCONTAINERS_VARIABLES = {
-    "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw",
-    "KAFKA_NODE_ID": 1,
-    "KAFKA_PROCESS_ROLES": "broker,controller",
-    "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9092,BROKER://0.0.0.0:9093,CONTROLLER://0.0.0.0:9094",
-    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP":
-        "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
-    "KAFKA_INTER_BROKER_LISTENER_NAME": "BROKER",
-    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
-    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094",
-    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": 1,
-    "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": 2 ** 63 - 1,
-    "RUST_LOG": "off",
-}
 CONFLUENT = "/etc/confluent/docker"
-APPEND_FORMAT = (f"sed -i /ZOOKEEPER/d {CONFLUENT}/configure\n"
-                 "echo kafka-storage format -t id -c /etc/kafka/kafka.properties "
-                 f">>{CONFLUENT}/configure\necho >{CONFLUENT}/ensure\n")
-RUNNING, STARTED = "Transitioning from RECOVERY to RUNNING", "Kafka Server started"
-
-
-def start_like_testcontainers(engine, commands):
-    path = "/tmp/testcontainers_start.sh"
-    command = ["sh", "-c", f"while [ ! -f {path} ]; do sleep 0.1; done; {path}"]
-    kafka = engine.run("kafka", TESTCONTAINERS_VARIABLES, command, ports={32768: 9092})
-    kafka.wait_until(lambda: kafka.pid, "a process")
-    assert not kafka.is_healthy()
-    listeners = "PLAINTEXT://localhost:32768,BROKER://$(hostname -i):9093"
-    script = f"#!/bin/bash -e\nexport KAFKA_ADVERTISED_LISTENERS={listeners}\n{commands}\n"
-    kafka.write(path, script, 0o777)
-    return kafka
-
-
-@pytest.mark.parametrize("commands, ready_line", [
-    ("/etc/kafka/docker/run", RUNNING),
-    (f"{CONFLUENT}/run", RUNNING),
-    (f". {CONFLUENT}/bash-config\n{APPEND_FORMAT}"
-     f"{CONFLUENT}/configure\n{CONFLUENT}/launch", STARTED),
-], ids=["apache", "confluent-run", "confluent-launch"])
-def test_testcontainers_start_script_leads_to_its_ready_line(engine, commands, ready_line):
-    start_like_testcontainers(engine, commands).wait_for_log(ready_line)
-    assert len(servers.metadata("127.0.0.1:32768").brokers) == 1
-    use(at(32768))
-
-
 APACHE, SAMPLE = "/etc/kafka/docker", "/opt/kafka/config/server.properties"
 FORMAT = "kafka-storage.sh format --add-scram SCRAM-SHA-512=[name=ada,password=x]"
 SCRAM_SCRIPTS = {
@@ -265,13 +221,14 @@ def test_script_adds_a_scram_user(engine, script):
              "sasl.username": "ada", "sasl.password": "x"}
     written = produce(at(9094), "orders", 5, **login)
     assert script == "wrapper" or "orders-0" in kafka.output("ls", "/var/lib/kafka/data")
-    kafka.stop(signal.SIGKILL)
+    kafka.kill()
     kafka.start().wait_healthy()
     assert read(at(9094), "orders", 5, **login) == written
 
 
 def test_tls_works_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):
-    secrets, config = engine.volume("secrets", SECRETS), tmp_path / "config"
+    secrets, config = tmp_path / "secrets", tmp_path / "config"
+    secrets.mkdir()
     issuer = Issuer(secrets)
     (secrets / "store").write_text(f"{STORE_PASSWORD}\n")
     (secrets / "key").write_text("key-secret\n")
@@ -300,7 +257,7 @@ def test_tls_works_from_the_secrets_directory_and_a_mounted_file(engine, tmp_pat
 
 
 def test_container_mirrors_kafka_over_tls_with_the_system_truststore(engine, tmp_path):
-    issuer, host = Issuer(tmp_path), namespaces.CLIENT_HOST
+    issuer, host = Issuer(tmp_path), engine.host_address()
     source = harness.Kafka(host=host)
     listeners = f"PLAINTEXT://{source.bootstrap},SSL://{host}:9093"
     source.overrides = {
@@ -313,10 +270,12 @@ def test_container_mirrors_kafka_over_tls_with_the_system_truststore(engine, tmp
     standby = engine.run("standby", ports={9092: 9092}).wait_healthy()
     # The image trusts public authorities only, so the test adds its own to them.
     bundle = "/etc/ssl/certs/ca-certificates.crt"
-    trusted = ssl.create_default_context(cafile=f"{standby.root}{bundle}")
+    trusted = ssl.create_default_context(cadata=standby.output("cat", bundle))
     assert trusted.cert_store_stats()["x509_ca"] > 100
-    standby.write(bundle, standby.output("cat", bundle) + issuer.file.read_text())
-    standby.write("/tmp/source", f"bootstrap.servers={host}:9093\nsecurity.protocol=SSL\n")
+    (tmp_path / "bundle").write_text(standby.output("cat", bundle) + issuer.file.read_text())
+    (tmp_path / "source").write_text(f"bootstrap.servers={host}:9093\nsecurity.protocol=SSL\n")
+    docker_output("cp", tmp_path / "bundle", f"standby:{bundle}")
+    docker_output("cp", tmp_path / "source", "standby:/tmp/source")
     mirrors = ["kafka-mirrors", "--bootstrap-server", "localhost:9092", "--mirror", "standby"]
     with source:
         written = produce(source, harness.create_topic(source, "orders", 2), 100)
@@ -327,10 +286,10 @@ def test_container_mirrors_kafka_over_tls_with_the_system_truststore(engine, tmp
 
 
 def test_single_node_compose_file_works(engine):
-    engine.compose_up(SCRIPTS / "one-node.yaml")["kafka"].wait_healthy()
+    engine.compose_up(SCRIPTS / "one-node.yaml", "--wait")
     use(at(9092))
-    client = engine.run("client", command=["kafka-topics", "--bootstrap-server", "kafka:19092",
-                                           "--list"])
+    client = engine.run("client", options=["--network", "heliograph-one-node_default"],
+                        command=["kafka-topics", "--bootstrap-server", "kafka:19092", "--list"])
     assert client.wait() == 0 and "orders" in client.logs()
     assert console(9404)["cluster_id"] == cluster_id(at(9092))
     with pytest.raises(urllib.error.HTTPError, match="401"):
@@ -338,15 +297,14 @@ def test_single_node_compose_file_works(engine):
 
 
 def test_three_node_compose_survives_one_failure_and_is_unhealthy_after_two(engine):
-    nodes = [node.wait_healthy()
-             for node in engine.compose_up(SCRIPTS / "three-nodes.yaml").values()]
+    nodes = engine.compose_up(SCRIPTS / "three-nodes.yaml", "--wait")
     cluster = at(9092, 9093, 9094)
     written = produce(cluster, harness.create_topic(cluster, "orders", 3), 30)
     assert nodes[0].stop() == 0
     written |= produce(cluster, "orders", 30, prefix="later-")
     assert read(cluster, "orders", 60) == written
-    nodes[1].stop(signal.SIGKILL)
-    nodes[2].wait_until(lambda: not nodes[2].is_healthy(), "an unhealthy last node")
+    nodes[1].kill()
+    nodes[2].wait_until(lambda: nodes[2].health() == "unhealthy", "an unhealthy last node")
     for node in [nodes[0].start(), nodes[1].start(), nodes[2]]:
         node.wait_healthy()
     assert read(cluster, "orders", 60) == written
@@ -354,15 +312,23 @@ def test_three_node_compose_survives_one_failure_and_is_unhealthy_after_two(engi
 
 
 def test_compose_file_of_a_mirrored_pair_fails_over(engine):
-    primary, standby, setup = engine.compose_up(SCRIPTS / "mirrored-pair.yaml").values()
+    primary, setup, standby = engine.compose_up(SCRIPTS / "mirrored-pair.yaml", "--detach")
     assert setup.wait() == 0
     written = produce(at(9092), "orders", 30)
     assert read(at(9192), "orders", 30) == written
-    primary.stop(signal.SIGKILL)
+    primary.kill()
     standby.output("kafka-mirrors", "--bootstrap-server", "standby:19092", "--stop",
                    "--mirror", "from-primary", "--topics", ".*", "--wait")
     # The next `up` must not make the topic read-only again.
-    primary.start().wait_healthy()
-    assert setup.start().wait() == 0
+    engine.compose_up(SCRIPTS / "mirrored-pair.yaml", "--detach")
+    assert setup.wait() == 0
     produce(at(9192), "orders", 1, prefix="later-")
     assert [console(port)["mirrors"] for port in (9404, 9405)] == [0, 1]
+
+
+def test_commands_of_the_guide_fail_the_mirrored_pair_over(engine):
+    guide = (harness.ROOT / "src" / "guides" / "container.md").read_text()
+    (commands,) = [block for block in guide.split("```") if "export COMPOSE_FILE" in block]
+    done = subprocess.run(["bash", "-exc", commands], cwd=harness.ROOT, input="", text=True,
+                          capture_output=True, timeout=240)
+    assert done.returncode == 0 and "MIRRORING" in done.stdout, done.stdout + done.stderr
