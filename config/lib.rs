@@ -67,11 +67,16 @@ pub use mirror::{
     source_protocol, source_servers, standby_settings, throttled_by_mirror,
 };
 pub use reference::settings_reference;
+pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{
-    Credentials, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store, StoreFormat, TlsConfig,
-    TlsVersion,
+    Credentials, IssuedToken, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store,
+    StoreFormat, TlsConfig, TlsVersion,
 };
 pub use security::jaas::file::{JaasFile, MissingLogin, PLAIN_MODULE};
+pub use security::placeholders::{
+    DIRECTORY_PROVIDER, FILE_PROVIDER, WithPlaceholders, has_file_placeholder,
+    replace_placeholders, uses_secrets_of_broker,
+};
 pub use security::principal_rules::PrincipalRules;
 pub use security::protocol::SecurityProtocol;
 pub use security::scram::{

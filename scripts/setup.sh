@@ -91,6 +91,7 @@ has() {
 # Lists of words, each with a space at both ends.
 needs=' '
 downloads=' '
+other_jars=
 wants_engines=
 wants_prometheus=
 
@@ -140,6 +141,7 @@ choose() {
       choose wheel
       choose containers
       add downloads actionlint
+      other_jars='msk testcontainers'
       if on_path apt-get; then
         choose image
         wants_prometheus=yes
@@ -226,7 +228,8 @@ download_crates() {
 }
 
 download_jars() {
-  scripts/kafka.sh fetch
+  local name
+  for name in fetch $other_jars; do scripts/kafka.sh "$name"; done
 }
 
 download_python_packages() {

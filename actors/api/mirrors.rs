@@ -42,6 +42,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind, TopicImage};
 
 use super::admin;
+use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::mirrors::source;
 use crate::request::context::RequestContext;
@@ -60,7 +61,7 @@ pub async fn create(
     // The controller reports invalid settings.
     let config = requested_config(&request);
     if let Some(config) = &config
-        && let Err(message) = check_stores(config).await
+        && let Err(message) = check_files(&context.broker.host, config).await
     {
         return CreateMirrorResponse {
             error_code: ErrorCode::InvalidConfig.code(),
@@ -108,10 +109,17 @@ pub async fn delete(
     response
 }
 
-/// Checks that this broker can read the certificates and keys in a mirror's settings.
-async fn check_stores(config: &config::MirrorConfig) -> Result<(), String> {
-    let checked = source::check_stores(config).await;
-    checked.map_err(|error| format!("The source's TLS settings are not usable: {error}."))
+/// Checks that this broker can read the certificates and secrets in a mirror's settings.
+async fn check_files(host: &Host, config: &config::MirrorConfig) -> Result<(), String> {
+    if let Some(tls) = &config.security.tls {
+        let checked = source::check_stores(host, tls).await;
+        checked.map_err(|error| format!("The source's TLS settings are not usable: {error}."))?;
+    }
+    if let Some(sasl) = &config.security.sasl {
+        let checked = source::check_login(host, sasl).await;
+        checked.map_err(|error| format!("The brokers cannot use the login: {error}."))?;
+    }
+    Ok(())
 }
 
 /// Takes changes of mirrors out of a request over a listener where mirrors are not administered.
@@ -142,8 +150,10 @@ pub(super) fn refused_change(
 }
 
 /// Takes changes of mirrors out of a request whose certificates or keys this broker cannot read:
-/// they would end a connection that works.
+/// they would end a connection that works. Other changes pass, since a failover may need them
+/// after the files are gone.
 pub async fn refuse_unreadable_stores(
+    host: &Host,
     image: &MetadataImage,
     resources: &mut Vec<AlterConfigsResource>,
 ) -> Vec<AlterConfigsResourceResponse> {
@@ -151,9 +161,10 @@ pub async fn refuse_unreadable_stores(
     for resource in resources.iter() {
         // The controller reports invalid settings.
         if resource.resource_type == ResourceKind::Mirror.code()
+            && resource.configs.iter().any(|entry| config::needs_reconnect(&entry.name))
             && let Ok(settings) = image.settings_after(resource)
             && let Ok(config) = config::MirrorConfig::from_settings(&settings)
-            && let Err(message) = check_stores(&config).await
+            && let Err(message) = check_files(host, &config).await
         {
             refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));
         }

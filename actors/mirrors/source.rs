@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
-use net::{Client, ClientOptions, Owner, ResponseLimits, TcpConnector, TlsConnector};
+use net::{
+    Client, ClientOptions, Owner, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
+};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -128,18 +130,31 @@ fn client_options(
         run_slow: |work| run_slow(work),
         ..ResponseLimits::default()
     };
-    options.secured(&config.security)
+    options.secured_with(&config.security, secret_access(host))
+}
+
+fn secret_access(host: &Host) -> SecretAccess {
+    SecretAccess::Restricted {
+        paths: host.config.mirror.secrets_allowed_paths.clone(),
+        aws_hosts: host.config.mirror.aws_allowed_hosts.clone(),
+    }
 }
 
 /// Checks that this node can read the certificates and keys in a mirror's settings.
 ///
 /// # Errors
 /// What is wrong with them.
-pub async fn check_stores(config: &config::MirrorConfig) -> std::io::Result<()> {
-    match &config.security.tls {
-        Some(tls) => TlsConnector::new(TcpConnector::shared(), tls.clone()).check_stores().await,
-        None => Ok(()),
-    }
+pub async fn check_stores(host: &Host, tls: &config::TlsConfig) -> std::io::Result<()> {
+    let connector = TlsConnector::new(TcpConnector::shared(), tls.clone());
+    connector.with_secrets(secret_access(host)).check_stores().await
+}
+
+/// Checks that this node can read the files that a mirror's login names.
+///
+/// # Errors
+/// What is wrong with them.
+pub async fn check_login(host: &Host, sasl: &config::SaslConfig) -> Result<(), net::SecretError> {
+    secret_access(host).resolve(sasl).await.map(drop)
 }
 
 /// Checks that a cluster may be the source of a mirror: not this cluster, and the same one as

@@ -14,6 +14,13 @@ pub(super) const KEYS: &[Key] = &[
         "Listeners that accept mirror administration; if empty, every client listener.",
     ),
     Key::new(
+        "mirror.aws.allowed.hosts",
+        List,
+        Some(""),
+        "Hosts besides those of Amazon MSK at which mirrors may log in with this broker's AWS \
+         identity. A name may begin with an asterisk.",
+    ),
+    Key::new(
         "mirror.failed.retry.initial.backoff.ms",
         Long,
         Some("1000"),
@@ -98,6 +105,13 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(0)
     .cluster_wide(),
     Key::new(
+        "mirror.secrets.allowed.paths",
+        List,
+        Some(""),
+        "Directories from which mirrors may read passwords, keys and tokens through \
+         placeholders; if empty, none.",
+    ),
+    Key::new(
         "mirror.topic.num.partitions",
         Int,
         Some("50"),
@@ -130,6 +144,10 @@ pub struct MirrorBrokerConfig {
     pub failed_retry_max_backoff: Duration,
     /// `mirror.failed.retry.max.attempts`.
     pub failed_retry_max_attempts: usize,
+    /// `mirror.secrets.allowed.paths`.
+    pub secrets_allowed_paths: Vec<String>,
+    /// `mirror.aws.allowed.hosts`.
+    pub aws_allowed_hosts: Vec<String>,
 }
 
 pub(super) fn read(values: &Resolved) -> MirrorBrokerConfig {
@@ -141,5 +159,7 @@ pub(super) fn read(values: &Resolved) -> MirrorBrokerConfig {
         failed_retry_initial_backoff: values.millis("mirror.failed.retry.initial.backoff.ms"),
         failed_retry_max_backoff: values.millis("mirror.failed.retry.max.backoff.ms"),
         failed_retry_max_attempts: values.size("mirror.failed.retry.max.attempts"),
+        secrets_allowed_paths: values.entries("mirror.secrets.allowed.paths").to_vec(),
+        aws_allowed_hosts: values.entries("mirror.aws.allowed.hosts").to_vec(),
     }
 }

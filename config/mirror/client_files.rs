@@ -103,7 +103,7 @@ pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> 
     } else if name.starts_with("config.providers") {
         Fault::conflict(format!(
             "'{name}' works only in a file that Heliograph's tools read, for the providers that \
-             it lists: brokers resolve no placeholders in requests"
+             it lists. Brokers resolve ${{dir:DIRECTORY:NAME}} and ${{file:FILE:KEY}} without it"
         ))
     } else if UNSUPPORTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
         Fault::NotBuilt { name: name.to_owned(), default: None }
@@ -157,7 +157,7 @@ mod tests {
         for (key, expected) in [
             ("sesion.timeout.ms", "Did you mean 'session.timeout.ms'?"),
             ("sasl.password", "use 'sasl.jaas.config'"),
-            ("config.providers", "resolve no placeholders"),
+            ("config.providers", "works only in a file"),
             ("sasl.oauthbearer.assertion.file", "is not built"),
         ] {
             let error = config(&format!("{key}=hunter2")).unwrap_err();

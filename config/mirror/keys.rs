@@ -230,7 +230,12 @@ pub(crate) const MIRROR: &[Key] = &[
         "Protocol for connections to the source.",
     )
     .valid(Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
-    java_only("sasl.client.callback.handler.class", None),
+    Key::new(
+        "sasl.client.callback.handler.class",
+        String,
+        None,
+        "Amazon MSK's handler for a login with IAM, which works without it too.",
+    ),
     Key::new(
         "sasl.jaas.config",
         Password,
@@ -242,11 +247,13 @@ pub(crate) const MIRROR: &[Key] = &[
         "sasl.login.callback.handler.class",
         String,
         None,
-        "Kafka's OAuthBearerLoginCallbackHandler for OAUTHBEARER, which is used without it too.",
+        "Kafka's OAuthBearerLoginCallbackHandler for OAUTHBEARER, which is used without it too, \
+         or Amazon MSK's IAMOAuthBearerLoginCallbackHandler.",
     ),
     java_only("sasl.login.class", None),
-    Key::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in.")
-        .valid(Valid::OneOf(MECHANISMS)),
+    Key::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in.").valid(
+        Valid::OneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM"]),
+    ),
     Key::new(
         "sasl.oauthbearer.client.credentials.client.id",
         String,
@@ -269,7 +276,8 @@ pub(crate) const MIRROR: &[Key] = &[
         "sasl.oauthbearer.token.endpoint.url",
         String,
         None,
-        "Where tokens are requested, with the grant type client_credentials.",
+        "Where tokens are requested, with the grant type client_credentials. A file: URL names \
+         a file with a token, on every broker.",
     ),
     Key::new(
         "ssl.cipher.suites",
@@ -336,7 +344,7 @@ pub(crate) const MIRROR: &[Key] = &[
     Key::new("ssl.truststore.type", String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
 ];
 
-/// The SASL mechanisms that are supported.
+/// The SASL mechanisms that listeners support.
 pub(crate) const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// Java's names of the cipher suites that are supported.

@@ -9,10 +9,14 @@ use std::collections::BTreeMap;
 use crate::error::Fault;
 use crate::mirror::keys::find;
 use crate::schema::split_list;
+use crate::security::aws::{self, AwsConfig, AwsMechanism};
 use crate::security::jaas::file::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE};
 use crate::security::jaas::{self, LoginModule};
 use crate::security::secret::Secret;
 use crate::security::unsigned_token::UnsignedToken;
+
+pub(crate) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const CLIENT_HANDLER: &str = "sasl.client.callback.handler.class";
 
 /// The security of connections to a source, or of a tool's. By default there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,6 +111,48 @@ pub enum SaslConfig {
     OAuthBearer(OAuthConfig),
     /// OAUTHBEARER with tokens that the client makes itself.
     UnsignedToken(UnsignedToken),
+    /// OAUTHBEARER with a token that another program keeps in a file.
+    IssuedToken(IssuedToken),
+    /// Amazon MSK's login with IAM.
+    Aws(AwsConfig),
+}
+
+impl SaslConfig {
+    /// The name of the SASL mechanism.
+    pub fn mechanism(&self) -> &'static str {
+        match self {
+            SaslConfig::Plain(_) => "PLAIN",
+            SaslConfig::ScramSha256(_) => "SCRAM-SHA-256",
+            SaslConfig::ScramSha512(_) => "SCRAM-SHA-512",
+            SaslConfig::Aws(login) if login.mechanism == AwsMechanism::MskIam => aws::MECHANISM,
+            SaslConfig::OAuthBearer(_)
+            | SaslConfig::UnsignedToken(_)
+            | SaslConfig::IssuedToken(_)
+            | SaslConfig::Aws(_) => "OAUTHBEARER",
+        }
+    }
+
+    /// The user of a login with a password.
+    pub fn username(&self) -> Option<&str> {
+        match self {
+            SaslConfig::Plain(user)
+            | SaslConfig::ScramSha256(user)
+            | SaslConfig::ScramSha512(user) => Some(&user.username),
+            SaslConfig::OAuthBearer(_)
+            | SaslConfig::UnsignedToken(_)
+            | SaslConfig::IssuedToken(_)
+            | SaslConfig::Aws(_) => None,
+        }
+    }
+}
+
+/// A token that is ready for a login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IssuedToken {
+    /// The token, or the placeholder for its file.
+    pub token: Secret,
+    /// SASL extensions.
+    pub extensions: Vec<(String, String)>,
 }
 
 /// A user and the password.
@@ -139,8 +185,7 @@ pub struct OAuthConfig {
 pub(crate) fn inapplicable(name: &str) -> Option<&'static str> {
     match name {
         "sasl.kerberos.service.name" => Some("Kerberos is not supported: remove it"),
-        "sasl.client.callback.handler.class"
-        | "sasl.login.class"
+        "sasl.login.class"
         | "ssl.engine.factory.class"
         | "ssl.keymanager.algorithm"
         | "ssl.provider"
@@ -161,14 +206,19 @@ pub(crate) fn check_setting(name: &str, raw: &str) -> Result<(), Fault> {
             let reason = "it must be https, or empty to accept certificates of other hosts";
             Err(Fault::invalid(name, raw, reason))
         }
+        CLIENT_HANDLER if ![aws::CLIENT_HANDLER, aws::OAUTH_HANDLER].contains(&raw.trim()) => {
+            Err(Fault::invalid(name, raw, "only the handlers of Amazon MSK are supported"))
+        }
+        "sasl.login.callback.handler.class" if raw.trim() == aws::OAUTH_HANDLER => Ok(()),
         "sasl.login.callback.handler.class" if !OAUTH_HANDLERS.contains(&raw.trim()) => {
-            let reason = format!("only {} is supported, for OAUTHBEARER", OAUTH_HANDLERS[0]);
+            let reason =
+                format!("only {} and {} are supported", OAUTH_HANDLERS[0], aws::OAUTH_HANDLER);
             Err(Fault::invalid(name, raw, reason))
         }
         "sasl.jaas.config" => {
             jaas::parse(raw).map(drop).map_err(|reason| Fault::invalid(name, "[hidden]", reason))
         }
-        "sasl.oauthbearer.token.endpoint.url" => endpoint(raw).map(drop),
+        TOKEN_URL if token_path(raw).is_none() => endpoint(raw).map(drop),
         _ => Ok(()),
     }
 }
@@ -196,18 +246,22 @@ impl SourceSecurity {
         given.refuse_idle(&format!("sasl.mechanism={mechanism}"), |name| {
             let for_oauth = name.starts_with("sasl.oauthbearer.")
                 || name == "sasl.login.callback.handler.class";
-            for_oauth && !has_oauth
+            for_oauth && !has_oauth || name == CLIENT_HANDLER && !given.selects_aws()
         })?;
-        let token_url =
-            given.text("sasl.oauthbearer.token.endpoint.url").map(endpoint).transpose()?;
+        let token_url = given.text(TOKEN_URL).and_then(|url| endpoint(url).ok());
         let is_plain = token_url.is_some_and(|url| url.scheme_str() == Some("http"));
         given.refuse_idle("an http token endpoint", |name| {
             name.starts_with("ssl.truststore.") && is_plain && !has_tls
         })?;
-        Ok(SourceSecurity {
-            tls: has_tls.then(|| given.tls()).transpose()?,
-            sasl: has_sasl.then(|| given.sasl(mechanism)).transpose()?,
-        })
+        let tls = has_tls.then(|| given.tls()).transpose()?;
+        let sasl = match given.selects_aws() {
+            true if !has_tls => {
+                return Err(Fault::conflict("A login with IAM needs security.protocol=SASL_SSL"));
+            }
+            true => Some(SaslConfig::Aws(given.aws(mechanism)?)),
+            false => has_sasl.then(|| given.sasl(mechanism)).transpose()?,
+        };
+        Ok(SourceSecurity { tls, sasl })
     }
 }
 
@@ -359,14 +413,17 @@ impl Given<'_> {
         match mechanism {
             "OAUTHBEARER" => match self.login_module(OAUTH_MODULE)? {
                 Some(module)
-                    if self.text("sasl.oauthbearer.token.endpoint.url").is_none()
+                    if self.text(TOKEN_URL).is_none()
                         && module.options.keys().any(|it| it.starts_with("unsecuredLogin")) =>
                 {
                     UnsignedToken::read(&module)
                         .map(SaslConfig::UnsignedToken)
                         .map_err(|error| jaas_fault(error.to_string()))
                 }
-                _ => self.oauth().map(SaslConfig::OAuthBearer),
+                _ => match self.text(TOKEN_URL).and_then(token_path) {
+                    Some(path) => self.issued_token(path).map(SaslConfig::IssuedToken),
+                    None => self.oauth().map(SaslConfig::OAuthBearer),
+                },
             },
             "SCRAM-SHA-256" => self.credentials(SCRAM_MODULE).map(SaslConfig::ScramSha256),
             "SCRAM-SHA-512" => self.credentials(SCRAM_MODULE).map(SaslConfig::ScramSha512),
@@ -389,13 +446,37 @@ impl Given<'_> {
         }
     }
 
+    fn selects_aws(&self) -> bool {
+        self.settings.iter().any(|(name, raw)| aws::is_selected_by(name, raw))
+    }
+
+    fn aws(&self, mechanism: &str) -> Result<AwsConfig, Fault> {
+        self.refuse_idle("a login with IAM", |name| name.starts_with("sasl.oauthbearer."))?;
+        let (mechanism, class) = match mechanism {
+            aws::MECHANISM => (AwsMechanism::MskIam, aws::LOGIN_MODULE),
+            _ => (AwsMechanism::OAuthBearer, OAUTH_MODULE),
+        };
+        AwsConfig::read(mechanism, self.module_options(class)?).map_err(jaas_fault)
+    }
+
+    fn issued_token(&self, path: &str) -> Result<IssuedToken, Fault> {
+        self.refuse_idle("a token from a file", |name| {
+            !self.has_users && name.starts_with("sasl.oauthbearer.") && name != TOKEN_URL
+        })?;
+        let options = self.module_options(OAUTH_MODULE)?;
+        let extensions = options.iter().map(|(name, value)| extension(name, value.reveal()));
+        let extensions = extensions.collect::<Result<_, _>>().map_err(|_| {
+            jaas_fault("with a token from a file, it takes only options extension_<letters>")
+        })?;
+        let token = Secret::new(format!("${{dir:/:{}}}", path.trim_start_matches('/')));
+        Ok(IssuedToken { token, extensions })
+    }
+
     fn oauth(&self) -> Result<OAuthConfig, Fault> {
-        const URL: &str = "sasl.oauthbearer.token.endpoint.url";
         let url = self
-            .text(URL)
-            .ok_or_else(|| Fault::missing(URL, "OAUTHBEARER gets its token there"))?;
-        let module = self.login_module(OAUTH_MODULE)?;
-        let mut options = module.map(|module| module.options).unwrap_or_default();
+            .text(TOKEN_URL)
+            .ok_or_else(|| Fault::missing(TOKEN_URL, "OAUTHBEARER gets its token there"))?;
+        let mut options = self.module_options(OAUTH_MODULE)?;
         // As in Kafka, the module may name the endpoint's own truststore.
         let stores = options
             .extract_if(.., |name, _| self.has_users && name.starts_with("ssl.truststore."));
@@ -427,6 +508,10 @@ impl Given<'_> {
             extensions,
             truststore: own_truststore.or(self.truststore()?),
         })
+    }
+
+    fn module_options(&self, class: &str) -> Result<BTreeMap<String, Secret>, Fault> {
+        Ok(self.login_module(class)?.map(|module| module.options).unwrap_or_default())
     }
 
     /// The login module in `sasl.jaas.config`, which must be of this class.
@@ -473,6 +558,11 @@ fn extension(option: &str, value: &str) -> Result<(String, String), Fault> {
     }
 }
 
+/// The absolute path in a `file:` URL.
+pub(crate) fn token_path(url: &str) -> Option<&str> {
+    url.trim().strip_prefix("file:").filter(|path| path.starts_with('/'))
+}
+
 pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
     let url = raw.trim().parse::<http::Uri>().ok().filter(|url| {
         matches!(url.scheme_str(), Some("http" | "https"))
@@ -480,8 +570,8 @@ pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
     });
     url.ok_or_else(|| {
         // It may hold a password.
-        let reason = "it must be an http or https address without a user";
-        Fault::invalid("sasl.oauthbearer.token.endpoint.url", "[hidden]", reason)
+        let reason = "it must be an http or https address without a user, or file:///PATH";
+        Fault::invalid(TOKEN_URL, "[hidden]", reason)
     })
 }
 

@@ -30,6 +30,9 @@ enum Token {
 
 /// Parses `class flag name="value" …;`. An error says what to correct.
 pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
+    if text.trim_start().starts_with("${") {
+        return Err("write the login module itself, with placeholders for its options' values");
+    }
     let mut tokens = tokens(text, false)?.into_iter();
     let module = module(&mut tokens)?;
     if tokens.next().is_some() {

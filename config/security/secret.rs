@@ -16,6 +16,10 @@ impl Secret {
     pub fn reveal(&self) -> &str {
         &self.0
     }
+
+    pub(crate) fn text_mut(&mut self) -> &mut String {
+        &mut self.0
+    }
 }
 
 impl fmt::Debug for Secret {

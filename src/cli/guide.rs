@@ -41,6 +41,8 @@ enum Guide {
     Security,
     /// Mirror topics from Kafka.
     Mirror,
+    /// Log in to a source: secrets that rotate, Amazon MSK, and which sources have been tried.
+    Sources,
     /// Know that a standby is ready: its state, and what applications would miss.
     Check,
     /// Use a topic as a queue, with share groups.
@@ -107,6 +109,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Upgrade => include_str!("../guides/upgrade.md"),
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
+        Guide::Sources => include_str!("../guides/sources.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Check => include_str!("../guides/check.md"),
         Guide::Queues => include_str!("../guides/queues.md"),

@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::jitter::Jitter;
 use crate::reconnecting::Reconnecting;
 use crate::sasl::Sasl;
+use crate::secrets::SecretAccess;
 use crate::stream::{Connector, TcpConnector};
 use crate::tls::TlsConnector;
 use crate::versions::{self, Dialect, PeerVersions};
@@ -77,13 +78,24 @@ impl ClientOptions {
 
     /// Adds TLS and a login to every connection, as far as they are configured.
     #[must_use]
-    pub fn secured(mut self, security: &SourceSecurity) -> ClientOptions {
+    pub fn secured(self, security: &SourceSecurity) -> ClientOptions {
+        self.secured_with(security, SecretAccess::Unrestricted)
+    }
+
+    /// Like [`ClientOptions::secured`], for settings that may use only some secrets.
+    #[must_use]
+    pub fn secured_with(
+        mut self,
+        security: &SourceSecurity,
+        access: SecretAccess,
+    ) -> ClientOptions {
         let plain = self.connector.clone();
         if let Some(sasl) = &security.sasl {
-            self.connection.sasl = Some(Arc::new(Sasl::new(sasl.clone(), plain.clone())));
+            let sasl = Sasl::with_access(sasl.clone(), plain.clone(), access.clone());
+            self.connection.sasl = Some(Arc::new(sasl));
         }
         if let Some(tls) = &security.tls {
-            self.connector = Arc::new(TlsConnector::new(plain, tls.clone()));
+            self.connector = Arc::new(TlsConnector::new(plain, tls.clone()).with_secrets(access));
         }
         self
     }
@@ -162,6 +174,11 @@ impl Client {
     #[must_use]
     pub fn with_own_connections(&self) -> Client {
         Client::new(self.inner.options.clone())
+    }
+
+    /// The user with whose password it last logged in. The name may come from a file.
+    pub fn username(&self) -> Option<String> {
+        self.inner.options.connection.sasl.as_ref()?.username()
     }
 
     /// Sends a request to one broker, on lane 0.

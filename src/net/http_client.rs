@@ -11,6 +11,7 @@ use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 
+use crate::secrets::SecretAccess;
 use crate::stream::{BoxedStream, Connector, TcpConnector};
 use crate::tls::TlsConnector;
 
@@ -55,7 +56,8 @@ impl JsonApi {
             request.body(Full::from(body.unwrap_or_default())).map_err(io::Error::other)?;
         let stream = match self.tls.clone() {
             Some(tls) => {
-                TlsConnector::new(TcpConnector::shared(), tls).connect(&self.address).await?
+                let connector = TlsConnector::new(TcpConnector::shared(), tls);
+                connector.with_secrets(SecretAccess::Unrestricted).connect(&self.address).await?
             }
             None => TcpConnector.connect(&self.address).await?,
         };

@@ -1,6 +1,7 @@
 //! SASL authentication to other clusters and nodes, repeated before the peer ends the session
 //! (KIP-368); `server` is the other side. Secrets never appear in errors or logs.
 
+mod aws;
 mod endpoint;
 mod oauth;
 pub(crate) mod scram;
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::{Credentials, SaslConfig, ScramMechanism, UnsignedToken};
+use config::{AwsMechanism, Credentials, IssuedToken, SaslConfig, ScramMechanism, UnsignedToken};
+use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -19,7 +21,10 @@ use protocol::messages::{
 
 use crate::connection::{Connection, ConnectionOptions, WeakConnection};
 use crate::error::Error;
+use crate::peer_link::BoxFuture;
+use crate::secrets::SecretAccess;
 use crate::stream::Connector;
+use aws::AwsSigner;
 use oauth::TokenSource;
 use scram::Scram;
 
@@ -35,8 +40,18 @@ const MESSAGE_CHARS_MAX: usize = 200;
 
 /// A user to log in with.
 pub struct Sasl {
-    mechanism: &'static str,
-    user: String,
+    /// The settings with their placeholders.
+    config: SaslConfig,
+    access: SecretAccess,
+    connector: Arc<dyn Connector>,
+    /// Kept with its cached token until a file that the settings name changes.
+    latest: Mutex<Option<Arc<Identity>>>,
+}
+
+/// What logins use while the secrets stay the same.
+struct Identity {
+    /// The settings with the secrets in place of their placeholders.
+    config: SaslConfig,
     login: Login,
 }
 
@@ -45,42 +60,93 @@ enum Login {
     Scram(ScramMechanism, Credentials),
     OAuthBearer(Box<TokenSource>),
     UnsignedToken(UnsignedToken),
+    IssuedToken(IssuedToken),
+    Aws(Box<AwsSigner>),
 }
 
 impl Sasl {
     /// `connector` opens connections to a token endpoint, without TLS.
     pub fn new(config: SaslConfig, connector: Arc<dyn Connector>) -> Sasl {
-        let (mechanism, user) = match &config {
-            SaslConfig::Plain(user) => ("PLAIN", &user.username),
-            SaslConfig::ScramSha256(user) => ("SCRAM-SHA-256", &user.username),
-            SaslConfig::ScramSha512(user) => ("SCRAM-SHA-512", &user.username),
-            SaslConfig::OAuthBearer(client) => ("OAUTHBEARER", &client.client_id),
-            SaslConfig::UnsignedToken(token) => ("OAUTHBEARER", &token.user),
-        };
-        let user = user.clone();
-        let login = match config {
-            SaslConfig::Plain(credentials) => Login::Plain(credentials),
-            SaslConfig::ScramSha256(credentials) => {
-                Login::Scram(ScramMechanism::Sha256, credentials)
-            }
-            SaslConfig::ScramSha512(credentials) => {
-                Login::Scram(ScramMechanism::Sha512, credentials)
-            }
-            SaslConfig::OAuthBearer(client) => {
-                Login::OAuthBearer(Box::new(TokenSource::new(client, connector)))
-            }
-            SaslConfig::UnsignedToken(token) => Login::UnsignedToken(token),
-        };
-        Sasl { mechanism, user, login }
+        Sasl::with_access(config, connector, SecretAccess::Unrestricted)
+    }
+
+    pub(crate) fn with_access(
+        config: SaslConfig,
+        connector: Arc<dyn Connector>,
+        access: SecretAccess,
+    ) -> Sasl {
+        Sasl { config, access, connector, latest: Mutex::new(None) }
+    }
+
+    /// The user of the latest login, if that had a password.
+    pub(crate) fn username(&self) -> Option<String> {
+        self.latest.lock().as_ref()?.config.username().map(str::to_owned)
+    }
+
+    /// The identity that the files with the secrets describe now.
+    async fn identity(&self, peer: &str) -> Result<Arc<Identity>, Error> {
+        let config = self.access.resolve(&self.config).await.map_err(|error| {
+            Error::NotAuthenticated { peer: peer.to_owned(), reason: error.to_string() }
+        })?;
+        let mut latest = self.latest.lock();
+        if latest.take_if(|identity| identity.config != config).is_some() {
+            tracing::info!(peer, "loaded new secrets for the login");
+        }
+        let new = || Arc::new(Identity::new(config, self.connector.clone()));
+        Ok(latest.get_or_insert_with(new).clone())
     }
 }
 
 impl fmt::Debug for Sasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sasl")
-            .field("mechanism", &self.mechanism)
-            .field("user", &self.user)
+            .field("mechanism", &self.config.mechanism())
+            .field("user", &self.config.username())
             .finish_non_exhaustive()
+    }
+}
+
+impl Identity {
+    fn new(config: SaslConfig, connector: Arc<dyn Connector>) -> Identity {
+        let login = match config.clone() {
+            SaslConfig::Plain(user) => Login::Plain(user),
+            SaslConfig::ScramSha256(user) => Login::Scram(ScramMechanism::Sha256, user),
+            SaslConfig::ScramSha512(user) => Login::Scram(ScramMechanism::Sha512, user),
+            SaslConfig::OAuthBearer(client) => {
+                Login::OAuthBearer(Box::new(TokenSource::new(client, connector)))
+            }
+            SaslConfig::UnsignedToken(token) => Login::UnsignedToken(token),
+            SaslConfig::IssuedToken(token) => Login::IssuedToken(token),
+            SaslConfig::Aws(login) => Login::Aws(Box::new(AwsSigner::new(login, connector))),
+        };
+        Identity { config, login }
+    }
+
+    /// Drops a cached token or cached credentials after a refusal: they may have been revoked.
+    async fn forget(&self) {
+        match &self.login {
+            Login::OAuthBearer(tokens) => tokens.forget().await,
+            Login::Aws(signer) => signer.credentials.forget().await,
+            Login::Plain(_)
+            | Login::Scram(..)
+            | Login::UnsignedToken(_)
+            | Login::IssuedToken(_) => {}
+        }
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mechanism = self.config.mechanism();
+        let user = match &self.config {
+            SaslConfig::Plain(user)
+            | SaslConfig::ScramSha256(user)
+            | SaslConfig::ScramSha512(user) => &user.username,
+            SaslConfig::OAuthBearer(client) => &client.client_id,
+            SaslConfig::UnsignedToken(token) => &token.user,
+            SaslConfig::IssuedToken(_) | SaslConfig::Aws(_) => return f.write_str(mechanism),
+        };
+        write!(f, "{mechanism} as user {user}")
     }
 }
 
@@ -92,8 +158,7 @@ pub(crate) async fn log_in(
     options: &ConnectionOptions,
 ) -> Result<(), Error> {
     let timeout = options.connect_timeout;
-    let exchange = Exchange { connection, sasl, timeout };
-    let ready = exchange.prepare().await?;
+    let (exchange, ready) = Exchange::begin(connection, sasl, timeout).await?;
     let Some(lifetime) = exchange.run(ready).await? else { return Ok(()) };
     if options.link_to.is_some() {
         connection.expire_after(lifetime.mul_f64(SESSION_SHARE));
@@ -111,10 +176,9 @@ async fn log_in_again(
 ) {
     let mut pause = lifetime.mul_f64(SESSION_SHARE);
     while let Some(connection) = connection.after(pause).await {
-        let exchange = Exchange { connection: &connection, sasl: &sasl, timeout };
         // Requests need not wait for a token, and the session still lasts for another attempt.
-        let ready = match exchange.prepare().await {
-            Ok(ready) => ready,
+        let (exchange, ready) = match Exchange::begin(&connection, &sasl, timeout).await {
+            Ok(prepared) => prepared,
             Err(error) => {
                 tracing::warn!(%error, "a login will be tried again");
                 pause = lifetime.mul_f64(RETRY_SHARE);
@@ -135,31 +199,65 @@ async fn log_in_again(
 /// One login.
 struct Exchange<'a> {
     connection: &'a Connection,
-    sasl: &'a Sasl,
+    identity: Arc<Identity>,
     timeout: Duration,
 }
 
 /// Everything that a login needs.
-enum Ready<'a> {
-    Plain(&'a Credentials),
-    Scram(ScramMechanism, &'a Credentials),
+enum Ready {
+    /// The only message of the mechanism.
+    Message(String),
+    Scram(ScramMechanism, Credentials),
     Token(String),
 }
 
 impl<'a> Exchange<'a> {
-    /// Gets a token, if the mechanism needs one.
-    async fn prepare(&self) -> Result<Ready<'a>, Error> {
-        let tokens = match &self.sasl.login {
-            Login::Plain(credentials) => return Ok(Ready::Plain(credentials)),
-            Login::Scram(mechanism, credentials) => {
-                return Ok(Ready::Scram(*mechanism, credentials));
+    /// Gathers what a login needs, and sends nothing to the peer.
+    fn begin(
+        connection: &'a Connection,
+        sasl: &'a Sasl,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(Exchange<'a>, Ready), Error>> {
+        // Boxed, or each crate that opens a connection would compile all kinds of login.
+        Box::pin(async move {
+            let identity = sasl.identity(connection.peer()).await?;
+            let exchange = Exchange { connection, identity, timeout };
+            let ready = exchange.in_time(exchange.prepare(&sasl.access)).await??;
+            Ok((exchange, ready))
+        })
+    }
+
+    /// Gets a token or a signature, if the mechanism needs one.
+    async fn prepare(&self, access: &SecretAccess) -> Result<Ready, Error> {
+        match &self.identity.login {
+            Login::Plain(Credentials { username, password }) => {
+                Ok(Ready::Message(format!("\0{username}\0{}", password.reveal())))
             }
-            Login::OAuthBearer(tokens) => tokens,
-            Login::UnsignedToken(token) => {
-                return Ok(Ready::Token(oauth::unsigned_message(token)));
+            Login::Scram(mechanism, user) => Ok(Ready::Scram(*mechanism, user.clone())),
+            Login::OAuthBearer(tokens) => self.request_token(tokens).await,
+            Login::UnsignedToken(token) => Ok(Ready::Token(oauth::unsigned_message(token))),
+            Login::IssuedToken(IssuedToken { token, extensions }) => {
+                let token = token.reveal().trim();
+                if !oauth::is_token(token) {
+                    return Err(
+                        self.fault("the token's file must hold one token and nothing else")
+                    );
+                }
+                Ok(Ready::Token(oauth::bearer_message(token, extensions)))
             }
-        };
-        match self.in_time(tokens.first_message()).await? {
+            Login::Aws(signer) => {
+                let message = Box::pin(signer.first_message(self.connection.peer(), access)).await;
+                let message = message.map_err(|fault| self.fault(fault))?;
+                Ok(match signer.mechanism {
+                    AwsMechanism::MskIam => Ready::Message(message),
+                    AwsMechanism::OAuthBearer => Ready::Token(message),
+                })
+            }
+        }
+    }
+
+    async fn request_token(&self, tokens: &TokenSource) -> Result<Ready, Error> {
+        match tokens.first_message().await {
             Ok(message) => Ok(Ready::Token(message)),
             Err(fault @ oauth::Fault::Refused { .. }) => Err(self.fault(fault)),
             Err(fault @ oauth::Fault::Unavailable { .. }) => {
@@ -170,7 +268,7 @@ impl<'a> Exchange<'a> {
     }
 
     /// Logs in. Returns how long the session lasts, if it ends.
-    async fn run(&self, ready: Ready<'_>) -> Result<Option<Duration>, Error> {
+    async fn run(&self, ready: Ready) -> Result<Option<Duration>, Error> {
         let last = self.in_time(self.log_in(ready)).await??;
         let lifetime = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         Ok(lifetime.map(Duration::from_millis))
@@ -182,14 +280,12 @@ impl<'a> Exchange<'a> {
         tokio::time::timeout(self.timeout, step).await.map_err(|_| late())
     }
 
-    async fn log_in(&self, ready: Ready<'_>) -> Result<SaslAuthenticateResponse, Error> {
+    async fn log_in(&self, ready: Ready) -> Result<SaslAuthenticateResponse, Error> {
         self.choose_mechanism().await?;
-        match ready {
-            Ready::Plain(Credentials { username, password }) => {
-                self.step(format!("\0{username}\0{}", password.reveal())).await
-            }
+        let result = match ready {
+            Ready::Message(message) => self.step(message).await,
             Ready::Scram(mechanism, credentials) => {
-                let scram = Scram::new(mechanism, credentials);
+                let scram = Scram::new(mechanism, &credentials);
                 let challenge = self.step(scram.first_message()).await?.auth_bytes;
                 let proof = scram.prove(challenge).await.map_err(|e| self.fault(e))?;
                 let last = self.step(proof.message).await?;
@@ -197,11 +293,15 @@ impl<'a> Exchange<'a> {
                 Ok(last)
             }
             Ready::Token(message) => self.present_token(message).await,
+        };
+        if result.is_err() {
+            self.identity.forget().await;
         }
+        result
     }
 
     async fn choose_mechanism(&self) -> Result<(), Error> {
-        let mechanism = self.sasl.mechanism;
+        let mechanism = self.identity.config.mechanism();
         let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let response = self.connection.call_in_login(request, self.timeout).await?;
         let response = SaslHandshakeResponse::try_from(response).map_err(|e| self.invalid(e))?;
@@ -220,20 +320,14 @@ impl<'a> Exchange<'a> {
     }
 
     async fn present_token(&self, message: String) -> Result<SaslAuthenticateResponse, Error> {
-        let refused = match self.step(message).await {
+        match self.step(message).await {
             // The peer says first what is wrong, and refuses the token after the next message.
             Ok(response) if !response.auth_bytes.is_empty() => {
                 let reason = String::from_utf8_lossy(&response.auth_bytes).into_owned();
-                self.step("\u{1}").await.err().unwrap_or_else(|| self.refusal(&reason))
+                Err(self.step("\u{1}").await.err().unwrap_or_else(|| self.refusal(&reason)))
             }
-            Ok(response) => return Ok(response),
-            Err(error) => error,
-        };
-        // It may have been revoked.
-        if let Login::OAuthBearer(tokens) = &self.sasl.login {
-            tokens.forget().await;
+            result => result,
         }
-        Err(refused)
     }
 
     /// Sends one message of the exchange.
@@ -257,8 +351,7 @@ impl<'a> Exchange<'a> {
     }
 
     fn fault(&self, reason: impl fmt::Display) -> Error {
-        let Sasl { mechanism, user, .. } = self.sasl;
-        let reason = format!("{mechanism} as user {user}: {reason}");
+        let reason = format!("{}: {reason}", self.identity);
         Error::NotAuthenticated { peer: self.connection.peer().to_owned(), reason }
     }
 

@@ -27,6 +27,7 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocol
 use tokio::task::spawn_blocking;
 
 use crate::peer_link::BoxFuture;
+use crate::secrets::{SecretAccess, SecretError};
 use crate::stream::{BoxedStream, Connector};
 use stores::StoreError;
 use stream::{TlsStream, buffered};
@@ -38,13 +39,21 @@ pub struct TlsConnector {
     under: Arc<dyn Connector>,
     config: TlsConfig,
     trusts_system: bool,
+    /// Without it, placeholders are not replaced.
+    secrets: Option<SecretAccess>,
 }
 
 impl TlsConnector {
     /// Trusts the certificates in the configured truststore, or those of the system without one.
     pub fn new(under: Arc<dyn Connector>, config: TlsConfig) -> TlsConnector {
         let trusts_system = config.truststore.is_none();
-        TlsConnector { under, config, trusts_system }
+        TlsConnector { under, config, trusts_system, secrets: None }
+    }
+
+    /// Replaces the placeholders in the settings for each connection.
+    #[must_use]
+    pub fn with_secrets(self, access: SecretAccess) -> TlsConnector {
+        TlsConnector { secrets: Some(access), ..self }
     }
 
     /// Trusts the system's certificates too, for a peer outside of the cluster.
@@ -59,13 +68,20 @@ impl TlsConnector {
     /// What is wrong with them.
     pub async fn check_stores(&self) -> io::Result<()> {
         self.prepare().await?;
-        let config = self.config.clone();
+        let config = self.current_config().await?;
         let checked = spawn_blocking(move || stores::check_passwords(&config)).await?;
         checked.map_err(io::Error::other)
     }
 
+    async fn current_config(&self) -> io::Result<TlsConfig> {
+        match &self.secrets {
+            Some(access) => access.resolve(&self.config).await.map_err(io::Error::other),
+            None => Ok(self.config.clone()),
+        }
+    }
+
     async fn prepare(&self) -> io::Result<Arc<ClientConfig>> {
-        let (config, trusts_system) = (self.config.clone(), self.trusts_system);
+        let (config, trusts_system) = (self.current_config().await?, self.trusts_system);
         let prepared = spawn_blocking(move || client_config(&config, trusts_system)).await?;
         prepared.map(Arc::new).map_err(io::Error::other)
     }
@@ -92,8 +108,8 @@ async fn connect(
 /// Why the peer cannot be trusted, or does not trust us; `None` if the error means neither.
 pub(crate) fn authentication_fault(error: &io::Error) -> Option<String> {
     let inner = error.get_ref()?;
-    if let Some(store) = inner.downcast_ref::<StoreError>() {
-        return Some(store.to_string());
+    if inner.is::<StoreError>() || inner.is::<SecretError>() {
+        return Some(inner.to_string());
     }
     inner.downcast_ref::<rustls::Error>().map(explain)
 }

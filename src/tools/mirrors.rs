@@ -191,7 +191,8 @@ async fn start_topics(
 
 async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Printout> {
     let settings = crate::properties::read_properties(config)?;
-    let notes = admin.create(mirror, &settings).await?.into_iter().collect();
+    let mut notes = Vec::from_iter(admin.create(mirror, &settings).await?);
+    notes.extend(crate::properties::providers::rotation_note(config));
     Ok(Printout { notes, ..success(format!("Created mirror {mirror}\n")) })
 }
 

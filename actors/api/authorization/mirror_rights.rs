@@ -1,6 +1,6 @@
 //! Rights that mirror commands need beyond those of KIP-1279. A mirror acts with the broker's own
-//! authority, so the right to change one must not open other topics, the broker's files, stored
-//! passwords or the cluster's ACLs.
+//! authority, so the right to change one must not open other topics, the broker's files or AWS
+//! identity, stored passwords or the cluster's ACLs.
 
 use std::collections::BTreeSet;
 
@@ -235,7 +235,10 @@ fn check_resource(
     if change.affects_connection() && !access.allows_on_cluster(Operation::Alter) {
         // None of these is set. The deletions ensure that even if another change comes first.
         let guarded = change.unnamed_keys().filter(|key| {
-            is_secret(key) || TRUSTING_KEYS.iter().any(|(name, _)| *name == key.name)
+            let could_add_login = key.name.starts_with("sasl.") && !is_set(after, key.name);
+            could_add_login
+                || is_secret(key)
+                || TRUSTING_KEYS.iter().any(|(name, _)| *name == key.name)
         });
         let deletions = Vec::from_iter(guarded.map(|key| AlterableConfig {
             name: key.name.to_owned(),
@@ -277,6 +280,13 @@ impl Change<'_> {
             self.named_keys().find(|key| is_location(key) && is_set(self.after, key.name))
         {
             return Some(format!("Brokers would open '{}' with their own rights.", key.name));
+        }
+        if self.affects_connection()
+            && let Some((key, _)) =
+                self.after.iter().find(|(key, raw)| config::uses_secrets_of_broker(key, raw))
+        {
+            let key = Shortened(key);
+            return Some(format!("With {key:?}, brokers use their own files or AWS identity."));
         }
         for (key, effect) in TRUSTING_KEYS {
             let is_used = is_set(self.before, key) || is_set(self.after, key);

@@ -75,7 +75,8 @@ pub async fn alter(
     let image = context.broker.host.image();
     local.extend(mirrors::refuse_other_listeners(context, &mut request.resources));
     local.extend(refuse_repeated(&mut request.resources));
-    local.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
+    let host = &context.broker.host;
+    local.extend(mirrors::refuse_unreadable_stores(host, &image, &mut request.resources).await);
     let checked_from = local.len();
     for resource in std::mem::take(&mut request.resources) {
         match checks::check(context, &resource, false).await {

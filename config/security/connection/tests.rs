@@ -101,6 +101,23 @@ fn client_credentials_come_from_settings_or_the_login_module() {
 }
 
 #[test]
+fn iam_settings_that_are_unsafe_or_without_effect_are_refused() {
+    let (tls, iam) = (("security.protocol", "SASL_SSL"), ("sasl.mechanism", "AWS_MSK_IAM"));
+    assert_eq!(config(&[tls, iam]).unwrap().sasl.unwrap().mechanism(), "AWS_MSK_IAM");
+    refused(&[("security.protocol", "SASL_PLAINTEXT"), iam], "needs security.protocol=SASL_SSL");
+    refused(&[("security.protocol", "SSL"), iam], "no effect");
+    refused(&[tls, (CLIENT_HANDLER, aws::CLIENT_HANDLER)], "no effect with sasl.mechanism=PLAIN");
+    for (options, expected) in [
+        ("awsRoleArn=a awsStsRegion=example.org/eu-west-1", "must be a region"),
+        ("awsRoleArn=a awsRoleSecretAccessKey=hunter2", "give both"),
+        ("awsRoleExternalId=hunter2", "with a role"),
+    ] {
+        let module = format!("{} required {options};", aws::LOGIN_MODULE);
+        refused(&[tls, iam, ("sasl.jaas.config", &module)], expected);
+    }
+}
+
+#[test]
 fn incomplete_settings_are_refused() {
     let sasl = ("security.protocol", "SASL_SSL");
     let ssl = ("security.protocol", "SSL");
@@ -167,7 +184,7 @@ fn java_specific_settings_are_accepted_only_if_they_change_nothing() {
         ("ssl.enabled.protocols", "TLSv1.2", "TLSv1.1"),
         ("ssl.cipher.suites", "", "TLS_RSA_WITH_AES_128_CBC_SHA"),
         ("ssl.endpoint.identification.algorithm", "https", "ldaps"),
-        ("sasl.oauthbearer.token.endpoint.url", "http://a", "file:/token"),
+        ("sasl.oauthbearer.token.endpoint.url", "http://a", "ftp://a/token"),
     ] {
         assert_eq!(check_mirror_setting(name, same), Ok(()), "{name}");
         let fault = check_mirror_setting(name, other).unwrap_err().to_string();

@@ -58,6 +58,7 @@ impl MissingLogin {
     fn module_class(&self) -> &'static str {
         match self.mechanism.as_str() {
             "plain" => PLAIN_MODULE,
+            "aws_msk_iam" => crate::security::aws::LOGIN_MODULE,
             "oauthbearer" => OAUTH_MODULE,
             _ => SCRAM_MODULE,
         }

@@ -58,8 +58,7 @@ impl TokenSource {
         }
         let response = self.request().await?;
         let text = response["access_token"].as_str().unwrap_or_default();
-        // It goes between separators.
-        if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        if !is_token(text) {
             return Err(self.refused("the response has no access_token"));
         }
         *cached = lifetime(&response, text).map(|lifetime| Token {
@@ -75,10 +74,7 @@ impl TokenSource {
     }
 
     fn message(&self, token: &str) -> String {
-        let extensions = self.client.extensions.iter();
-        let extensions: String =
-            extensions.map(|(name, value)| format!("{name}={value}\u{1}")).collect();
-        format!("n,,\u{1}auth=Bearer {token}\u{1}{extensions}\u{1}")
+        bearer_message(token, &self.client.extensions)
     }
 
     async fn request(&self) -> Result<Value, Fault> {
@@ -130,6 +126,18 @@ impl TokenSource {
     }
 }
 
+/// Whether a text can go between the separators of a message.
+pub(super) fn is_token(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// The message that presents a token (RFC 7628).
+pub(super) fn bearer_message(token: &str, extensions: &[(String, String)]) -> String {
+    let extensions: String =
+        extensions.iter().map(|(name, value)| format!("{name}={value}\u{1}")).collect();
+    format!("n,,\u{1}auth=Bearer {token}\u{1}{extensions}\u{1}")
+}
+
 /// The message that presents a new unsigned token.
 pub(super) fn unsigned_message(token: &UnsignedToken) -> String {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
@@ -138,7 +146,7 @@ pub(super) fn unsigned_message(token: &UnsignedToken) -> String {
     claims["exp"] = (now + u64::from(token.lifetime_seconds)).into();
     let [header, claims] =
         [r#"{"alg":"none"}"#, &claims.to_string()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
-    format!("n,,\u{1}auth=Bearer {header}.{claims}.\u{1}\u{1}")
+    bearer_message(&format!("{header}.{claims}."), &[])
 }
 
 /// How long a new token is valid: as the response says, or the token itself if it is a JWT. A

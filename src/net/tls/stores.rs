@@ -1,7 +1,7 @@
 //! Reads keystores and truststores: PEM, PKCS#12 and JKS, in files or in the settings. Its
 //! functions block.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use config::{KeyStore, Secret, Store, StoreFormat, TlsConfig};
@@ -18,6 +18,7 @@ use super::java_store::Entry;
 use super::leaf::Leaf;
 use super::{curves, java_store, legacy_key, pem, trust};
 use crate::java_options;
+use crate::secrets::read_file;
 
 /// What is wrong with a keystore or a truststore.
 #[derive(Debug, thiserror::Error)]
@@ -208,9 +209,6 @@ fn password(store: &Store) -> Option<&Secret> {
     }
 }
 
-/// The largest store that is read: the system's own is a quarter of that.
-const STORE_BYTES_MAX: u64 = 1 << 20;
-
 /// The most memory that opening a private key may take, and the most rounds.
 const KEY_BYTES_MAX: u64 = 64 << 20;
 const KEY_ROUNDS_MAX: u32 = 10_000_000;
@@ -221,19 +219,7 @@ pub(super) fn read_location(path: &str) -> io::Result<Vec<u8>> {
     if !Path::new(&key).exists() {
         return read_file(path);
     }
-    Ok([read_file(&key)?, read_file(&format!("{path}/tls.crt"))?].join(&b'\n'))
-}
-
-/// Reads a store that a client has named, which may be an endless device.
-pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
-    // Opening a named pipe would wait for somebody to write to it.
-    let metadata = std::fs::metadata(path)?;
-    if !metadata.is_file() || metadata.len() > STORE_BYTES_MAX {
-        return Err(io::Error::other("it is not a file of at most 1 MiB"));
-    }
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(STORE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Ok([read_file(&key)?, read_file(format!("{path}/tls.crt"))?].join(&b'\n'))
 }
 
 /// Whether a private key can be opened with little memory and time.

@@ -2,7 +2,7 @@
 //! (KIP-297, KIP-421, KIP-993). Errors never show what a provider has read.
 //!
 //! This is only for the files and options of whoever runs the program. Nodes do not depend on this
-//! crate, so a placeholder in a request cannot read their files or their environment.
+//! crate, and `net::SecretAccess` limits what a placeholder in a mirror's settings can read.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,29 +33,30 @@ pub fn resolve(mut settings: Properties) -> Result<Properties> {
     for name in split_list(&names) {
         providers.insert(name.clone(), Provider::take(&name, &mut settings)?);
     }
+    let read = |name: &str, place: &str| {
+        providers.get(name).map(|provider| provider.read(place)).transpose()
+    };
     for (name, value) in &mut settings {
-        *value =
-            substitute(value, &providers).with_context(|| format!("cannot resolve '{name}'"))?;
+        *value = config::replace_placeholders(value, read)
+            .with_context(|| format!("cannot resolve '{name}'"))?;
     }
     Ok(settings)
 }
 
-/// Replaces the placeholders in a value. A replacement is not searched for further placeholders.
-fn substitute(mut rest: &str, providers: &BTreeMap<String, Provider>) -> Result<String> {
-    let mut resolved = String::new();
-    while let Some((before, after)) = rest.split_once("${")
-        && let Some((inside, after)) = after.split_once('}')
-    {
-        let found =
-            inside.split_once(':').and_then(|(name, place)| Some((providers.get(name)?, place)));
-        let value = match found {
-            Some((provider, place)) => provider.read(place)?,
-            None => format!("${{{inside}}}"),
-        };
-        resolved.extend([before, &value]);
-        rest = after;
-    }
-    Ok(resolved + rest)
+/// Says that the secrets of a mirror will not rotate, if this tool reads their files itself.
+pub fn rotation_note(file: &Path) -> Option<String> {
+    let settings = super::read_unresolved(file).ok()?;
+    let reads_files = split_list(settings.get(PROVIDERS)?).iter().any(|name| {
+        let class = settings.get(&format!("{PROVIDERS}.{name}.class"));
+        class.is_some_and(|class| !class.contains("EnvVarConfigProvider"))
+    });
+    reads_files.then(|| {
+        format!(
+            "The mirror stores its secrets as they are now, because {} has {PROVIDERS}. To have \
+             the brokers read them again when they change, see heliograph guide sources.",
+            file.display()
+        )
+    })
 }
 
 impl Provider {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use client::admin::{Admin, CONNECT_DEADLINE, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::ListRow;
-use config::{SaslConfig, SourceSecurity};
+use config::SourceSecurity;
 use wording::remedy::shell_word;
 
 use super::endpoint::Endpoint;
@@ -203,12 +203,7 @@ impl Connection {
 impl Kafka {
     /// The principal of the login on Kafka, if it follows from the settings.
     pub fn principal(&self) -> Option<String> {
-        match self.security.sasl.as_ref()? {
-            SaslConfig::Plain(login)
-            | SaslConfig::ScramSha256(login)
-            | SaslConfig::ScramSha512(login) => Some(format!("User:{}", login.username)),
-            SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => None,
-        }
+        self.admin.client().username().map(|name| format!("User:{name}"))
     }
 
     /// Fails soon if Kafka does not respond, or refuses the login.

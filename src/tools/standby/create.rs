@@ -27,6 +27,7 @@ use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
 use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
+use crate::properties::providers::rotation_note;
 
 const HELP: &str = "\
 Examples:
@@ -159,6 +160,7 @@ fn request(
 ) -> anyhow::Result<Request> {
     let file = kafka.endpoint.properties()?;
     dialog.say_all(config::ignored_keys_note(file.keys()));
+    dialog.say_all(kafka.endpoint.file().and_then(rotation_note));
     let mut settings = Properties::new();
     for (key, value) in file.into_iter().filter(|(key, _)| !config::is_ignored_client_key(key)) {
         // The brokers open these files, and have another working directory.

@@ -1,4 +1,4 @@
-"""Servers and tools resolve the placeholders in their own settings, but none in a request."""
+"""Servers and tools use the providers in their own settings, but never for a request."""
 
 import pytest
 from harness import servers
@@ -32,7 +32,8 @@ def test_secrets_are_resolved_in_files_but_not_in_requests(tmp_path):
         declared = [f"{key}={value}" for key, value in PROVIDERS.items()]
         user.file.write_text(login + "\n".join(declared))
         (tmp_path / "source").write_text("127.0.0.1:1")
-        user.create("m", [*declared, f"bootstrap.servers=${{dir:{tmp_path}:source}}"])
+        printed = user.create("m", [*declared, f"bootstrap.servers=${{dir:{tmp_path}:source}}"])
+        assert "stores its secrets as they are now" in printed
 
         number = "${env:NUMBER}"
         user.set("m", "config.providers=env", "config.providers")

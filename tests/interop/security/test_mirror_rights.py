@@ -41,6 +41,24 @@ def test_files_endpoints_and_patterns_need_alter_on_the_cluster(users):
     operator.set("m", "ssl.truststore.location=/none", "INVALID_CONFIG")
 
 
+def test_secret_files_and_the_aws_identity_need_alter_on_the_cluster(users):
+    admin, operator = users
+    admin.run(f"{ALLOW} Read --group *")
+    source = ["bootstrap.servers=127.0.0.1:1", "security.protocol=SASL_SSL"]
+    refusal = CLUSTER, "AWS identity"
+    operator.create("m", [*source, login("a")])
+    for setting in (login("${dir:/a:b}"), "ssl.key.password=${file:/a:b}",
+                    "sasl.mechanism=AWS_MSK_IAM",
+                    "sasl.login.callback.handler.class="
+                    "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler"):
+        operator.create("other", [*source, setting], *refusal)
+        operator.set("m", setting, *refusal)
+    operator.create("escaped", [*source, login(r"\\044{dir:/a:b}")], *refusal)
+    admin.create("msk", [*source, "sasl.mechanism=AWS_MSK_IAM"])
+    operator.set("msk", "bootstrap.servers=127.0.0.1:2", *refusal)
+    operator.set("msk", "mirror.groups.sync.interval.ms=1000")
+
+
 def test_a_stored_password_is_not_sent_elsewhere(users):
     admin, operator = users
     admin.run(f"{ALLOW} Read --group *")

@@ -24,29 +24,14 @@ use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect, quotas};
 
 const MISSING_USERS: &str = "SCRAM users of the source cannot log in here";
 
-fn mechanism_name(sasl: &SaslConfig) -> &'static str {
-    match sasl {
-        SaslConfig::Plain(_) => "PLAIN",
-        SaslConfig::ScramSha256(_) => ScramMechanism::Sha256.name(),
-        SaslConfig::ScramSha512(_) => ScramMechanism::Sha512.name(),
-        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => "OAUTHBEARER",
-    }
-}
-
-fn username(sasl: &SaslConfig) -> Option<&str> {
-    match sasl {
-        SaslConfig::Plain(login)
-        | SaslConfig::ScramSha256(login)
-        | SaslConfig::ScramSha512(login) => Some(&login.username),
-        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => None,
-    }
-}
-
-/// The mirror's user as the source's ACLs name it, unless a certificate or a token decides that.
+/// The mirror's user as the source's ACLs name it, if the settings themselves say that.
 pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {
     let protocol = config::source_protocol(image.configs.settings(ResourceKind::Mirror, mirror));
     match image.mirror_config(mirror).ok()?.security.sasl {
-        Some(sasl) => username(&sasl).map(|name| format!("User:{name}")),
+        Some(sasl) => {
+            let name = sasl.username().filter(|name| !config::has_file_placeholder(name))?;
+            Some(format!("User:{name}"))
+        }
         None => (protocol.name() == "PLAINTEXT").then(|| "User:ANONYMOUS".to_owned()),
     }
 }
@@ -62,7 +47,7 @@ pub fn local_findings(
 ) -> Vec<Finding> {
     let protocol = config::source_protocol(image.configs.settings(ResourceKind::Mirror, mirror));
     let sasl = image.mirror_config(mirror).ok().and_then(|config| config.security.sasl);
-    let mechanism = sasl.as_ref().map(mechanism_name);
+    let mechanism = sasl.as_ref().map(SaslConfig::mechanism);
     let is_offered = host.config.listeners.iter().any(|listener| {
         let enabled = host.config.sasl.get(&listener.name).into_iter();
         let mut enabled = enabled.flat_map(|sasl| &sasl.mechanisms);
@@ -76,7 +61,12 @@ pub fn local_findings(
     if patterns(image, mirror, CHECK_EXCLUDE).matches(protocol) {
         return findings;
     }
-    if !is_offered {
+    if matches!(sasl, Some(SaslConfig::Aws(_))) {
+        let text = "applications that log in to the source with IAM cannot do so here";
+        findings.push(subject.finding(Blocker, text).advise(format!(
+            "Give them another login for this cluster, and then add {protocol} to {CHECK_EXCLUDE}."
+        )));
+    } else if !is_offered {
         let with = mechanism.map(|name| format!(" with {name}")).unwrap_or_default();
         let text = format!("the source uses {protocol}{with}, but no listener here does");
         findings.push(subject.finding(Blocker, text).advise(format!(
@@ -132,8 +122,8 @@ fn without_permission<'a>(
 impl Comparer<'_> {
     /// Whether a name takes part in the check: it is neither the mirror's user nor excluded.
     fn is_checked(&self, user: &str) -> bool {
-        let mirror_user = self.config.security.sasl.as_ref().and_then(username);
-        mirror_user != Some(user) && !self.ignored.matches(user)
+        let mirror_user = self.context.client.username();
+        mirror_user.as_deref() != Some(user) && !self.ignored.matches(user)
     }
 
     pub(super) async fn users(&self) -> Findings {

@@ -1,0 +1,160 @@
+//! Reads the files that the placeholders in a connection's settings name. They are read for each
+//! connection and login, so a changed secret takes effect without a restart.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use config::{
+    DIRECTORY_PROVIDER, FILE_PROVIDER, WithPlaceholders, has_file_placeholder,
+    replace_placeholders,
+};
+use tokio::task::spawn_blocking;
+
+/// The largest file that is read: the system's truststore is a quarter of that.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// How often files that keep changing are read before the latest result is used.
+const READS_MAX: usize = 5;
+
+/// Which secrets of this machine a connection's settings may use.
+#[derive(Debug, Clone)]
+pub enum SecretAccess {
+    /// All of them, because the settings come from whoever runs this program.
+    Unrestricted,
+    /// Those that the node's operator has allowed, because the settings come from a request.
+    Restricted {
+        /// `mirror.secrets.allowed.paths`.
+        paths: Vec<String>,
+        /// `mirror.aws.allowed.hosts`.
+        aws_hosts: Vec<String>,
+    },
+}
+
+/// Why a placeholder has no value. It never shows what a file contains.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error(
+        "a placeholder needs an absolute path, as in ${{dir:/DIRECTORY:NAME}} or \
+         ${{file:/FILE:KEY}}"
+    )]
+    Malformed,
+    #[error(
+        "mirrors may not read {0}: add its directory to mirror.secrets.allowed.paths in the \
+         properties file of every broker"
+    )]
+    NotAllowed(PathBuf),
+    #[error("{path} cannot be read: {cause}")]
+    Unreadable { path: PathBuf, cause: io::Error },
+    #[error("{0} is empty")]
+    Empty(PathBuf),
+    #[error("{path} is not a properties file with the key '{key}'")]
+    MissingKey { path: PathBuf, key: String },
+    #[error("the program is stopping")]
+    Stopping,
+}
+
+impl SecretAccess {
+    /// Returns the settings with the current content of files in place of their placeholders.
+    ///
+    /// # Errors
+    /// A file is not allowed, cannot be read, or lacks the value.
+    pub async fn resolve<T: WithPlaceholders + Clone>(
+        &self,
+        settings: &T,
+    ) -> Result<T, SecretError> {
+        let mut settings = settings.clone();
+        let mut values = settings.values_mut();
+        values.retain(|value| has_file_placeholder(value));
+        if !values.is_empty() {
+            let texts = Vec::from_iter(values.iter().map(|value| String::clone(value)));
+            let access = self.clone();
+            let resolved = spawn_blocking(move || until_stable(|| access.replace_all(&texts)));
+            let resolved = resolved.await.map_err(|_| SecretError::Stopping)??;
+            for (value, text) in values.into_iter().zip(resolved) {
+                *value = text;
+            }
+        }
+        Ok(settings)
+    }
+
+    fn replace_all(&self, texts: &[String]) -> Result<Vec<String>, SecretError> {
+        let read = |provider: &str, place: &str| self.read_value(provider, place);
+        texts.iter().map(|text| replace_placeholders(text, read)).collect()
+    }
+
+    fn read_value(&self, provider: &str, place: &str) -> Result<Option<String>, SecretError> {
+        if provider != DIRECTORY_PROVIDER && provider != FILE_PROVIDER {
+            return Ok(None);
+        }
+        let parts = place.split_once(':').filter(|(path, _)| Path::new(path).is_absolute());
+        let (path, key) = parts.ok_or(SecretError::Malformed)?;
+        if provider == DIRECTORY_PROVIDER {
+            return self.read_text(&Path::new(path).join(key)).map(Some);
+        }
+        let text = self.read_text(Path::new(path))?;
+        match config::parse_properties(&text).unwrap_or_default().remove(key) {
+            Some(value) => Ok(Some(value)),
+            None => Err(SecretError::MissingKey { path: path.into(), key: key.to_owned() }),
+        }
+    }
+
+    /// Reads a file, without the final newline that editors add.
+    fn read_text(&self, path: &Path) -> Result<String, SecretError> {
+        let unreadable = |cause| SecretError::Unreadable { path: path.to_owned(), cause };
+        let real = path.canonicalize();
+        if let SecretAccess::Restricted { paths, .. } = self {
+            // Links are followed, as Kubernetes requires, but must not lead outside.
+            let is_inside = |root: &String| match &real {
+                Ok(real) => std::fs::canonicalize(root).is_ok_and(|root| real.starts_with(root)),
+                Err(_) => path.starts_with(root),
+            };
+            if !paths.iter().any(is_inside) {
+                return Err(SecretError::NotAllowed(path.to_owned()));
+            }
+        }
+        let bytes = real.and_then(read_file).map_err(unreadable)?;
+        match String::from_utf8_lossy(&bytes).trim_end_matches(['\r', '\n']) {
+            "" => Err(SecretError::Empty(path.to_owned())),
+            text => Ok(text.to_owned()),
+        }
+    }
+}
+
+/// Reads a file that a client has named, which may be an endless device. Blocks.
+pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    // Opening a named pipe would wait for somebody to write to it.
+    let metadata = std::fs::metadata(&path)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other("it is not a file of at most 1 MiB"));
+    }
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Reads until two results in a row agree. Kubernetes may replace a directory between the reads of
+/// two of its files, such as a key and its certificate.
+fn until_stable<T: PartialEq, E>(mut read: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let mut latest = read();
+    for _ in 1..READS_MAX {
+        let previous = std::mem::replace(&mut latest, read());
+        if latest.is_ok() && previous.as_ref().ok() == latest.as_ref().ok() {
+            break;
+        }
+    }
+    latest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_are_replaced_during_a_read_are_read_again() {
+        let new = Ok(["new key", "new certificate"]);
+        for disturbed in [Ok(["old key", "new certificate"]), Err("not found")] {
+            let mut reads = [disturbed, new, new].into_iter();
+            assert_eq!(until_stable(|| reads.next().unwrap()), new);
+        }
+    }
+}
