@@ -466,8 +466,8 @@ impl ControllerLeaderState {
         }
         tracing::warn!(
             partitions = due.len(),
-            "the last in-sync replica of mirror partitions is gone, so the most complete of the \
-             others leads. 'heliograph standby status' says which records may be missing"
+            "the last in-sync replica is gone, so the most complete of the others leads. For \
+             mirror topics, 'heliograph standby status' says which records may be missing"
         );
         self.propose(due.into_iter().flat_map(|proposal| proposal.records).collect(), None)
     }

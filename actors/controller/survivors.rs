@@ -1,4 +1,4 @@
-//! Delays the election of a mirror partition's surviving replica while a better one may only be
+//! Delays the election of a partition's surviving replica while a better one may only be
 //! restarting. This is soft state: a new controller begins the delay again.
 
 use std::collections::BTreeMap;

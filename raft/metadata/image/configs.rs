@@ -120,6 +120,9 @@ impl MetadataImage {
         if record.resource == ResourceKind::Mirror && record.key == config::QUOTAS_INCLUDE {
             self.on_quota_patterns_changed(&record.name);
         }
+        if record.resource == ResourceKind::Mirror && record.key == config::MIRROR_WRITES {
+            self.forget_survivors_of_forwarding();
+        }
         // A port that is set later begins by leading to the source.
         let is_port = record.resource == ResourceKind::Mirror && record.key == BOOTSTRAP_PORT;
         if is_port

@@ -108,6 +108,17 @@ impl MetadataImage {
         }
     }
 
+    /// Replicas outside the ISR miss acknowledged writes once a mirror forwards them.
+    pub(super) fn forget_survivors_of_forwarding(&mut self) {
+        for (at, partition) in self.topics.clone().partitions() {
+            if !partition.eligibility.survivors.is_empty() && self.forwards_writes(at.topic_id) {
+                let forget = |image: &mut PartitionImage| image.eligibility.survivors.clear();
+                let edited = self.topics.edit_partition(at.topic_id, at.partition, forget);
+                edited.expect("the partition was just listed");
+            }
+        }
+    }
+
     pub(super) fn replay_clear_elr(&mut self) -> Result<(), ReplayError> {
         for topic in self.topics.clone().iter() {
             for (index, partition) in &topic.partitions {

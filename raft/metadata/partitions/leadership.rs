@@ -68,6 +68,14 @@ impl MetadataImage {
         draft.into_change(wanted)
     }
 
+    /// The unclean election that a topic allows, however many replicas are missing.
+    pub(super) fn settle_without_missing(&self, at: TopicIdPartition) -> Option<PartitionChange> {
+        let wanted = PartitionChange::new(at.topic_id, at.partition);
+        let mut draft = Draft::new(self, &wanted, None)?;
+        draft.elect_uncleanly_if_allowed();
+        draft.into_change(wanted).filter(|change| change.leader.is_some())
+    }
+
     /// The brokers whose reports an unclean election still waits for.
     pub fn awaited_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
         let unchanged = PartitionChange::new(at.topic_id, at.partition);
@@ -96,8 +104,10 @@ impl MetadataImage {
             is_candidate(id) && (is_survivor(id) || draft.has_lost_disk(id) && !draft.is_new(id))
         })?;
         draft.lead_in_place_of_eligible(leader);
+        let others = draft.next.replicas.iter().copied().filter(|id| *id != leader);
+        draft.next.eligibility.passed_over = others.collect();
         if is_stopping {
-            draft.next.eligibility = draft.next.giving_up_records_outside_isr();
+            draft.next.eligibility = draft.next.giving_up_passed_over();
         }
         draft.into_change(wanted)
     }
@@ -113,6 +123,15 @@ impl MetadataImage {
         let leader = partition.leader?;
         let wanted = PartitionChange::new(at.topic_id, at.partition);
         let mut draft = Draft::new(self, &wanted, Some(BrokerStatus::Unclean(leader)))?;
+        if partition.eligibility.passed_over.contains(&reporter)
+            && self.is_only_a_copy(draft.topic, partition)
+        {
+            // The whole ISR has copied from the survivor, so no member has more. The report is
+            // repeated until the reporter can lead.
+            draft.able(|id| id == reporter).next()?;
+            draft.lead_in_place_of_eligible(reporter);
+            return draft.into_change(wanted);
+        }
         let last_known = &mut draft.next.eligibility.last_known_elr;
         last_known.retain(|known| known.broker != leader);
         if partition.is_in_sync(reporter) {
@@ -261,7 +280,15 @@ impl<'a> Draft<'a> {
         let replicas = &self.next.replicas;
         if replicas.iter().all(|id| self.has_lost_disk(*id)) && self.can_be_copied_again() {
             self.elect_uncleanly(|_, _| true);
-        } else if self.image.is_unclean_allowed(self.topic)
+        } else if replicas.iter().filter(|id| !self.is_active(**id)).count() <= 1 {
+            // If more than the last leader is missing, the cluster may be restarting. The
+            // controller then gives the others some time.
+            self.elect_uncleanly_if_allowed();
+        }
+    }
+
+    fn elect_uncleanly_if_allowed(&mut self) {
+        if self.image.is_unclean_allowed(self.topic)
             // Only an operator may choose among replicas that can all be empty.
             && self.able(|id| !self.has_lost_disk(id) && !self.is_new(id)).next().is_some()
         {
@@ -346,16 +373,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Like [`Self::best`], but by the replicas' reports: undamaged first, then the newest epoch,
-    /// then the highest offset. An empty log is never damaged, but is worse than any other.
+    /// then the highest offset. A copy that was never finished is not preferred to a damaged log,
+    /// which may lack only one batch.
     fn most_complete(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        self.able(selects).min_by_key(|&id| {
-            let end = self.next.eligibility.log_end_of(id);
-            let is_empty = end.is_none_or(|end| end.offset == Offset::ZERO);
-            let is_damaged = self.next.fault_of(id) == Some(ReplicaFault::Damaged);
+        let end = |id| self.next.eligibility.log_end_of(id);
+        let is_empty = |id| end(id).is_none_or(|end| end.offset == Offset::ZERO);
+        let is_damaged = |id| self.next.fault_of(id) == Some(ReplicaFault::Damaged);
+        let rank = |id: &NodeId| {
             // The records that a mirror has discarded often have the newest epoch.
-            let has_discarded = self.next.truncation_cause(id) == Some(TruncationCause::Mirror);
-            (is_empty, is_damaged, has_discarded, Reverse(end), self.preference(id))
-        })
+            let has_discarded = self.next.truncation_cause(*id) == Some(TruncationCause::Mirror);
+            (is_empty(*id), has_discarded, Reverse(end(*id)), self.preference(*id))
+        };
+        let undamaged = self.able(|id| selects(id) && !is_damaged(id)).min_by_key(rank);
+        undamaged
+            .filter(|id| !is_empty(*id) && !self.has_lost_disk(*id) && !self.is_new(*id))
+            .or_else(|| self.able(&selects).min_by_key(rank))
     }
 
     /// Whether a reassignment adds the replica, and it may not have caught up yet.
@@ -442,6 +474,9 @@ impl<'a> Draft<'a> {
             }
         }
         next.eligibility.emptied.retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
+        next.eligibility
+            .passed_over
+            .retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
         next.eligibility.may_truncate.retain(|(id, _)| next.replicas.contains(id));
         next.eligibility
             .log_ends

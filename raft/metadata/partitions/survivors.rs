@@ -14,8 +14,8 @@ use protocol::ids::{NodeId, TimestampMs, TopicIdPartition};
 use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::metadata::internal_topics::MIRROR_STATE;
 use crate::metadata::records::{
-    Eligibility, MetadataRecord, MirrorDesired, MirrorHistory, PartitionChange, ResourceKind,
-    SurvivorElection, TruncationCause,
+    Eligibility, MetadataRecord, MirrorDesired, MirrorHistory, PartitionChange, SurvivorElection,
+    TruncationCause,
 };
 
 /// An election that the controller may carry out now.
@@ -25,24 +25,29 @@ pub struct SurvivorProposal {
     /// Whether all replicas have been compared. Otherwise a better one may still be starting.
     pub is_final: bool,
     /// The history comes first, so that no election is recorded without it.
-    pub records: [MetadataRecord; 2],
+    pub records: Vec<MetadataRecord>,
 }
 
 impl MetadataImage {
     /// Whether a partition takes only records that no client has been promised to find here.
-    /// Forwarding makes that promise until the partition is STOPPED, and so does a drain.
+    /// Forwarding makes that promise, and so does a drain.
     pub(super) fn is_only_a_copy(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
         let Some(member) = &topic.mirror else { return &*topic.name == MIRROR_STATE };
-        let settings = self.configs.settings(ResourceKind::Mirror, &member.mirror);
         topic.mirror_role(partition).is_read_only()
             && !member.is_drained
-            && !config::forwards_writes(settings)
+            && !self.forwards_writes(topic.id)
     }
 
-    /// The elections of survivors that are possible. `now` is the wall time.
+    /// The elections of survivors that are possible, and the unclean elections that wait for
+    /// missing replicas. `now` is the wall time.
     pub fn survivor_proposals(&self, now: TimestampMs) -> impl Iterator<Item = SurvivorProposal> {
         let leaderless = self.topics.partitions().filter(|(_, image)| image.isr.is_empty());
-        leaderless.filter_map(move |(at, partition)| self.propose_survivor(at, partition, now))
+        leaderless.filter_map(move |(at, partition)| {
+            self.propose_survivor(at, partition, now).or_else(|| {
+                let change = MetadataRecord::PartitionChange(self.settle_without_missing(at)?);
+                Some(SurvivorProposal { partition: at, is_final: false, records: vec![change] })
+            })
+        })
     }
 
     fn propose_survivor(
@@ -70,7 +75,7 @@ impl MetadataImage {
             partition: at,
             is_final: partition.eligibility.elr.is_empty()
                 && partition.replicas.iter().all(is_compared),
-            records: [
+            records: vec![
                 history.into_record(at.topic_id, at.partition),
                 MetadataRecord::PartitionChange(change),
             ],
@@ -90,27 +95,24 @@ impl MetadataImage {
 impl TopicImage {
     /// The records with which a failover gives up what elected survivors still lack.
     pub(crate) fn records_confirming_survivors(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.partitions.iter().filter_map(|(index, partition)| {
-            partition.history.survivor_election?;
-            let eligibility = partition.giving_up_records_outside_isr();
-            let is_needed =
-                self.mirror_role(partition).is_read_only() && eligibility != partition.eligibility;
-            is_needed.then(|| {
-                MetadataRecord::PartitionChange(PartitionChange {
-                    eligibility: Some(eligibility),
-                    ..PartitionChange::new(self.id, *index)
-                })
+        let partitions = self.partitions.iter();
+        let unconfirmed =
+            partitions.filter(|(_, image)| !image.eligibility.passed_over.is_empty());
+        unconfirmed.map(|(index, image)| {
+            MetadataRecord::PartitionChange(PartitionChange {
+                eligibility: Some(image.giving_up_passed_over()),
+                ..PartitionChange::new(self.id, *index)
             })
         })
     }
 }
 
 impl PartitionImage {
-    /// The eligibility with which the replicas outside the ISR set aside what their leader lacks.
-    pub(super) fn giving_up_records_outside_isr(&self) -> Eligibility {
-        let outside = self.replicas.iter().copied().filter(|id| !self.is_in_sync(*id));
-        let unlisted = outside.filter(|id| self.truncation_cause(*id).is_none());
+    /// The eligibility with which replicas that were passed over set aside what the leader lacks.
+    pub(super) fn giving_up_passed_over(&self) -> Eligibility {
         let mut eligibility = self.eligibility.clone();
+        let passed_over = eligibility.passed_over.drain(..);
+        let unlisted = passed_over.filter(|id| self.truncation_cause(*id).is_none());
         eligibility.may_truncate.extend(unlisted.map(|id| (id, TruncationCause::UncleanElection)));
         eligibility
     }

@@ -26,6 +26,8 @@ pub struct Eligibility {
     /// The replicas that left the ISR while the partition was only a mirror's copy. They may lack
     /// copied records, but none that a client has written here.
     pub survivors: Vec<NodeId>,
+    /// The replicas that have not been in sync since a survivor was elected, and may have more.
+    pub passed_over: Vec<NodeId>,
 }
 
 impl Eligibility {

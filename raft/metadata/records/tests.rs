@@ -47,6 +47,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 may_truncate: vec![(NodeId(2), TruncationCause::UncleanElection)],
                 log_ends: vec![(NodeId(2), LogEnd { epoch: LeaderEpoch(2), offset: Offset(9) })],
                 survivors: vec![NodeId(2)],
+                passed_over: vec![NodeId(2)],
             },
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch(3),

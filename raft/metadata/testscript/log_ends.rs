@@ -30,7 +30,7 @@ pub(super) fn report(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 pub(super) fn elect_survivors(script: &mut Script) -> Vec<String> {
     let mut lines = Vec::new();
     for proposal in Vec::from_iter(script.image.survivor_proposals(TimestampMs(7))) {
-        lines.extend(script.apply(proposal.records.to_vec()));
+        lines.extend(script.apply(proposal.records));
         lines.push(if proposal.is_final { "= at once" } else { "= after a delay" }.to_owned());
     }
     lines

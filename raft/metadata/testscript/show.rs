@@ -137,6 +137,7 @@ fn eligibility(eligibility: &Eligibility) -> String {
         ("last_known", &last_known),
         ("emptied", &eligibility.emptied),
         ("survivors", &eligibility.survivors),
+        ("passed_over", &eligibility.passed_over),
     ];
     let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
     let faults = eligibility.faults.iter().map(|(id, fault)| format!(" {id}:{fault:?}"));
