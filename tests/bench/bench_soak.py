@@ -1,6 +1,6 @@
 """Shows whether memory, files, descriptors and metric series level off under hours of churn.
 
-A source and a standby of three nodes run the load of soak_load.py for BENCH_SOAK_MINUTES (120).
+A source and a standby of two nodes run the load of soak_load.py for BENCH_SOAK_MINUTES (120).
 Samples are appended to samples.csv in BENCH_SOAK_DIR (target/soak). To report on a run, also
 while it lasts, give that directory to this file as its argument.
 
@@ -28,9 +28,9 @@ from measure import Report, cpu_seconds
 MINUTES = float(os.environ.get("BENCH_SOAK_MINUTES", 120))
 DIRECTORY = Path(os.environ.get("BENCH_SOAK_DIR", harness.ROOT / "target" / "soak"))
 JEMALLOC = os.environ.get("BENCH_SOAK_JEMALLOC")
-ROUND_SECONDS = 4
-SAMPLE_SECONDS = 30
-NODES = {"source": 1, "standby": 3}
+ROUND_SECONDS = float(os.environ.get("BENCH_SOAK_ROUND_SECONDS", 2))
+SAMPLE_SECONDS = 60
+NODES = {"source": 1, "standby": 2}
 # The growth per hour that still counts as level, since the figures fluctuate.
 GROWTH_MAX = {"rss_mb": 2, "heap_mb": 1, "disk_mb": 5, "files": 30, "descriptors": 10,
               "series": 30, "tasks": 10}
@@ -43,8 +43,8 @@ def new_cluster(name):
     directory.mkdir(parents=True)
     environment = {}
     if JEMALLOC:
-        # Records a stack for every 16 KiB that are allocated, and writes a profile every 32 MiB.
-        options = f"prof:true,lg_prof_sample:14,lg_prof_interval:25,prof_prefix:{directory}/new"
+        # Records a stack for every 16 KiB that are allocated, and writes a profile every 16 MiB.
+        options = f"prof:true,lg_prof_sample:14,lg_prof_interval:24,prof_prefix:{directory}/new"
         environment = {"LD_PRELOAD": JEMALLOC, "MALLOC_CONF": options}
     return harness.Heliograph(NODES[name], soak_load.SETTINGS, directory, links="tcp",
                               environment=environment)
@@ -114,7 +114,8 @@ def run():
 
 
 def summarize(report, directory):
-    """Reports the slopes in the second half of the run. In the first, caches and logs fill up."""
+    """Reports the slopes from the second third of the run to the last; in the first, caches fill.
+    Compares peaks, since memory rises and falls with each snapshot of the metadata log."""
     with open(directory / "samples.csv") as file:
         rows = list(csv.DictReader(file))
     last = rows[-1]
@@ -125,19 +126,17 @@ def summarize(report, directory):
                 1 + int(last["rounds"]) / 10, True)
     for name in NODES:
         for column, growth_max in GROWTH_MAX.items():
-            quarters = [{} for _ in range(4)]
+            thirds = [[], [], []]
             for row in rows:
                 if row["cluster"] == name and row[column]:
-                    seconds = int(row["seconds"])
-                    quarters[4 * seconds // duration][seconds / 3600] = float(row[column])
-            if not all(quarters):
+                    thirds[3 * int(row["seconds"]) // duration].append(float(row[column]))
+            if min(map(len, thirds)) < 2:
                 print(f"{name}: {column} has too few samples")
                 continue
-            by_hour = quarters[2] | quarters[3]
-            slope = statistics.linear_regression(list(by_hour), list(by_hour.values())).slope
+            peaks = [statistics.quantiles(third, n=10, method="inclusive")[-1] for third in thirds]
+            slope = (peaks[2] - peaks[1]) / (duration / 3 / 3600)
             report.line(f"{name}: growth of {column}", slope, "per hour", None, growth_max, True)
-            medians = (f"{statistics.median(quarter.values()):.1f}" for quarter in quarters)
-            print(f"  median in each quarter: {', '.join(medians)}")
+            print("  90th percentile in each third:", ", ".join(f"{it:.1f}" for it in peaks))
 
 
 def measure(report):

@@ -20,9 +20,10 @@ SETTINGS = {
     "log.cleaner.min.cleanable.ratio": 0.1, "mirror.metadata.refresh.interval.ms": 10_000,
     "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2,
     "mirror.topic.num.partitions": 2, "group.initial.rebalance.delay.ms": 0,
-    # As in production, so that a busy machine causes no elections.
-    "broker.session.timeout.ms": 9_000, "broker.heartbeat.interval.ms": 2_000,
-    "controller.quorum.election.timeout.ms": 2_000,
+    # A busy machine should cause no elections, and idle nodes should take little CPU time.
+    "broker.session.timeout.ms": 30_000, "broker.heartbeat.interval.ms": 5_000,
+    "controller.quorum.election.timeout.ms": 10_000, "replica.lag.time.max.ms": 30_000,
+    "replica.fetch.wait.max.ms": 3_000, "replica.socket.timeout.ms": 30_000,
 }
 MIRROR = "soak"
 ROUNDS_PER_TOPIC = 5
@@ -71,7 +72,7 @@ class Clients:
 
     def change_setting(self, number):
         """Makes the metadata log long enough to be cut at a snapshot."""
-        for change in range(3 * number, 3 * number + 3):
+        for change in range(8 * number, 8 * number + 8):
             topics.alter(self.cluster, self.events, retention_bytes=str(10**9 + change))
 
 
@@ -87,7 +88,7 @@ class Load:
                       self.replace_topic]
         standby.mirrors().create(MIRROR, source.bootstrap, **{
             "mirror.topics.include": "mirrored-.*", "mirror.groups.sync.after.records": "true",
-            "mirror.groups.sync.interval.ms": 2_000})
+            "mirror.groups.sync.interval.ms": 5_000})
 
     def run_round(self):
         self.rounds += 1
