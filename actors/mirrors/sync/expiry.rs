@@ -22,6 +22,7 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::offsets::{self, Committed, GroupOffsets, GroupQuery};
+use super::origins::Origins;
 use super::{SyncContext, groups, join_errors, rewinds};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
@@ -47,6 +48,7 @@ pub(in crate::mirrors) struct Expiry {
     reached_at: Option<Instant>,
     /// For how long the source has been reachable since the last check.
     reachable_for: Duration,
+    has_checked: bool,
     /// What the last check found.
     missing: MissingOffsets,
 }
@@ -66,21 +68,50 @@ impl Expiry {
 /// Notes that the source is reachable, and checks the copied offsets if that is due.
 pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, survey: &Survey) {
     let settings = &context.host.config;
-    let check_interval = (settings.groups.offsets_retention / CHECKS_PER_RETENTION)
-        .max(settings.groups.offsets_retention_check_interval);
     let previous = {
         let mut expiry = context.shared.syncs.expiry.lock();
         expiry.note_reachable(Instant::now(), settings.mirror.metadata_refresh_interval);
+        // Counting begins with the first check, so that one comes early.
+        let mut check_interval = settings.groups.offsets_retention_check_interval;
+        if expiry.has_checked {
+            check_interval =
+                check_interval.max(settings.groups.offsets_retention / CHECKS_PER_RETENTION);
+        }
         if expiry.reachable_for < check_interval {
             return;
         }
-        let next = Expiry { reached_at: expiry.reached_at, ..Expiry::default() };
+        let next =
+            Expiry { reached_at: expiry.reached_at, has_checked: true, ..Expiry::default() };
         std::mem::replace(&mut *expiry, next)
     };
     if let Err(error) = check(context, config, survey, &previous).await {
         let mirror = context.mirror();
         tracing::info!(mirror, %error, "could not check all copied offsets for expiry");
     }
+}
+
+/// Resets the count of the offsets that the source has again, so that none of them expires before
+/// the next check. If that fails, the next copy of offsets repeats it.
+pub(super) async fn reset_returned(
+    context: &SyncContext,
+    at_source: &GroupOffsets,
+    origins: &Origins,
+) {
+    let mut commits = Vec::new();
+    for (group, offsets) in at_source {
+        let returned = offsets.keys().filter_map(|id| {
+            let origin = origins.get(group, *id)?;
+            (origin.missing_ms > 0).then(|| commit_entry(*id, &origin))
+        });
+        let topics: Vec<_> = returned.collect();
+        if !topics.is_empty() {
+            let group_id = group.clone();
+            let request =
+                OffsetCommitRequest { group_id, topics, missing_ms: 0, ..Default::default() };
+            commits.push((group, request));
+        }
+    }
+    offsets::send_all(context, commits, &BTreeSet::new(), &mut Committed::default()).await;
 }
 
 /// Adds the time since the `previous` check to the offsets that were missing then and still are.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::locate::{START, locate_offsets};
 use super::origins::Origins;
 use super::rounds::Release;
-use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
+use super::{CALL_DEADLINE, SyncContext, expect, expiry, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
@@ -113,6 +113,7 @@ pub(super) async fn commit(
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
     let StoredOffsets { offsets: mut known, origins } =
         load_stored(context, &names, &mut committed.errors).await;
+    Box::pin(expiry::reset_returned(context, groups, &origins)).await;
     let image = context.host.image();
     let is_awaited = |group: &str, id| origins.awaits_pushed_offset(&image, group, id);
     for (group, offsets) in &mut known {

@@ -145,8 +145,8 @@ impl Context<'_> {
 
     /// The offsets that nobody has needed for the retention time. Those of a group that has lost
     /// its members count from that moment, all others from their commit, but none from before the
-    /// stop of a mirror partition. Only a copy that the source has lacked for the retention time
-    /// need not wait for a stop.
+    /// stop of a mirror partition. Before the stop, an offset expires only if it is a copy that
+    /// the source has lacked for the retention time.
     fn expired_offsets(
         &self,
         group_id: &str,
@@ -159,9 +159,13 @@ impl Context<'_> {
             let id = partition_id(committed.topic_id, place.1);
             let mirrored = self.mirrored.last_mirrored(id, self.now);
             let is_old = |since: i64| self.now.0.saturating_sub(since) >= retention_ms;
-            let is_gone_at_source = committed.origin.missing_ms >= retention_ms.max(1);
+            let is_unneeded = if mirrored < self.now {
+                is_old(mirrored.0)
+            } else {
+                committed.origin.missing_ms >= retention_ms.max(1)
+            };
             is_old(unused_since)
-                && (is_gone_at_source || (mirrored < self.now && is_old(mirrored.0)))
+                && is_unneeded
                 && !subscriptions.contain(&place.0)
                 && !pending.contains(&name_of(group_id, place))
         };

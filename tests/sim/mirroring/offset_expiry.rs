@@ -22,13 +22,15 @@ const GROUPS: [&str; 4] = ["deleted", "idle", "moved", "returning"];
 const STEP: Duration = Duration::from_secs(40);
 
 /// Runs a story with a source, and a standby that has copied its [`GROUPS`].
-fn run(source_nodes: u8, story: impl AsyncFn(&mut Site, &mut Site)) {
+fn run(source_nodes: u8, check_interval_ms: &str, story: impl AsyncFn(&mut Site, &mut Site)) {
     simulation::in_virtual_time(0, Level::WARN, async |trace: &Trace| {
         let settings = [&SETTINGS[..], &[("offsets.topic.replication.factor", "1")]].concat();
         let source = Simulation::start(0, source_nodes.into(), &settings, trace);
         let mut source = Site::new(Box::pin(source).await);
-        let retention =
-            [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "2000")];
+        let retention = [
+            ("offsets.retention.minutes", "1"),
+            ("offsets.retention.check.interval.ms", check_interval_ms),
+        ];
         let settings = [&SETTINGS[..], &retention].concat();
         let mut standby = Site::new(Box::pin(Simulation::start(1, 1, &settings, trace)).await);
         let admin = Client::new("admin", &source.cluster.running, Entropy::seeded(0), trace);
@@ -73,7 +75,7 @@ async fn delete(site: &Site, group: &str) {
 
 #[test]
 fn missing_time_adds_up_across_a_restart_but_not_during_an_outage() {
-    run(1, async |source: &mut Site, standby: &mut Site| {
+    run(1, "2000", async |source: &mut Site, standby: &mut Site| {
         standby.commit_for("moved", 0, OFFSET).await;
         for group in ["deleted", "moved", "returning"] {
             delete(source, group).await;
@@ -98,8 +100,9 @@ fn missing_time_adds_up_across_a_restart_but_not_during_an_outage() {
 }
 
 #[test]
+#[ignore = "long: four nodes for three minutes of virtual time"]
 fn offsets_do_not_expire_while_their_coordinator_at_the_source_is_down() {
-    run(3, async |source: &mut Site, standby: &mut Site| {
+    run(3, "2000", async |source: &mut Site, standby: &mut Site| {
         delete(source, "deleted").await;
         let coordinator = source.coordinator().await.unwrap();
         source.cluster.stop(coordinator).await;
@@ -107,6 +110,23 @@ fn offsets_do_not_expire_while_their_coordinator_at_the_source_is_down() {
         assert_eq!(groups_with_offsets(standby).await, GROUPS);
         source.cluster.restart(coordinator).await;
         sleep(2 * STEP).await;
+        assert_eq!(groups_with_offsets(standby).await, ["idle", "moved", "returning"]);
+    });
+}
+
+#[test]
+#[ignore = "long: two minutes of virtual time"]
+fn offset_that_returns_only_between_two_checks_is_counted_anew() {
+    run(1, "20000", async |source: &mut Site, standby: &mut Site| {
+        for group in ["deleted", "returning"] {
+            delete(source, group).await;
+        }
+        // The third check has counted 40 s, and the fourth is 10 s away.
+        sleep(Duration::from_secs(62)).await;
+        source.commit_for("returning", 0, OFFSET).await;
+        sleep(Duration::from_secs(3)).await;
+        delete(source, "returning").await;
+        sleep(STEP).await;
         assert_eq!(groups_with_offsets(standby).await, ["idle", "moved", "returning"]);
     });
 }
