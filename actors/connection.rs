@@ -195,7 +195,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         context.session = Arc::new(session);
         let evicted = pin!(until_evicted(&broker, &context, &traffic));
-        let frame_bytes_max = broker.host.config.network.request_max_bytes;
+        let frame_bytes_max = cost::frame_bytes_max(&context);
         let mut frames =
             FrameReader::new(reading, frame_bytes_max, cost::request_account(&context));
         // Futures are pinned where they are made: one that is moved takes its space twice, for as
@@ -237,6 +237,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             () = broker.host.stopped.cancelled() => Ok(()),
         };
         if let Err(error) = ended {
+            cost::report_oversized_request(&broker, &error);
             tracing::debug!(%peer, %error, "connection closed");
         }
     }

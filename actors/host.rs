@@ -42,6 +42,8 @@ use uuid::Uuid;
 use crate::error::{Error, Refusal};
 use crate::limits::admission::MirrorPermits;
 use crate::limits::log_limit::LogLimits;
+use crate::limits::memory::NodeMemory;
+use crate::limits::sizes;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::runtime::clock::{Clock, SharedMoment};
 use crate::runtime::entropy::Entropy;
@@ -117,6 +119,8 @@ pub struct Host {
     pub peers: Peers,
     /// The TLS state of its listeners, which its links share.
     pub security: NodeSecurity,
+    /// Its part of the memory limit, of which each budget is a share.
+    pub(crate) memory: NodeMemory,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
     /// The topics that are being drained.
@@ -172,6 +176,7 @@ pub(crate) struct HostParts {
     pub entropy: Entropy,
     pub runtimes: RuntimeHandles,
     pub peers: Peers,
+    pub memory: NodeMemory,
 }
 
 impl fmt::Debug for Host {
@@ -183,7 +188,7 @@ impl fmt::Debug for Host {
 impl Host {
     /// A host without metadata and without logs yet.
     pub(crate) fn new(parts: HostParts) -> Host {
-        let settings = Settings::fixed(Arc::clone(&parts.config));
+        let settings = Settings::fixed(Arc::clone(&parts.config), parts.memory);
         for voter in &parts.config.voters {
             parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
         }
@@ -204,7 +209,8 @@ impl Host {
             failure: OnceLock::new(),
             peers: parts.peers.secured(to_controllers, to_brokers),
             security,
-            mirror_permits: MirrorPermits::default(),
+            memory: parts.memory,
+            mirror_permits: MirrorPermits::new(parts.memory),
             drains: drains::Drains::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
@@ -244,6 +250,11 @@ impl Host {
     /// Why the node has to end, if it has to.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
+    }
+
+    /// The size of a response between a leader and a follower that this node has memory for.
+    pub(crate) fn replica_response_bytes_max(&self) -> usize {
+        self.memory.size(sizes::replica_response_bytes(self.image.load().cluster.brokers.len()))
     }
 
     /// This node's id.

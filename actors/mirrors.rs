@@ -32,7 +32,7 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MirrorDesired, MirrorName, ResourceKind};
 
 use crate::host::Host;
-use crate::limits::sizes::ALL_MIRRORS_BYTES_MAX;
+use crate::limits::sizes::ALL_MIRRORS_BYTES;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
@@ -98,11 +98,12 @@ impl Supervisor for MirrorsState {
         let children = host
             .children(Part::Mirrors.name(), &myself, MirrorsMsg::Child, |_| RestartPolicy::Always);
         let rate = host.settings().broker().mirror_throttled_rate;
+        let bytes = Arc::new(SharedBudget::new(host.memory.size(ALL_MIRRORS_BYTES)));
         let mut state = MirrorsState {
             host,
             partitions,
             mirrors,
-            bytes: Arc::new(SharedBudget::new(ALL_MIRRORS_BYTES_MAX)),
+            bytes,
             rate: Arc::new(ThrottledRate::new(rate)),
             children,
             shared: BTreeMap::new(),
@@ -189,7 +190,8 @@ impl MirrorsState {
                 mirror.send(MirrorMsg::ImageChanged);
             }
         } else {
-            let shared = MirrorShared::new(name.clone(), self.host.clock.clone());
+            let shared =
+                MirrorShared::new(name.clone(), self.host.clock.clone(), self.host.memory);
             self.shared.insert(name.clone(), Arc::new(shared));
             self.spawn(name);
         }

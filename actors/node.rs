@@ -24,6 +24,8 @@ use storage::{Driver, LogDir};
 use crate::host::directory::NodeDirectory;
 use crate::host::peers::{LinkMode, Neighbours, PeerService, Peers};
 use crate::host::{Host, HostParts};
+use crate::limits::memory::{NodeMemory, ProcessMemory};
+use crate::limits::sizes;
 use crate::request::broker::Broker;
 use crate::runtime::clock::Clock;
 use crate::runtime::entropy::Entropy;
@@ -62,6 +64,21 @@ pub(crate) struct NodeArgs {
     pub entropy: Entropy,
     /// Data threads; `None` runs everything on the current runtime (simulation).
     pub data_threads: Option<usize>,
+    /// The memory that it shares with the other nodes of the process.
+    pub memory: ProcessMemory,
+}
+
+impl NodeArgs {
+    fn start_runtimes(&self, memory: NodeMemory) -> std::io::Result<NodeRuntimes> {
+        let Some(threads) = self.data_threads else { return Ok(NodeRuntimes::shared_current()) };
+        let node = self.config.node_id;
+        if let Some(bytes) = memory.bytes() {
+            tracing::info!(node, "the node sizes its buffers for {} MiB of memory", bytes >> 20);
+        }
+        let threads = memory.size(sizes::data_threads(threads));
+        let name = format!("{}-{node}", self.cluster);
+        NodeRuntimes::start(&name, threads, sizes::blocking_threads(memory))
+    }
 }
 
 /// Messages to a node.
@@ -172,18 +189,15 @@ impl Supervisor for NodeState {
         let meta = directory.meta();
         let initial_users = crate::host::directory::initial_users::read(&args.disk, &args.config)?;
         let node_id = NodeId(args.config.node_id);
-        let runtimes = Arc::new(match args.data_threads {
-            Some(threads) => {
-                NodeRuntimes::start(&format!("{}-{}", args.cluster, node_id), threads)?
-            }
-            None => NodeRuntimes::shared_current(),
-        });
+        let memory = args.memory.for_node();
+        let runtimes = Arc::new(args.start_runtimes(memory)?);
         let host = Arc::new(Host::new(HostParts {
             identity: meta.identity(initial_users),
             config: Arc::clone(&args.config),
             clock: args.clock.clone(),
             entropy: args.entropy.clone(),
             runtimes: runtimes.handles(),
+            memory,
             peers: Peers::new(
                 node_id,
                 args.links,

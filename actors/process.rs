@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
+use crate::limits::memory::ProcessMemory;
 use crate::supervision::Ending;
 use crate::supervision::children::ending_of;
 use cluster::ClusterHandle;
@@ -45,6 +46,7 @@ pub(crate) struct ProcessState {
 pub struct ProcessHandle {
     actor: ActorRef<ProcessMsg>,
     joined: Arc<tokio::sync::Mutex<Option<ractor::concurrency::JoinHandle<()>>>>,
+    memory: ProcessMemory,
 }
 
 impl ProcessHandle {
@@ -54,7 +56,11 @@ impl ProcessHandle {
     /// The actor did not start.
     pub async fn start() -> Result<ProcessHandle, ractor::SpawnErr> {
         let (actor, joined) = Actor::spawn(None, Process, ProcessArgs).await?;
-        Ok(ProcessHandle { actor, joined: Arc::new(tokio::sync::Mutex::new(Some(joined))) })
+        Ok(ProcessHandle {
+            actor,
+            joined: Arc::new(tokio::sync::Mutex::new(Some(joined))),
+            memory: ProcessMemory::default(),
+        })
     }
 
     /// Starts a cluster without nodes.
@@ -65,7 +71,8 @@ impl ProcessHandle {
         &self,
         name: &str,
     ) -> Result<ClusterHandle, ractor::SpawnErr> {
-        let (cluster, cell) = ClusterHandle::start(name, self.actor.get_cell()).await?;
+        let (cluster, cell) =
+            ClusterHandle::start(name, self.actor.get_cell(), self.memory.clone()).await?;
         if self.actor.cast(ProcessMsg::ClusterStarted(name.to_string(), cell)).is_err() {
             tracing::debug!("the process is ending");
         }

@@ -83,6 +83,7 @@ impl TestNodes {
                 config: Arc::new(config_of(id, settings)),
                 clock: Clock::System,
                 entropy: Entropy::seeded(1),
+                memory: Default::default(),
                 runtimes: RuntimeHandles::shared_current(),
                 peers,
             }));

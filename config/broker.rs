@@ -107,6 +107,8 @@ pub struct BrokerConfig {
     pub metadata_log_dir: PathBuf,
     /// `authorizer.class.name` and its settings; `None` if ACLs are not enforced.
     pub authorizer: Option<AuthorizerConfig>,
+    /// `memory.limit.bytes`, if it is set.
+    pub memory_limit_bytes: Option<usize>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `replica.selector.class`: whether leaders send consumers to a follower in their rack.
@@ -183,6 +185,7 @@ impl BrokerConfig {
                 .map_or_else(|| log_dir.clone(), PathBuf::from),
             log_dir,
             authorizer: authorizer::read(&values, &mut faults),
+            memory_limit_bytes: usize::try_from(values.number("memory.limit.bytes")).ok(),
             rack: values.text("broker.rack"),
             selects_replica_by_rack: replication::selects_by_rack(&values),
             controlled_shutdown_enable: values.boolean("controlled.shutdown.enable"),

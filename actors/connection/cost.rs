@@ -10,9 +10,8 @@ use super::Error;
 use super::holding::Held;
 use super::pacing::Pacing;
 use crate::limits::log_limit::Shortened;
-use crate::limits::request_size::{
-    ENTRIES_MAX, LARGE_PRICE, PARTS_BYTES_MAX, PARTS_BYTES_UNGRANTED, RequestSize,
-};
+use crate::limits::request_size::{LARGE_PRICE, PARTS_BYTES_UNGRANTED, RequestSize};
+use crate::limits::sizes;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
@@ -92,9 +91,50 @@ fn take_node_reserve(context: &RequestContext, is_identified: bool) -> Option<Gr
     context.broker.budgets.node_connections.account(context.session.owner()).try_take(1)
 }
 
+/// The size of the largest request. The quorum must replicate whatever its leader has accepted, so
+/// the memory limit does not apply to the controller's listener.
+pub(super) fn frame_bytes_max(context: &RequestContext) -> usize {
+    let host = &context.broker.host;
+    let share = sizes::request_frame_bytes(&host.config);
+    if context.listener == ListenerPurpose::Controller {
+        share.max
+    } else {
+        host.memory.size(share)
+    }
+}
+
+/// Warns if only the memory limit has refused a request, because no setting explains that.
+pub(super) fn report_oversized_request(broker: &Broker, error: &Error) {
+    let host = &broker.host;
+    let share = sizes::request_frame_bytes(&host.config);
+    if let Error::Net(net::Error::Frame(protocol::Error::FrameTooLong { length, length_max })) =
+        error
+        && *length_max == host.memory.size(share)
+        && *length <= share.max
+    {
+        host.log_limits.connections.admit(host.clock.now(), |suppressed| {
+            tracing::warn!(
+                suppressed,
+                "closing a connection: its request has {length} bytes, and the memory limit \
+                 allows {length_max}. Raise the memory limit, or send smaller batches"
+            );
+        });
+    }
+}
+
+/// The memory for the lists and names of one request.
+fn parts_bytes_max(context: &RequestContext) -> usize {
+    let share = sizes::REQUEST_PARTS_BYTES;
+    if is_between_nodes(context) { share.max } else { context.broker.host.memory.size(share) }
+}
+
 /// How many entries the caller's requests may have.
 pub(super) fn entries_max(context: &RequestContext) -> usize {
-    if is_between_nodes(context) { usize::MAX } else { ENTRIES_MAX }
+    if is_between_nodes(context) {
+        usize::MAX
+    } else {
+        context.broker.host.memory.size(sizes::REQUEST_ENTRIES)
+    }
 }
 
 /// Whether a request is so expensive that it has to run in [`run_large`]. Requests from other
@@ -127,7 +167,7 @@ pub(super) async fn decode(
     };
     let mut decoded = attempt(legal_bytes_max.min(PARTS_BYTES_UNGRANTED));
     if matches!(decoded, Err(protocol::Error::BudgetExceeded { .. })) {
-        let bytes = legal_bytes_max.min(PARTS_BYTES_MAX);
+        let bytes = legal_bytes_max.min(parts_bytes_max(context));
         grant.grow(bytes).await;
         decoded = if is_large(context, bytes) {
             run_large(&context.broker, context.session.owner(), async { attempt(bytes) }).await
@@ -204,7 +244,7 @@ mod tests {
             |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
         let mut waiting = Vec::from_iter((0..10).map(wait));
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
-        let runtimes = NodeRuntimes::start("large", 1).unwrap();
+        let runtimes = NodeRuntimes::start("large", 1, 32).unwrap();
         let node = nodes.node(1).clone();
         let work = async {
             let (done, other_task) = mpsc::sync_channel(1);

@@ -20,7 +20,6 @@ use super::sasl::BARE_VERSION;
 use super::traffic::Traffic;
 use super::{Error, InFlight, cost};
 use crate::api::callers;
-use crate::limits::sizes::STALLED_READER_ROOM_MIN;
 use crate::request::broker::Broker;
 use crate::request::started::Reply;
 
@@ -148,7 +147,8 @@ async fn write<W: AsyncWrite + Unpin>(
         let now = traffic.written();
         let is_stalled = mem::replace(&mut seen, now) == now;
         stalled = if is_stalled { stalled + CHECK_INTERVAL } else { Duration::ZERO };
-        if is_stalled && account.room() < STALLED_READER_ROOM_MIN {
+        let is_short = account.room() < account.capacity() / 4 || account.is_contended();
+        if is_stalled && is_short {
             return Err(Error::NotRead { for_ms: stalled.as_millis() });
         }
     }

@@ -13,7 +13,7 @@ use protocol::messages::{ApiVersionsResponse, SaslAuthenticateRequest};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
-use super::cost::request_account;
+use super::cost::{self, request_account};
 use super::holding::Holding;
 use super::{Error, InFlight, begin};
 use crate::request::context::RequestContext;
@@ -85,7 +85,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
     } else if let Some(user) = login.user().filter(|_| is_first) {
         context.session = Arc::new(Session::of_user(user, context.session.address));
         let account = request_account(context);
-        frames.set_limits(context.broker.host.config.network.request_max_bytes, account);
+        frames.set_limits(cost::frame_bytes_max(context), account);
         login_threads::leave(context.access().is_node()).await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };

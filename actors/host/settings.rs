@@ -12,6 +12,8 @@ use protocol::ids::{NodeId, TopicName};
 use raft::{ConfigResource, MetadataImage, ResourceKind};
 use storage::{CompactionConfig, LogConfig, RetentionConfig, TimestampKind, WritePriority};
 
+use crate::limits::memory::NodeMemory;
+use crate::limits::sizes;
 use crate::runtime::clock::millis;
 
 /// The settings of one node and of every topic, as of one image. Immutable; cheap to clone.
@@ -19,6 +21,8 @@ use crate::runtime::clock::millis;
 pub struct Settings {
     /// The node's settings at startup.
     fixed: Arc<BrokerConfig>,
+    /// Makes the indexes sparser under a memory limit.
+    index_interval_bytes_min: u32,
     /// The settings that can change, including values set at runtime for all brokers and for this
     /// one.
     broker: Arc<DynamicConfig>,
@@ -32,11 +36,12 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a node that has no image yet.
-    pub(crate) fn fixed(fixed: Arc<BrokerConfig>) -> Settings {
+    pub(crate) fn fixed(fixed: Arc<BrokerConfig>, memory: NodeMemory) -> Settings {
         let broker = DynamicConfig::at_start(&fixed);
         let topic_defaults = Arc::new(broker.topic_defaults.clone());
         Settings {
             fixed,
+            index_interval_bytes_min: sizes::index_interval_bytes_min(memory),
             broker: Arc::new(broker),
             topic_defaults,
             topics: OrdMap::new(),
@@ -57,6 +62,7 @@ impl Settings {
         }
         Settings {
             fixed: Arc::clone(&self.fixed),
+            index_interval_bytes_min: self.index_interval_bytes_min,
             topic_defaults: Arc::new(broker.topic_defaults.clone()),
             broker: Arc::new(broker),
             topics,
@@ -127,7 +133,7 @@ impl Settings {
             segment_ms: topic.segment_ms,
             segment_jitter_ms: topic.segment_jitter_ms,
             segment_index_bytes: topic.segment_index_bytes,
-            index_interval_bytes: topic.index_interval_bytes,
+            index_interval_bytes: topic.index_interval_bytes.max(self.index_interval_bytes_min),
             max_message_bytes: u32::try_from(topic.max_message_bytes).unwrap_or(u32::MAX),
             timestamp_type: match topic.message_timestamp_type {
                 MessageTimestampType::CreateTime => TimestampKind::CreateTime,
@@ -215,7 +221,7 @@ mod tests {
     fn topic_settings_override_cluster_settings_which_override_node_settings() {
         let node = NodeId(1);
         let mut image = MetadataImage::default();
-        let first = Settings::fixed(broker()).of_image(&image, node);
+        let first = Settings::fixed(broker(), NodeMemory::default()).of_image(&image, node);
         assert_eq!(first.topic("t").min_insync_replicas, 1);
         set(&mut image, ResourceKind::Broker, "", "min.insync.replicas", "2");
         let changed = BTreeSet::from([ConfigResource::new(ResourceKind::Broker, "")]);

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use net::{Account, Budget, FairSemaphore, Grant, Owner};
 use tokio::sync::Semaphore;
 
-use super::sizes::{
-    LONG_WORK_MAX, RECORD_COUNTS_MAX, SOURCE_RESPONSE_BYTES_MAX, SOURCE_SAMPLES_MAX,
-};
+use super::memory::NodeMemory;
+use super::sizes;
 
 /// What the smallest append costs: its messages take memory too.
 const APPEND_BYTES_MIN: usize = 1024;
@@ -57,16 +56,16 @@ pub struct SamplePermits {
     pub peeks: Semaphore,
 }
 
-impl Default for MirrorPermits {
-    fn default() -> MirrorPermits {
+impl MirrorPermits {
+    pub(crate) fn new(memory: NodeMemory) -> MirrorPermits {
         MirrorPermits {
-            record_counts: LongWork::new(RECORD_COUNTS_MAX),
+            record_counts: LongWork::new(sizes::RECORD_COUNTS_MAX),
             source_samples: Arc::new(SamplePermits {
-                fetches: Semaphore::new(SOURCE_SAMPLES_MAX),
-                peeks: Semaphore::new(net::IN_FLIGHT_MAX),
+                fetches: Semaphore::new(memory.size(sizes::SOURCE_SAMPLES)),
+                peeks: Semaphore::new(memory.size(sizes::SOURCE_PEEKS)),
             }),
-            comparisons: LongWork::default(),
-            source_responses: Budget::new(SOURCE_RESPONSE_BYTES_MAX),
+            comparisons: LongWork::new(memory.size(sizes::LONG_WORK)),
+            source_responses: Budget::new(memory.size(sizes::SOURCE_RESPONSE_BYTES)),
         }
     }
 }
@@ -76,12 +75,6 @@ impl Default for MirrorPermits {
 #[derive(Debug)]
 pub struct LongWork {
     semaphore: FairSemaphore,
-}
-
-impl Default for LongWork {
-    fn default() -> LongWork {
-        LongWork::new(LONG_WORK_MAX)
-    }
 }
 
 impl LongWork {

@@ -7,6 +7,7 @@ use net::{Budget, FairSemaphore};
 
 use super::admission::LongWork;
 use super::audit_log::FailureLimit;
+use super::memory::NodeMemory;
 use super::pending_logins::PendingLogins;
 use super::quota_usage::QuotaUsage;
 use super::sizes;
@@ -58,26 +59,25 @@ pub(crate) struct Budgets {
 
 impl Budgets {
     /// The budgets of a node that serves its connections on `async_threads` threads.
-    pub(crate) fn new(config: &BrokerConfig, async_threads: usize) -> Budgets {
+    pub(crate) fn new(config: &BrokerConfig, memory: NodeMemory, async_threads: usize) -> Budgets {
         let network = &config.network;
-        let client_request_bytes =
-            network.queued_max_request_bytes.unwrap_or(sizes::CLIENT_REQUEST_BYTES_MAX);
+        let budget = |share| Budget::new(memory.size(share));
         Budgets {
-            pending_logins: PendingLogins::new(sizes::pending_logins_max()),
-            client_connections: Budget::new(sizes::client_connections_max()),
-            node_connections: Budget::new(sizes::node_connections_max()),
-            client_request_bytes: Budget::new(client_request_bytes),
-            node_request_bytes: Budget::new(sizes::NODE_REQUEST_BYTES_MAX),
-            append_bytes: Budget::new(sizes::APPEND_BYTES_MAX),
-            response_bytes: Budget::new(sizes::RESPONSE_BYTES_MAX),
-            fetch_session_partitions: Budget::new(sizes::FETCH_SESSION_PARTITIONS_MAX),
+            pending_logins: PendingLogins::new(sizes::pending_logins_max(memory)),
+            client_connections: Budget::new(sizes::client_connections_max(memory)),
+            node_connections: Budget::new(sizes::node_connections_max(memory)),
+            client_request_bytes: budget(sizes::client_request_bytes(config)),
+            node_request_bytes: budget(sizes::NODE_REQUEST_BYTES),
+            append_bytes: budget(sizes::APPEND_BYTES),
+            response_bytes: budget(sizes::RESPONSE_BYTES),
+            fetch_session_partitions: budget(sizes::FETCH_SESSION_PARTITIONS),
             share_sessions: Budget::new(config.groups.share.max_sessions),
-            share_session_bytes: Budget::new(sizes::SHARE_SESSION_BYTES_MAX),
+            share_session_bytes: budget(sizes::SHARE_SESSION_BYTES),
             time_slices: FairSemaphore::new(async_threads),
             large_requests: FairSemaphore::new(sizes::LARGE_REQUEST_THREADS_MAX),
             slow_accounts: Arc::default(),
-            long_validations: LongWork::default(),
-            long_lookups: LongWork::default(),
+            long_validations: LongWork::new(memory.size(sizes::LONG_WORK)),
+            long_lookups: LongWork::new(memory.size(sizes::LONG_WORK)),
             quota_usage: QuotaUsage::new(network.quota_windows),
             first_writes: QuotaUsage::new(network.quota_windows),
             audit_failures: FailureLimit::default(),

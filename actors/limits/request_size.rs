@@ -5,13 +5,6 @@
 
 use protocol::api::ApiKey;
 
-/// Maximum number of entries in all lists of a client's request.
-pub(crate) const ENTRIES_MAX: usize = 1_000_000;
-
-/// Maximum memory for the parts of one request: enough for some 400,000 groups, topics or
-/// partitions.
-pub(crate) const PARTS_BYTES_MAX: usize = 32 * 1024 * 1024;
-
 /// Parts up to this size are decoded before any memory is granted.
 pub(crate) const PARTS_BYTES_UNGRANTED: usize = 256 * 1024;
 

@@ -1,71 +1,141 @@
 //! The sizes of a node's budgets. Where accounts share a budget, its size is what one account can
 //! get if it is alone.
+//!
+//! Under a memory limit, the budgets that a heavy load fills take about a third of the node's
+//! memory. The rest is for overdrafts, the state of partitions and groups, the kernel's socket
+//! buffers, and what the allocator retains.
 
+use config::BrokerConfig;
+use protocol::compression::DECOMPRESSED_BYTES_MAX;
 use storage::OpenFiles;
 
+use super::memory::{NodeMemory, Share};
+
+const KIB: usize = 1024;
 const MIB: usize = 1024 * 1024;
+
+/// A node with this much memory leaves its sockets to the kernel, and its indexes to the settings.
+const AMPLE_MEMORY_MIB: usize = 4 * 1024;
 
 // Memory for clients and other nodes.
 
-/// Requests of clients that are in progress, unless `queued.max.request.bytes` is set.
-pub(super) const CLIENT_REQUEST_BYTES_MAX: usize = 256 * MIB;
+/// Requests of clients that are in progress.
+pub(super) fn client_request_bytes(config: &BrokerConfig) -> Share {
+    Share { divisor: 16, max: config.network.queued_max_request_bytes.unwrap_or(256 * MIB) }
+}
+
+/// One request of a client. It may overdraw its budget, but the leader of a partition holds a copy
+/// of its batch for each follower.
+pub(crate) fn request_frame_bytes(config: &BrokerConfig) -> Share {
+    Share { divisor: 4, max: config.network.request_max_bytes }
+}
+
+/// The decoded lists and names of one request: up to some 400,000 groups, topics or partitions.
+pub(crate) const REQUEST_PARTS_BYTES: Share = Share { divisor: 32, max: 32 * MIB };
+
+/// The entries in all lists of a client's request.
+pub(crate) const REQUEST_ENTRIES: Share = Share { divisor: 2 * KIB, max: 1_000_000 };
+
+/// The decompressed records of a produced batch. Compaction holds them in memory all at once.
+pub(crate) const DECOMPRESSED_BYTES: Share = Share { divisor: 4, max: DECOMPRESSED_BYTES_MAX };
 
 /// Requests of other brokers and the controller that are in progress.
-pub(super) const NODE_REQUEST_BYTES_MAX: usize = 64 * MIB;
+pub(super) const NODE_REQUEST_BYTES: Share = Share { divisor: 32, max: 64 * MIB };
 
 /// Large requests of the clients of one listener that have not logged in.
-pub(crate) const LISTENER_LOGIN_BYTES_MAX: usize = 8 * MIB;
+pub(crate) const LISTENER_LOGIN_BYTES: Share = Share { divisor: 128, max: 8 * MIB };
 
 /// Produced records between their admission and their response.
-pub(super) const APPEND_BYTES_MAX: usize = 256 * MIB;
+pub(super) const APPEND_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 
 /// Records and other large responses that clients have yet to read.
-pub(super) const RESPONSE_BYTES_MAX: usize = 256 * MIB;
+pub(super) const RESPONSE_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 
-/// With less room for responses, a fetch that has some records stops waiting for more.
-pub(crate) const WAITING_FETCH_ROOM_MIN: usize = RESPONSE_BYTES_MAX / 2;
-
-/// With less room for responses, a client that has stopped reading is disconnected.
-pub(crate) const STALLED_READER_ROOM_MIN: usize = RESPONSE_BYTES_MAX / 4;
+/// One response between a leader and a follower, in a cluster of this many brokers. A node sends
+/// one to each other broker and receives one from each, and never waits for clients to do so.
+pub(crate) fn replica_response_bytes(brokers: usize) -> Share {
+    Share { divisor: 32 * brokers.saturating_sub(1).max(1), max: usize::MAX }
+}
 
 /// Requests at one coordinator shard, including those that wait for their turn or for a rebalance.
 pub(crate) const SHARD_REQUESTS_MAX: usize = 16_384;
 
 /// The settings in one response. A client that needs more describes fewer resources at a time.
-pub(crate) const DESCRIBED_BYTES_MAX: usize = 64 * MIB;
+pub(crate) const DESCRIBED_BYTES: Share = Share { divisor: 16, max: 64 * MIB };
 
-/// The partitions in the fetch sessions of clients, which take some 100 MB. Followers need no
-/// limit, because they only request partitions that they hold.
-pub(super) const FETCH_SESSION_PARTITIONS_MAX: usize = 500_000;
+/// The partitions in the fetch sessions of clients, which take some 200 bytes each. Followers need
+/// no limit, because they only request partitions that they hold.
+pub(super) const FETCH_SESSION_PARTITIONS: Share = Share { divisor: 8 * KIB, max: 500_000 };
 
 /// Share sessions and their partitions.
-pub(super) const SHARE_SESSION_BYTES_MAX: usize = 256 * MIB;
+pub(super) const SHARE_SESSION_BYTES: Share = Share { divisor: 32, max: 256 * MIB };
+
+// Memory for logs.
+
+/// The keys of the logs that are being compacted.
+pub(crate) fn cleaner_key_bytes(config: &BrokerConfig) -> Share {
+    Share { divisor: 16, max: config.cleaner.dedupe_buffer_size }
+}
+
+/// The buffers with which compaction reads and writes.
+pub(crate) fn cleaner_io_bytes(config: &BrokerConfig) -> Share {
+    Share { divisor: 64, max: config.cleaner.io_buffer_size }
+}
+
+/// The minimum of `index.interval.bytes`. The indexes of active segments are in memory, and take
+/// up to 6 MiB for each GiB of records at the default of 4 KiB. They shrink with the memory.
+pub(crate) fn index_interval_bytes_min(memory: NodeMemory) -> u32 {
+    let Some(bytes) = scarce_bytes(memory) else { return 0 };
+    u32::try_from(4 * KIB * AMPLE_MEMORY_MIB / (bytes / MIB).max(1)).unwrap_or(u32::MAX)
+}
+
+fn scarce_bytes(memory: NodeMemory) -> Option<usize> {
+    memory.bytes().filter(|bytes| bytes / MIB < AMPLE_MEMORY_MIB)
+}
 
 // Memory for mirrors.
 
 /// The records that all mirrors of a node have fetched but not appended yet.
-pub(crate) const ALL_MIRRORS_BYTES_MAX: usize = 256 * MIB;
+pub(crate) const ALL_MIRRORS_BYTES: Share = Share { divisor: 12, max: 256 * MIB };
 
-/// The part of [`ALL_MIRRORS_BYTES_MAX`] that one mirror can get.
-pub(crate) const MIRROR_BYTES_MAX: usize = 128 * MIB;
+/// The part of [`ALL_MIRRORS_BYTES`] that one mirror can get.
+pub(crate) const MIRROR_BYTES: Share = Share { divisor: 16, max: 128 * MIB };
 
 /// The responses of a mirror's source while they arrive and are decoded.
-pub(super) const SOURCE_RESPONSE_BYTES_MAX: usize = 256 * MIB;
+pub(super) const SOURCE_RESPONSE_BYTES: Share = Share { divisor: 16, max: 256 * MIB };
 
-/// The lists and names in one response of a source: enough for the metadata of some 500,000
+/// One response of a source, which may overdraw that budget.
+pub(crate) const SOURCE_FRAME_BYTES: Share = Share { divisor: 3, max: 256 * MIB };
+
+/// The lists and names in one response of a source: enough for the metadata of up to 500,000
 /// partitions.
-pub(crate) const SOURCE_PARTS_BYTES_MAX: usize = 64 * MIB;
+pub(crate) const SOURCE_PARTS_BYTES: Share = Share { divisor: 16, max: 64 * MIB };
 
 /// Samples of source logs that a node holds at a time. Each has at least one batch.
-pub(super) const SOURCE_SAMPLES_MAX: usize = 128;
+pub(super) const SOURCE_SAMPLES: Share = Share { divisor: 16 * MIB, max: 128 };
+
+/// Further samples of at most [`net::PEEK_BYTES`].
+pub(super) const SOURCE_PEEKS: Share = Share { divisor: 512 * KIB, max: net::IN_FLIGHT_MAX };
 
 // Threads.
+
+/// Async threads for data. The allocator retains memory for each, and a small container may see
+/// all processors of a large machine.
+pub(crate) fn data_threads(processors: usize) -> Share {
+    Share { divisor: 64 * MIB, max: processors }
+}
+
+/// The blocking threads beside them, which mostly read what is not in the page cache.
+pub(crate) fn blocking_threads(memory: NodeMemory) -> usize {
+    // With fewer, long-running jobs could leave none to the disk.
+    memory.size(Share { divisor: 32 * MIB, max: 32 }).max(12)
+}
 
 /// Threads that work on large requests at a time. An account gets at most one.
 pub(super) const LARGE_REQUEST_THREADS_MAX: usize = 2;
 
 /// Long-running jobs of one kind that a node runs at a time.
-pub(super) const LONG_WORK_MAX: usize = 4;
+pub(super) const LONG_WORK: Share = Share { divisor: 128 * MIB, max: 4 };
 
 /// Logs whose records a node counts at a time. More would take the threads that serve fetches.
 pub(super) const RECORD_COUNTS_MAX: usize = 2;
@@ -78,24 +148,31 @@ pub(crate) const CONNECTION_REQUESTS_MAX: usize = 16;
 /// Share sessions of one connection. Kafka's clients open one.
 pub(crate) const CONNECTION_SHARE_SESSIONS_MAX: usize = 16;
 
+/// What the kernel buffers in each direction of an accepted connection; `None` lets it choose,
+/// which takes several MiB for a slow reader. A cgroup of version 2 counts those buffers.
+pub(crate) fn socket_buffer_bytes(memory: NodeMemory) -> Option<usize> {
+    scarce_bytes(memory).map(|bytes| (bytes / 2048).max(64 * KIB))
+}
+
 /// Caps [`pending_logins_max`], because each connection also holds buffers.
 const PENDING_LOGINS_MAX: usize = 4_096;
 
 /// Connections of clients: 55 % of the files that the process may open. All accounts together then
 /// leave a sixth to the logs and to other nodes.
-pub(super) fn client_connections_max() -> usize {
+pub(super) fn client_connections_max(memory: NodeMemory) -> usize {
     let half = half_of_open_files();
-    half + half / 10
+    memory.size(Share { divisor: 64 * KIB, max: half + half / 10 })
 }
 
 /// Further connections for nodes, on a listener that they share with clients.
-pub(super) fn node_connections_max() -> usize {
-    client_connections_max() / 16
+pub(super) fn node_connections_max(memory: NodeMemory) -> usize {
+    client_connections_max(memory) / 16
 }
 
 /// Connections of one listener that have not authenticated yet.
-pub(super) fn pending_logins_max() -> usize {
-    (half_of_open_files() / 8).clamp(1, PENDING_LOGINS_MAX)
+pub(super) fn pending_logins_max(memory: NodeMemory) -> usize {
+    let max = (half_of_open_files() / 8).clamp(1, PENDING_LOGINS_MAX);
+    memory.size(Share { divisor: 512 * KIB, max })
 }
 
 /// The logs may use half of the files that the process may open.

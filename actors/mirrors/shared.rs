@@ -14,7 +14,8 @@ use super::source::survey::TopicListing;
 use super::source_offsets::SourceOffsets;
 use super::sync_status::SyncStatus;
 use crate::host::Host;
-use crate::limits::sizes::MIRROR_BYTES_MAX;
+use crate::limits::memory::NodeMemory;
+use crate::limits::sizes::MIRROR_BYTES;
 use crate::runtime::clock::{Clock, SharedMoment};
 
 /// The state of a mirror that survives a restart of its actor.
@@ -46,11 +47,11 @@ pub struct MirrorShared {
 
 impl MirrorShared {
     /// A mirror that knows nothing about its source yet.
-    pub(crate) fn new(name: MirrorName, clock: Clock) -> MirrorShared {
+    pub(crate) fn new(name: MirrorName, clock: Clock, memory: NodeMemory) -> MirrorShared {
         MirrorShared {
             name,
             offsets: SourceOffsets::default(),
-            bytes: SharedBudget::new(MIRROR_BYTES_MAX),
+            bytes: SharedBudget::new(memory.size(MIRROR_BYTES)),
             quota_until: SharedMoment::default(),
             clock,
             inventory: ArcSwapOption::empty(),

@@ -36,7 +36,7 @@ use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
 pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
-use crate::limits::sizes::SOURCE_PARTS_BYTES_MAX;
+use crate::limits::sizes;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::runtimes::run_slow;
 
@@ -106,7 +106,8 @@ pub(crate) fn client_of_creator(
     creator: Owner,
 ) -> Client {
     let mut options = client_options(host, config, mirror, creator);
-    options.connection.responses.frame_bytes_max = host.config.network.request_max_bytes;
+    options.connection.responses.frame_bytes_max =
+        host.memory.size(sizes::request_frame_bytes(&host.config));
     Client::new(options)
 }
 
@@ -125,10 +126,10 @@ fn client_options(
     let route = host.peers.injected().route(Party::Mirror(mirror.to_owned()), Party::Source);
     options.connector = route.connector(options.connector);
     options.connection.responses = ResponseLimits {
-        parts_bytes_max: SOURCE_PARTS_BYTES_MAX,
+        frame_bytes_max: host.memory.size(sizes::SOURCE_FRAME_BYTES),
+        parts_bytes_max: host.memory.size(sizes::SOURCE_PARTS_BYTES),
         account: host.mirror_permits.source_responses.account(owner),
         run_slow: |work| run_slow(work),
-        ..ResponseLimits::default()
     };
     options.secured_with(&config.security, secret_access(host))
 }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use config::CleanerConfig;
 use ractor::ActorRef;
 use storage::disk::Disk;
 use storage::log_dir::{OnFailed, StartSyncTimer};
@@ -13,6 +12,7 @@ use storage::{CleanupConfig, Driver, LogDir, LogDirOptions, OpenFiles};
 use tokio::sync::Notify;
 
 use crate::host::Host;
+use crate::limits::sizes;
 use crate::runtime::clock::millis;
 use crate::runtime::crash_point::panic_point;
 use crate::runtime::mailbox::send_interval;
@@ -143,15 +143,16 @@ fn sync_timer(host: Weak<Host>) -> StartSyncTimer {
     })
 }
 
-pub(crate) fn cleanup(config: &CleanerConfig) -> CleanupConfig {
+pub(crate) fn cleanup(host: &Host) -> CleanupConfig {
+    let config = &host.config.cleaner;
     CleanupConfig {
         retention_check_ms: millis(config.retention_check_interval),
         compacts: config.enable,
         compaction_check_ms: millis(config.backoff),
         threads: config.threads,
-        key_bytes: config.dedupe_buffer_size,
+        key_bytes: host.memory.size(sizes::cleaner_key_bytes(&host.config)),
         key_load_factor: config.io_buffer_load_factor,
-        io_buffer_bytes: config.io_buffer_size,
+        io_buffer_bytes: host.memory.size(sizes::cleaner_io_bytes(&host.config)),
         bytes_per_second: config.io_max_bytes_per_second,
     }
 }
@@ -161,7 +162,7 @@ impl LogManagerState {
         let (now, node) = (self.host.clock.wall_time(), self.host.node_id());
         self.log_dir.tick(
             now,
-            cleanup(&self.host.config.cleaner),
+            cleanup(&self.host),
             Box::new(move |result| {
                 // On the writer's thread.
                 panic_point("log-writer", node);

@@ -6,6 +6,7 @@ mod families;
 mod groups;
 mod mirrors;
 mod node;
+mod process;
 mod protection;
 mod shares;
 
@@ -34,7 +35,9 @@ pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
         groups::collect(broker)
     );
     states.iter().for_each(|(mirror, state)| protection::add(&mut families, mirror, state));
+    let memory = broker.host.memory;
     let text = run_blocking(move || {
+        process::collect(memory, &mut families);
         groups.add_to(&mut families);
         families.text()
     });

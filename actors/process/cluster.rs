@@ -15,9 +15,11 @@ use raft::MetadataImage;
 use tokio::sync::oneshot;
 
 use crate::host::peers::Neighbours;
+use crate::limits::memory::{LimitTooSmall, MemoryLimit, ProcessMemory};
 use crate::node::{Node, NodeArgs, NodeHandle, StopScope};
 use crate::request::broker::Broker;
 use crate::runtime::mailbox::{self, respond};
+use crate::runtime::runtimes::run_blocking;
 use crate::supervision::Ending;
 use crate::supervision::children::{ending_of, why_not_started};
 
@@ -36,6 +38,9 @@ pub enum Error {
     /// Its start failed; the message says why and what to do.
     #[error("{0}")]
     Failed(String),
+    /// The process has too little memory for its nodes.
+    #[error(transparent)]
+    Memory(#[from] LimitTooSmall),
     /// The cluster's actor is gone.
     #[error("the cluster has ended")]
     Gone,
@@ -107,6 +112,8 @@ pub struct ClusterHandle {
     neighbours: Arc<Neighbours>,
     members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
     failures_expected: Arc<AtomicBool>,
+    /// The memory of the whole process.
+    pub(super) memory: ProcessMemory,
 }
 
 /// A node of this process, whether or not it runs.
@@ -136,12 +143,13 @@ impl ClusterHandle {
     pub(crate) async fn start(
         name: &str,
         supervisor: ractor::ActorCell,
+        memory: ProcessMemory,
     ) -> Result<(ClusterHandle, ractor::ActorCell), ractor::SpawnErr> {
         let args = ClusterArgs { name: name.to_string() };
         let (actor, _join) = Actor::spawn_linked(None, Cluster, args, supervisor).await?;
         let cell = actor.get_cell();
         let (neighbours, members, failures_expected) = Default::default();
-        Ok((ClusterHandle { actor, neighbours, members, failures_expected }, cell))
+        Ok((ClusterHandle { actor, neighbours, members, failures_expected, memory }, cell))
     }
 
     /// All described nodes.
@@ -189,8 +197,24 @@ impl ClusterHandle {
         &self.neighbours
     }
 
-    /// Describes a node, so that it can be started any number of times.
-    pub(crate) fn describe(&self, args: NodeArgs) {
+    /// Describes nodes, so that they can be started any number of times.
+    ///
+    /// # Errors
+    /// The memory limit is too small for them. None is described then.
+    pub(crate) async fn describe(&self, nodes: Vec<NodeArgs>) -> Result<(), Error> {
+        let Some(first) = nodes.first() else { return Ok(()) };
+        // A simulation must not depend on the machine.
+        let cgroup = match first.data_threads {
+            Some(_) => run_blocking(MemoryLimit::of_cgroup).await.map_err(|_| Error::Gone)?,
+            None => None,
+        };
+        let configs: Vec<_> = nodes.iter().map(|node| Arc::clone(&node.config)).collect();
+        self.memory.add_nodes(&first.cluster, &configs, cgroup)?;
+        nodes.into_iter().for_each(|node| self.describe_node(node));
+        Ok(())
+    }
+
+    fn describe_node(&self, args: NodeArgs) {
         let (id, config) = (NodeId(args.config.node_id), Arc::clone(&args.config));
         self.neighbours.host(id);
         let member = Member { config, address: None, starts: 0, broker: Weak::new() };

@@ -228,9 +228,9 @@ impl DevCluster {
         if let Some(release) = spec.clients.kafka_release {
             cluster.neighbours().kafka_release.get_or_init(|| release);
         }
-        for id in node_ids(spec) {
-            cluster.describe(node_args(spec, id, &cluster)?);
-        }
+        let nodes: Result<Vec<_>, _> =
+            node_ids(spec).map(|id| node_args(spec, id, &cluster)).collect();
+        cluster.describe(nodes?).await?;
         let chaos = Chaos::new(cluster.clone()).with_controls(spec);
         Ok(DevCluster { cluster, brokers: BTreeMap::new(), chaos, _http: HttpPorts::default() })
     }
@@ -360,6 +360,7 @@ pub(super) fn node_args(
         clock,
         entropy,
         data_threads,
+        memory: cluster.memory.clone(),
     })
 }
 

@@ -18,6 +18,7 @@ use crate::host::directory::STORE_DIRECTORY;
 use crate::host::peers::LinkMode;
 use crate::host::security::{self, NodeSecurity};
 use crate::host::{Host, QuorumRole};
+use crate::limits::memory::{MemoryLimit, ProcessMemory};
 use crate::node::NodeArgs;
 use crate::process::ProcessHandle;
 use crate::process::chaos::Chaos;
@@ -62,9 +63,10 @@ impl Server {
     ) -> Result<Server, cluster::Error> {
         let started = process.start_cluster(NAME).await;
         let cluster = started.map_err(|error| cluster::Error::Failed(error.to_string()))?;
+        let mut nodes = Vec::new();
         for config in configs {
             let dir = config.metadata_log_dir.join(STORE_DIRECTORY);
-            cluster.describe(NodeArgs {
+            nodes.push(NodeArgs {
                 cluster: NAME.to_owned(),
                 cluster_id: cluster_id.map(str::to_owned),
                 config: Arc::clone(config),
@@ -76,8 +78,10 @@ impl Server {
                 clock: Clock::System,
                 entropy: Entropy::System,
                 data_threads: Some(data_threads),
+                memory: cluster.memory.clone(),
             });
         }
+        cluster.describe(nodes).await?;
         cluster.start_nodes(&cluster.node_ids()).await?;
         let chaos = Chaos::new(cluster.clone());
         Ok(Server { _http: HttpPorts::open(&chaos, Some(console)).await?, chaos, cluster })
@@ -205,6 +209,14 @@ async fn missing_cluster(host: &Host) -> String {
          --standalone or --initial-controllers, or with 'controller.quorum.voters'",
         described.collect::<Vec<_>>().join(" or ")
     )
+}
+
+/// Checks the memory limit without starting a node. Reads files.
+///
+/// # Errors
+/// The limit is too small for these nodes.
+pub fn check_memory(configs: &[Arc<BrokerConfig>]) -> Result<(), cluster::Error> {
+    Ok(ProcessMemory::default().add_nodes(NAME, configs, MemoryLimit::of_cgroup())?)
 }
 
 /// Reads the keystores and truststores of a node without starting it.

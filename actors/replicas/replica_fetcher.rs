@@ -345,7 +345,9 @@ impl ReplicaFetcherState {
         &mut self,
         changed: Arc<Notify>,
     ) -> impl Future<Output = RoundOutcome> + Send + use<> {
-        let limits = FetchLimits::from(&self.host.config.replica_fetch);
+        let mut limits = FetchLimits::from(&self.host.config.replica_fetch);
+        let affordable = i32::try_from(self.host.replica_response_bytes_max()).unwrap_or(i32::MAX);
+        limits.response_max_bytes = limits.response_max_bytes.min(affordable);
         let replica_state =
             ReplicaState { replica_id: self.host.node_id().0, replica_epoch: self.broker_epoch.0 };
         let empty = FetchRequest {

@@ -67,7 +67,8 @@ impl Broker {
     ) -> Broker {
         let host = Arc::clone(&shards.host);
         let network = &host.config.network;
-        let budgets = Budgets::new(&host.config, host.runtimes.data.metrics().num_workers());
+        let budgets =
+            Budgets::new(&host.config, host.memory, host.runtimes.data.metrics().num_workers());
         let sasl = host.config.sasl.clone().into_iter();
         Broker {
             controller,
@@ -91,7 +92,7 @@ impl Broker {
                 .into(),
             has_loaded_acls: AtomicBool::new(false),
             sasl_listeners: sasl
-                .map(|(name, settings)| (name, Arc::new(SaslListener::new(settings))))
+                .map(|(name, settings)| (name, Arc::new(SaslListener::new(settings, host.memory))))
                 .collect(),
             budgets,
             host,

@@ -21,7 +21,8 @@ use protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::limits::sizes::LISTENER_LOGIN_BYTES_MAX;
+use crate::limits::memory::NodeMemory;
+use crate::limits::sizes::LISTENER_LOGIN_BYTES;
 use crate::runtime::clock::millis;
 
 /// Clients overflow when they convert a much longer lifetime to nanoseconds.
@@ -37,9 +38,9 @@ pub struct SaslListener {
 }
 
 impl SaslListener {
-    pub(crate) fn new(config: SaslListenerConfig) -> SaslListener {
+    pub(crate) fn new(config: SaslListenerConfig, memory: NodeMemory) -> SaslListener {
         let servers = config.mechanisms.iter().map(|it| SaslServer::new(it.check.clone()));
-        let budget = Budget::new(LISTENER_LOGIN_BYTES_MAX);
+        let budget = Budget::new(memory.size(LISTENER_LOGIN_BYTES));
         SaslListener { servers: servers.collect(), budget, config }
     }
 }

@@ -144,7 +144,11 @@ impl NodeRuntimes {
     ///
     /// # Errors
     /// The operating system provides no more threads.
-    pub fn start(name: &str, data_threads: usize) -> std::io::Result<NodeRuntimes> {
+    pub fn start(
+        name: &str,
+        data_threads: usize,
+        blocking_threads: usize,
+    ) -> std::io::Result<NodeRuntimes> {
         let build = |role: &str, threads: usize, blocking_threads_max: usize| {
             tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(threads)
@@ -155,7 +159,8 @@ impl NodeRuntimes {
                 .enable_all()
                 .build()
         };
-        let (control, data) = (build("control", 1, 16)?, build("data", data_threads, 32)?);
+        let control = build("control", 1, 16)?;
+        let data = build("data", data_threads, blocking_threads)?;
         let handles = RuntimeHandles {
             control: control.handle().clone(),
             data: data.handle().clone(),
@@ -197,7 +202,7 @@ mod tests {
 
     #[tokio::test]
     async fn other_control_tasks_run_during_slow_pattern_work() {
-        let runtimes = NodeRuntimes::start("patterns", 1).unwrap();
+        let runtimes = NodeRuntimes::start("patterns", 1, 32).unwrap();
         let slow = runtimes.handles().spawn_control(async {
             let (done, other_task) = mpsc::sync_channel(1);
             tokio::spawn(async move { done.send(()) });

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use config::{ShareSettings, StartPosition};
@@ -17,8 +18,7 @@ use storage::{ReadBatches, ReadUpTo, ReadView, Serving, ServingRole};
 
 use crate::coordinators::{Shards, share_states};
 use crate::host::Host;
-use crate::limits::admission::with_grant;
-use crate::partition::reads::read_cached_first;
+use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{PartitionShared, Partitions};
 
 /// How many of the log's latest epochs the coordinator compares with the stored one.
@@ -26,6 +26,9 @@ const EPOCHS_MAX: usize = 1_000;
 
 /// Added to the estimated size of a read, in case it is too low.
 const READ_BYTES_MIN: usize = 16 * 1024;
+
+/// How long a read waits for memory. The share partition handles nothing else meanwhile.
+const ROOM_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The settings in force for a share group.
 pub(crate) fn settings_of(host: &Host, group: &str) -> ShareSettings {
@@ -178,12 +181,11 @@ impl Log {
         };
         let estimated_bytes =
             record_bytes.saturating_mul(usize::try_from(demand.records).unwrap_or(0));
-        let mut grant =
-            account.take_some(estimated_bytes.saturating_add(READ_BYTES_MIN).min(bytes_max));
-        let bytes = grant.amount();
-        let read_batches =
-            move |view: &ReadView, mode| view.read(Offset(from), bytes, up_to, is_first, mode);
-        let read = read_cached_first(&self.view, read_batches).await?;
+        let bytes_max = estimated_bytes.saturating_add(READ_BYTES_MIN).min(bytes_max);
+        let read = FetchRead { from: Offset(from), up_to, bytes_max, is_first };
+        let Some(read) = read.run_charged(&self.view, account, ROOM_WAIT_MAX).await? else {
+            return Ok(Acquisition::default());
+        };
         let should_wait_for_more = read.bytes.len() < bytes_min
             && read.next_offset.0 >= end
             && end - from < demand.records;
@@ -201,8 +203,7 @@ impl Log {
         let records: usize =
             headers.iter().map(|header| usize::try_from(header.record_count).unwrap_or(0)).sum();
         *record_bytes = read.bytes.len().div_ceil(records.max(1));
-        grant.set(read.bytes.len());
-        Ok(Acquisition { batches: with_grant(read.bytes.slice(sent_bytes), grant), ranges })
+        Ok(Acquisition { batches: read.bytes.slice(sent_bytes), ranges })
     }
 }
 

@@ -43,7 +43,8 @@ pub(super) const KEYS: &[Key] = &[
         "queued.max.request.bytes",
         Long,
         Some("-1"),
-        "Memory for one user's requests at which its sockets are no longer read; -1 is 256 MiB.",
+        "Memory for one user's requests at which its sockets are no longer read; -1 is 256 MiB. \
+         A memory limit may lower it.",
     )
     .at_least(-1),
     Key::new(

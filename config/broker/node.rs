@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::timing::Timing;
 use crate::error::Fault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Boolean, Int, List, String};
+use crate::schema::Kind::{Boolean, Int, List, Long, String};
 use crate::schema::{Key, Valid};
 use crate::syntax::properties::Properties;
 
@@ -60,6 +60,14 @@ pub(super) const KEYS: &[Key] = &[
         "The directory of partition logs. Several directories are not built.",
     )
     .valid(Valid::NotEmpty),
+    Key::new(
+        "memory.limit.bytes",
+        Long,
+        Some("-1"),
+        "Memory for the whole process, of which every buffer gets a share; -1 follows the limit \
+         of the container (cgroup). If both are set, the smaller applies.",
+    )
+    .at_least(-1),
     Key::new(
         "metadata.log.dir",
         String,

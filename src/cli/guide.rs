@@ -75,6 +75,8 @@ enum Guide {
     Controls,
     /// Watch and operate a cluster in a browser.
     Console,
+    /// Run within a memory limit, and choose one.
+    Memory,
     /// Monitor a cluster with metrics and health checks.
     Metrics,
     /// Look up any broker, topic, group or mirror setting.
@@ -127,6 +129,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Controls => include_str!("../guides/controls.md"),
         Guide::Console => include_str!("../guides/console.md"),
+        Guide::Memory => include_str!("../guides/memory.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),
         Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),
         Guide::Java4 => include_str!("../../config/samples/clients/java.properties"),

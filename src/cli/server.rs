@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use actors::host::directory;
 use actors::process::ProcessHandle;
-use actors::process::server::{Server, check_stores};
+use actors::process::server::{Server, check_memory, check_stores};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{BrokerConfig, Properties};
 use storage::disk::Disk;
@@ -107,6 +107,7 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
         ready_file::remove(arguments.ready_file.as_deref())?;
     }
     let configs = read_files(arguments)?;
+    check_memory(&configs)?;
     let cluster_id = cluster_id_of_environment(arguments)?;
     let runtime = embedded::cluster::main_runtime()?;
     for (file, config) in arguments.sources().into_iter().zip(&configs) {

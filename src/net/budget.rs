@@ -131,10 +131,11 @@ impl Account {
     }
 
     /// Takes up to `wanted`, but at most a quarter of the room, so that the account's next caller
-    /// gets something, too.
+    /// gets something, too. Takes nothing while requests of the account wait.
     pub fn take_some(self, wanted: usize) -> Grant {
         let mut ledger = self.budget.ledger.lock();
-        let amount = wanted.min(ledger.room(&self.owner) / 4);
+        let has_waiters = ledger.queues.contains_key(&self.owner);
+        let amount = if has_waiters { 0 } else { wanted.min(ledger.room(&self.owner) / 4) };
         ledger.replace(&self.owner, 0, amount);
         drop(ledger);
         Grant { account: self, amount, overdraft: None }
@@ -150,10 +151,9 @@ impl Account {
         self.budget.ledger.lock().room(&self.owner)
     }
 
-    /// Whether it holds something, and has no room for more.
-    pub fn is_full(&self) -> bool {
-        let ledger = self.budget.ledger.lock();
-        ledger.room(&self.owner) == 0 && ledger.held(&self.owner) > 0
+    /// How much the account could take if the budget were unused.
+    pub fn capacity(&self) -> usize {
+        self.budget.ledger.lock().total
     }
 
     /// Whether someone waits who has a claim to what this account holds. An account that holds
@@ -335,6 +335,7 @@ mod tests {
         let mut third = pin!(take(&greedy, 500));
         assert!(third.as_mut().now_or_never().is_none());
         assert!(take(&greedy, 1).now_or_never().is_none(), "it must not overtake");
+        assert_eq!(greedy.clone().take_some(1).amount(), 0);
         let _own = take(&modest, 300).now_or_never().unwrap();
         assert!(greedy.is_contended() && !modest.is_contended());
         drop(first);

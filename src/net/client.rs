@@ -170,6 +170,11 @@ impl Client {
         }
     }
 
+    /// The options that it was created with.
+    pub fn options(&self) -> &ClientOptions {
+        &self.inner.options
+    }
+
     /// A client of the same cluster whose requests never wait behind this one's.
     #[must_use]
     pub fn with_own_connections(&self) -> Client {

@@ -158,6 +158,18 @@ impl Accepted {
         reset(self.stream, self.peer);
     }
 
+    /// Limits what the kernel holds of received data, and of data that it cannot send yet. Data in
+    /// flight to the client is not limited, so a distant consumer is as fast as before.
+    ///
+    /// # Errors
+    /// The connection is closed already.
+    pub fn limit_buffers(&self, bytes: usize) -> io::Result<()> {
+        let socket = socket2::SockRef::from(&self.stream);
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))?;
+        socket.set_recv_buffer_size(bytes)
+    }
+
     /// Has another runtime than the one that accepted the socket wait for its events.
     ///
     /// # Errors

@@ -117,6 +117,10 @@ pub struct ReadBatches {
     /// Whole record batches, starting with the one that contains the requested offset. Empty at
     /// the bound.
     pub bytes: Bytes,
+    /// The size of the buffer that `bytes` keeps in memory.
+    pub buffer_bytes: usize,
+    /// The size of the first batch, if it was not read because it exceeds the limit.
+    pub oversized_bytes: Option<usize>,
     /// The offset after the last batch read; the requested one if there is none.
     pub next_offset: Offset,
     /// Where the log starts.

@@ -16,7 +16,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::loggers;
 use crate::api::merging;
 use crate::error::Error;
-use crate::limits::sizes::DESCRIBED_BYTES_MAX;
+use crate::limits::sizes::DESCRIBED_BYTES;
 use crate::request::context::RequestContext;
 
 /// Handles a DescribeConfigs request. Resources beyond the size limit get an error.
@@ -33,7 +33,7 @@ pub fn describe_configs(
             resource_name: resource.resource_name.clone(),
             ..DescribeConfigsResult::default()
         };
-        let described = if bytes > DESCRIBED_BYTES_MAX {
+        let described = if bytes > context.broker.host.memory.size(DESCRIBED_BYTES) {
             let why = "The response is too large: request fewer resources at a time.";
             Err(Error::with_message(ErrorCode::InvalidRequest, why.to_owned()))
         } else {

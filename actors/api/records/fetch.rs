@@ -23,7 +23,6 @@ use tokio::time::Instant;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
-use crate::limits::sizes::WAITING_FETCH_ROOM_MIN;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
@@ -50,9 +49,6 @@ const NAME_BYTES_MAX: usize = 256;
 /// load the next records arrive sooner, so this costs one more fetch only when writes pause.
 const COMMIT_WAIT: Duration = Duration::from_millis(20);
 
-/// How often a fetch checks whether its account has room for records again.
-const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Everything read for one request, in response order.
 #[derive(Default)]
 struct Reads {
@@ -71,6 +67,7 @@ impl Reads {
         self.records_len += read.records_len;
         self.urgent += usize::from(read.ends_wait());
         self.throttled += usize::from(read.is_throttled);
+        self.lacks_room |= read.lacks_room;
         if read.awaits_commit {
             self.commit_deadline.get_or_insert_with(|| Instant::now() + COMMIT_WAIT);
         }
@@ -88,9 +85,13 @@ impl Reads {
 
     /// Fetches that wait for more records leave half of their account to others.
     fn are_enough(&self, context: &RequestContext, min_bytes: usize) -> bool {
+        let is_short = |account: net::Account| {
+            account.room() < account.capacity() / 2 || account.is_contended()
+        };
         self.records_len >= min_bytes
+            || self.lacks_room
             || self.urgent > 0
-            || self.records_len > 0 && response_account(context).room() < WAITING_FETCH_ROOM_MIN
+            || self.records_len > 0 && is_short(response_account(context))
     }
 }
 
@@ -164,7 +165,7 @@ pub(crate) async fn fetch_except(
     }
     loop {
         let image_version = context.broker.host.image_version();
-        read_all(&context, &options, &session, due, (subscribes, deadline), &mut reads).await;
+        read_all(&context, &options, &session, due, subscribes, &mut reads).await;
         let deadline = reads.commit_deadline.map_or(deadline, |sooner| sooner.min(deadline));
         if !may_wait || reads.are_enough(&context, min_bytes) || Instant::now() >= deadline {
             break;
@@ -227,7 +228,7 @@ impl ReadOptions {
             } else {
                 AllowedReplicas::Leader
             },
-            bytes_max: bytes_max(context, request),
+            bytes_max: bytes_max(context, request, replica.is_some()),
             rack: (by_rack && replica.is_none() && !request.rack_id.is_empty())
                 .then(|| request.rack_id.clone()),
             serves_consumers: by_rack && replica.is_some(),
@@ -292,9 +293,11 @@ fn max_wait(request: &FetchRequest) -> Duration {
     Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
 }
 
-fn bytes_max(context: &RequestContext, request: &FetchRequest) -> usize {
+fn bytes_max(context: &RequestContext, request: &FetchRequest, is_follower: bool) -> usize {
+    let host = &context.broker.host;
     let requested = usize::try_from(request.max_bytes).unwrap_or(0);
-    requested.min(context.broker.host.config.network.fetch_max_bytes)
+    let allowed = requested.min(host.config.network.fetch_max_bytes);
+    if is_follower { allowed.min(host.replica_response_bytes_max()) } else { allowed }
 }
 
 /// Opens a session for a full request, or continues one with its changes.
@@ -430,27 +433,14 @@ fn resolve(
     Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }
 
-/// Whether the caller's account has room for a first batch, which is read whole, by the deadline.
-async fn wait_for_room(context: &RequestContext, options: &ReadOptions, until: Instant) -> bool {
-    while options.replica.is_none() && response_account(context).is_full() {
-        if Instant::now() >= until {
-            return false;
-        }
-        tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
-    }
-    true
-}
-
 async fn read_all(
     context: &RequestContext,
     options: &ReadOptions,
     session: &Mutex<Session>,
     partitions: Vec<DuePartition>,
-    (subscribes, deadline): (bool, Instant),
+    subscribes: bool,
     reads: &mut Reads,
 ) {
-    let has_room = reads.records_len > 0 || wait_for_room(context, options, deadline).await;
-    reads.lacks_room = !has_room;
     let image = context.broker.host.image();
     let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;
@@ -467,6 +457,7 @@ async fn read_all(
             let found = serving_replica(partition, &image, id, epoch, options.replicas)?;
             Ok((id, found))
         });
+        let has_room = !reads.lacks_room;
         let left = if has_room { options.bytes_max.saturating_sub(reads.records_len) } else { 0 };
         let room = Room { left, is_first: has_room && reads.records_len == 0 };
         let read = match found {

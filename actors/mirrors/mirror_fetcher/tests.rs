@@ -81,7 +81,11 @@ impl Fetcher {
             running: running.running(),
             node_bytes: Arc::new(SharedBudget::new(1 << 20)),
             rate: Arc::clone(&rate),
-            shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock.clone())),
+            shared: Arc::new(MirrorShared::new(
+                MirrorName::from("m"),
+                host.clock.clone(),
+                host.memory,
+            )),
             mirror: mirror.get_derived(),
             client,
             id: FetcherId { broker: BROKER, index: 0, throttled },

@@ -4,8 +4,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Enough for about 4 million offsets, or the settings of 70,000 topics.
-const PASS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A pass may keep as much as this many of the largest responses. Without a memory limit, that is
+/// enough for about 4 million offsets, or the settings of 70,000 topics.
+const RESPONSES_PER_PASS: usize = 4;
 
 /// The approximate size of an entry without its strings.
 const ENTRY_BYTES: usize = 64;
@@ -14,24 +15,31 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "the source reports more than {} MiB of groups, offsets or settings: select fewer groups or \
-     topics for this mirror",
-    PASS_BYTES_MAX >> 20
+     topics for this mirror, or raise a memory limit that is below 1 GiB",
+    .bytes_max >> 20
 )]
-pub struct AllowanceExceeded;
+pub struct AllowanceExceeded {
+    bytes_max: usize,
+}
 
 /// The memory that a pass may still use. All concurrent requests of the pass share it.
 #[derive(Debug)]
 pub(crate) struct Allowance {
+    bytes_max: usize,
     bytes_left: AtomicUsize,
 }
 
-impl Default for Allowance {
-    fn default() -> Allowance {
-        Allowance { bytes_left: AtomicUsize::new(PASS_BYTES_MAX) }
-    }
-}
-
 impl Allowance {
+    pub(crate) fn new(bytes_max: usize) -> Allowance {
+        Allowance { bytes_max, bytes_left: AtomicUsize::new(bytes_max) }
+    }
+
+    /// The allowance for a pass over the source of `client`.
+    pub(crate) fn of(client: &net::Client) -> Allowance {
+        let response_bytes = client.options().connection.responses.parts_bytes_max;
+        Allowance::new(response_bytes.saturating_mul(RESPONSES_PER_PASS))
+    }
+
     /// Charges for one entry, whose strings have `string_bytes` in total.
     ///
     /// # Errors
@@ -40,7 +48,7 @@ impl Allowance {
         let subtract = |left: usize| left.checked_sub(ENTRY_BYTES + string_bytes);
         match self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract) {
             Ok(_) => Ok(()),
-            Err(_) => Err(AllowanceExceeded),
+            Err(_) => Err(AllowanceExceeded { bytes_max: self.bytes_max }),
         }
     }
 }

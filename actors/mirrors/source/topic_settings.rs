@@ -49,7 +49,7 @@ pub async fn topic_configs(
     topics: Vec<TopicName>,
     deadline: Duration,
 ) -> Result<TopicSettings, CallError> {
-    let allowance = Allowance::default();
+    let allowance = Allowance::of(&client);
     let mut described = describe_topics(&client, &topics, &allowance, deadline).await?;
     if !described.unknown.is_empty() {
         // The broker that responded may not have learned of a new topic yet.

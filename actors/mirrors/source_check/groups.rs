@@ -52,7 +52,7 @@ impl SourceChecker<'_> {
         if lacks_coordinator(metadata) {
             return Err(Error::SourceCoordinatorsOffline);
         }
-        let allowance = Allowance::default();
+        let allowance = Allowance::of(&self.client);
         let queries: Vec<_> = metadata
             .brokers
             .iter()

@@ -205,7 +205,7 @@ async fn read_source(
         }
     }
     // No broker lists a group that is gone, so each is tried until one is the group's coordinator.
-    let allowance = Allowance::default();
+    let allowance = Allowance::of(client);
     for broker in client.view().brokers.into_keys() {
         let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await;
         let Ok(fetched) = fetched else { continue };

@@ -101,7 +101,7 @@ mod tests {
         let topics =
             vec![OffsetFetchResponseTopics { name: "t".repeat(1 << 20), ..Default::default() }];
         let groups = [OffsetFetchResponseGroup { topics, ..Default::default() }];
-        let allowance = Allowance::default();
+        let allowance = Allowance::new(256 << 20);
         let kept = (0..1_000).take_while(|_| count_offsets(&groups, &allowance).is_ok());
         assert_eq!(kept.count(), 255);
     }

@@ -77,7 +77,7 @@ pub(super) async fn read(
         return Ok(groups);
     }
     let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
-    let allowance = &Allowance::default();
+    let allowance = &Allowance::of(client);
     let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
     let lists = in_turns(lists.collect()).await;
     let ids: BTreeSet<_> = topics.values().map(|id| id.0).collect();
@@ -152,7 +152,7 @@ impl SourceGroups {
 async fn are_groups_hidden(client: &Client) -> Result<bool, Error> {
     let Some(broker) = client.view().brokers.into_keys().next() else { return Ok(false) };
     let names = ["heliograph".to_owned()];
-    let allowance = Allowance::default();
+    let allowance = Allowance::of(client);
     let groups = fetch(client, broker, &names, &|_| false, &allowance).await?;
     let refused = ErrorCode::GroupAuthorizationFailed.code();
     Ok(groups.iter().any(|group| group.error_code == refused))
@@ -345,7 +345,7 @@ mod tests {
         let names: Vec<_> = (0..30).map(|number| number.to_string()).collect();
         let is_wanted: TopicFilter<'_> = &|topic| topic.topic_id == Uuid::from_u128(1);
         let found =
-            fetch(&client, BROKER, &names, is_wanted, &Allowance::default()).await.unwrap();
+            fetch(&client, BROKER, &names, is_wanted, &Allowance::of(&client)).await.unwrap();
         assert_eq!(Vec::from_iter(found.iter().map(|group| group.group_id.clone())), names);
         assert!(found.iter().all(|group| group.topics.len() == 1));
     }

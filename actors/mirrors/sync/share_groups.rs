@@ -84,8 +84,7 @@ struct StartOffset<'a> {
 
 impl Floors {
     /// Forgets expired floors, and any that exceed the memory allowance.
-    fn prune(&self) {
-        let allowance = Allowance::default();
+    fn prune(&self, allowance: &Allowance) {
         self.0.lock().retain(|(group, _), floor| {
             floor.seen_at.elapsed() < FLOOR_MEMORY && allowance.take(group.len()).is_ok()
         });
@@ -138,7 +137,7 @@ pub(in crate::mirrors) async fn fetch(
     let mut groups = Vec::new();
     let no_floors = Floors::default();
     let floors = floors.unwrap_or(&no_floors);
-    floors.prune();
+    floors.prune(&Allowance::of(client));
     let mut parts = Parts::new(names, GROUPS_MAX);
     while let Some(part) = parts.next() {
         let count = u32::try_from(part.len()).unwrap_or(u32::MAX);

@@ -14,6 +14,7 @@ use ractor::ActorRef;
 
 use super::sockets::{ListeningSocket, SocketSlot, Sockets};
 use crate::connection::Connection;
+use crate::limits::sizes;
 use crate::request::broker::Broker;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -105,6 +106,11 @@ async fn accept(
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
     let make_room = |address| sockets.make_room(&broker, kind, address);
     let serve = |accepted: Accepted| {
+        if let Some(bytes) = sizes::socket_buffer_bytes(broker.host.memory)
+            && let Err(error) = accepted.limit_buffers(bytes)
+        {
+            tracing::debug!(%error, "the buffers of a connection cannot be limited");
+        }
         let runtimes = &broker.host.runtimes;
         let accepted = match kind {
             ListenerPurpose::Controller => accepted.move_to(&runtimes.control),

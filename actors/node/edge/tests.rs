@@ -48,6 +48,7 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
         config: Arc::new(settings),
         clock: Clock::System,
         entropy: Entropy::seeded(1),
+        memory: Default::default(),
         runtimes: RuntimeHandles::shared_current(),
         peers: Peers::new(NodeId(1), LinkMode::Local, Duration::from_secs(3), Arc::default()),
     });

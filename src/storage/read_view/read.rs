@@ -153,9 +153,25 @@ impl ReadView {
         }
     }
 
+    /// The offset at which a read ends, given the offsets that it has noted in `batches`.
+    fn bound_of_read(&self, request: ReadRequest, batches: &ReadBatches) -> Offset {
+        match request.up_to {
+            ReadUpTo::LogEnd => batches.log_end,
+            ReadUpTo::HighWatermark => batches.high_watermark,
+            // A consumer skips an aborted producer's batches until its marker or the end of the
+            // response. Transactions that a mirror's gap aborts have no marker, so the read ends.
+            ReadUpTo::LastStable => match self.next_gap(request.offset) {
+                Some(gap) => gap.end.min(batches.last_stable_offset),
+                None => batches.last_stable_offset,
+            },
+        }
+    }
+
     fn try_read(&self, request: ReadRequest, truncations: u64) -> Result<ReadBatches, Error> {
         let mut batches = ReadBatches {
             bytes: Bytes::new(),
+            buffer_bytes: 0,
+            oversized_bytes: None,
             next_offset: request.offset,
             log_start: self.log_start(),
             last_stable_offset: self.last_stable_offset(),
@@ -171,16 +187,7 @@ impl ReadView {
                 end: batches.log_end,
             });
         }
-        let bound = match request.up_to {
-            ReadUpTo::LogEnd => batches.log_end,
-            ReadUpTo::HighWatermark => batches.high_watermark,
-            // A consumer skips an aborted producer's batches until its marker or the end of the
-            // response. Transactions that a mirror's gap aborts have no marker, so the read ends.
-            ReadUpTo::LastStable => match self.next_gap(request.offset) {
-                Some(gap) => gap.end.min(batches.last_stable_offset),
-                None => batches.last_stable_offset,
-            },
-        };
+        let bound = self.bound_of_read(request, &batches);
         if request.offset >= bound {
             return Ok(batches);
         }
@@ -200,7 +207,14 @@ impl ReadView {
             let what = format!("a batch ends at {next_offset}, above the log's end {end}");
             return Err(segment.damaged(what));
         }
-        let (bytes, whole) = self.read_from(&segment, &found, request, bound)?;
+        let first_bytes = found.header.size_in_bytes();
+        if first_bytes > request.bytes_max && !request.at_least_one && next_offset <= bound {
+            batches.oversized_bytes = Some(first_bytes);
+            return Ok(batches);
+        }
+        let (mut bytes, whole) = self.read_from(&segment, &found, request, bound)?;
+        batches.buffer_bytes = bytes.len();
+        bytes.truncate(whole.bytes);
         if whole.has_gap {
             self.check_order(&segments, &segment, request.mode)?;
         }
@@ -248,7 +262,7 @@ impl ReadView {
         Ok(None)
     }
 
-    /// Reads batches from `first` on.
+    /// Reads batches from `first` on. Other bytes may follow them in the buffer.
     fn read_from(
         &self,
         segment: &Segment,
@@ -264,7 +278,7 @@ impl ReadView {
         if bytes < first_bytes || first.header.next_offset() > bound {
             return Ok((Bytes::new(), WholeBatches::default()));
         }
-        let mut buffer = BUFFERS.fill(bytes, |buffer| {
+        let buffer = BUFFERS.fill(bytes, |buffer| {
             segment.read_at(&self.files, first.position, buffer, request.mode)
         })?;
         let whole = whole_batches(self, segment, &buffer, bound)?;
@@ -277,7 +291,6 @@ impl ReadView {
                 }
             });
         }
-        buffer.truncate(whole.bytes);
         Ok((buffer, whole))
     }
 }

@@ -1,5 +1,5 @@
-"""Real memory cgroups, in which the kernel kills a process that exceeds the limit. They are created
-below the cgroup of the tests, so that its limits still apply."""
+"""Real memory cgroups, in which the kernel kills a process that exceeds the limit. They are
+created below the cgroup of the tests, so that its limits still apply."""
 
 import contextlib
 import os

@@ -263,6 +263,17 @@ def fetch_as_follower(connection, broker, epoch, identity, partition, offset):
     return error, reader.int16()
 
 
+def greedy_fetch(topic):
+    """A Fetch request without flexible fields, for as many bytes as a client may request."""
+    name = topic.encode()
+    body = struct.pack(">iiiibii", -1, 500, 1, 0x7FFFFFFF, 0, 0, -1)
+    body += struct.pack(">i", 1) + struct.pack(">h", len(name)) + name
+    body += struct.pack(">i", 1) + struct.pack(">iiqqi", 0, -1, 0, -1, 0x7FFFFFFF)
+    body += struct.pack(">i", 0) + struct.pack(">h", 0)
+    header = struct.pack(">hhih", FETCH, 11, 1, 4) + b"slow"
+    return struct.pack(">i", len(header) + len(body)) + header + body
+
+
 class FetchSession:
     """A consumer's fetch session over names (Fetch v12)."""
 

@@ -24,17 +24,6 @@ def address(cluster):
     return host, int(port)
 
 
-def fetch_v11(topic, partition_bytes):
-    """A Fetch request without flexible fields, for as many bytes as a client may request."""
-    name = topic.encode()
-    body = struct.pack(">iiiibii", -1, 500, 1, 0x7FFFFFFF, 0, 0, -1)
-    body += struct.pack(">i", 1) + struct.pack(">h", len(name)) + name
-    body += struct.pack(">i", 1) + struct.pack(">iiqqi", 0, -1, 0, -1, partition_bytes)
-    body += struct.pack(">i", 0) + struct.pack(">h", 0)
-    header = struct.pack(">hhih", wire.FETCH, 11, 1, 4) + b"slow"
-    return struct.pack(">i", len(header) + len(body)) + header + body
-
-
 def ends_early(connection):
     """Whether the connection ends before the response is complete."""
     connection.settimeout(10)
@@ -64,7 +53,7 @@ def test_unread_responses_hold_bounded_memory(single, unique):
         # A small window, so that the response stays in the broker.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.connect(address(single))
-        connection.sendall(fetch_v11(topic, 0x7FFFFFFF))
+        connection.sendall(wire.greedy_fetch(topic))
         held.append(connection)
     grown = 0
     for _ in range(20):

@@ -19,11 +19,11 @@ TABLE = harness.ROOT / "src" / "guides" / "metrics.md"
 
 def documented():
     """The names in the table."""
-    return set(re.findall(r"^\| `heliograph_(\w+)", TABLE.read_text(), re.MULTILINE))
+    return set(re.findall(r"^\| `(?:heliograph_)?(\w+)", TABLE.read_text(), re.MULTILINE))
 
 
 def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
-    overrides = {"mirror.metadata.refresh.interval.ms": "1000"}
+    overrides = {"mirror.metadata.refresh.interval.ms": "1000", "memory.limit.bytes": 1 << 34}
     with harness.Heliograph(nodes=1) as source, \
             harness.Heliograph(nodes=3, overrides=overrides) as cluster:
         topic, cli, seen = create_topic(source, unique("measured"), 2), cluster.mirrors(), set()

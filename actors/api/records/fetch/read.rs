@@ -2,6 +2,7 @@
 //! caller decides which partitions are read and whether to wait.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
@@ -16,14 +17,17 @@ use super::read_replica::preferred_read_replica;
 use crate::api::records::epochs::end_offset_for_epoch;
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::Throttle;
-use crate::limits::admission::with_grant;
-use crate::partition::reads::read_cached_first;
+use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
 use crate::request::context::RequestContext;
 use crate::request::fetch_session_cache::{DuePartition, FetchSpec, LastReported, ReadOutcome};
 
 /// First version whose response can name a partition's leader.
 const LEADERS_FROM: i16 = 12;
+
+/// How long a consumer's fetch waits for memory. It is the same for all, whatever their
+/// `MaxWaitMs`, or those with a short one would never reach the front of the queue.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Who fetches, from which replicas, and how much.
 pub(super) struct ReadOptions {
@@ -49,6 +53,8 @@ pub(super) struct Read {
     pub(super) has_more: bool,
     /// Whether the leader's throttle held records back.
     pub(super) is_throttled: bool,
+    /// Whether the consumer's account had no room for the first batch of the response.
+    pub(super) lacks_room: bool,
     /// Whether the fetcher is a follower with records that it does not know to be committed.
     pub(super) awaits_commit: bool,
     /// Whether it has a new high watermark for a follower that serves consumers.
@@ -123,9 +129,9 @@ pub(super) async fn read_partition(
     let is_throttled = allowance.is_none() && from == spec.offset;
     let requested = usize::try_from(spec.bytes_max).unwrap_or(0);
     let room = Room { left: room.left.min(requested).min(allowance.unwrap_or(0)), ..room };
-    if has_records && !is_throttled && (room.left > 0 || room.is_first) {
-        read_batches(context, options, &view, from, room, &mut data).await.map_err(code_of)?;
-    }
+    let may_read = has_records && !is_throttled && (room.left > 0 || room.is_first);
+    let lacks_room = may_read
+        && !read_batches(context, options, &view, from, room, &mut data).await.map_err(code_of)?;
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
     }
@@ -143,7 +149,16 @@ pub(super) async fn read_partition(
     let knows_less = |than| due.partition.last_reported.is_some_and(|it| it.high_watermark < than);
     let awaits_commit = options.replica.is_some() && knows_less(spec.offset);
     let commits = options.serves_consumers && knows_less(Offset(data.high_watermark));
-    Ok(Read { data, records_len, urgent, has_more, is_throttled, awaits_commit, commits })
+    Ok(Read {
+        data,
+        records_len,
+        urgent,
+        has_more,
+        is_throttled,
+        lacks_room,
+        awaits_commit,
+        commits,
+    })
 }
 
 /// Whether a log still starts where a mirror began to copy it.
@@ -151,7 +166,8 @@ fn is_copy_start(context: &RequestContext, id: TopicIdPartition, log_start: Offs
     log_start > Offset::ZERO && context.broker.host.image().copy_start(id) == log_start
 }
 
-/// Reads batches into `data`, with the offsets that belong to them.
+/// Reads batches into `data`, with the offsets that belong to them. Returns false if there was no
+/// memory for the first batch of the response.
 async fn read_batches(
     context: &RequestContext,
     options: &ReadOptions,
@@ -159,14 +175,15 @@ async fn read_batches(
     from: Offset,
     room: Room,
     data: &mut PartitionData,
-) -> Result<(), storage::Error> {
-    // Followers need no loan: their number bounds what they request.
-    let loan =
-        options.replica.is_none().then(|| super::response_account(context).take_some(room.left));
-    let limit = loan.as_ref().map_or(room.left, net::Grant::amount);
-    let (up_to, is_first) = (options.up_to, room.is_first);
-    let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);
-    let batches = read_cached_first(view, read).await?;
+) -> Result<bool, storage::Error> {
+    let read =
+        FetchRead { from, up_to: options.up_to, bytes_max: room.left, is_first: room.is_first };
+    let batches = match options.replica {
+        // Followers must not wait for consumers. Their responses have a share of their own.
+        Some(_) => Some(read.run(view).await?),
+        None => read.run_charged(view, super::response_account(context), ROOM_WAIT_MAX).await?,
+    };
+    let Some(batches) = batches else { return Ok(false) };
     data.high_watermark = batches.high_watermark.0;
     data.last_stable_offset = batches.last_stable_offset.0;
     data.log_start_offset = batches.log_start.0;
@@ -177,15 +194,8 @@ async fn read_batches(
         });
         data.aborted_transactions = Some(aborted.collect());
     }
-    data.records = Some(match loan {
-        Some(mut loan) if !batches.bytes.is_empty() => {
-            // The first batch is read whole, even if the loan is smaller.
-            loan.set(batches.bytes.len());
-            with_grant(batches.bytes, loan)
-        }
-        _ => batches.bytes,
-    });
-    Ok(())
+    data.records = Some(batches.bytes);
+    Ok(true)
 }
 
 /// The high watermark for a fetcher whose log diverges. A follower takes over only if nothing was
@@ -367,6 +377,7 @@ impl Read {
             urgent: true,
             has_more: true,
             is_throttled: false,
+            lacks_room: false,
             awaits_commit: false,
             commits: false,
         }

@@ -92,6 +92,8 @@ async fn response_without_room_for_its_records_has_a_throttle_time() {
         RequestContext::of_client(node, ListenerPurpose::InterBroker, "L".into(), address);
     context.version = 12;
     let mut unread = response_account(&context).grant();
+    // It takes the overdraft, too.
+    unread.grow(1 << 30).await;
     unread.set(1 << 30);
     let has_records = |response: &FetchResponse| {
         let records = &response.responses[0].partitions[0].records;

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use protocol::batch::{
-    ProduceRules, RefusedBatch, ValidatedBatch, validate_if_quick, validate_produced,
+    self, ProduceRules, RefusedBatch, ValidatedBatch, validate_if_quick, validate_produced,
 };
-use protocol::compression::Compression;
+use protocol::compression::{self, Compression};
 
+use crate::limits::sizes::DECOMPRESSED_BYTES;
 use crate::request::context::RequestContext;
 
 /// What one request may decompress without leaving its thread, in bytes: about a millisecond.
@@ -33,7 +34,8 @@ impl<'a> Validation<'a> {
         let Some(checked) = validate_if_quick(&records, &rules, self.quick_bytes_left) else {
             // Trying the next batch inline would cost as much again.
             self.quick_bytes_left = 0;
-            let validate = move || validate_produced(&records, &rules);
+            let limit = self.context.broker.host.memory.size(DECOMPRESSED_BYTES);
+            let validate = move || validate_within(&records, &rules, limit);
             return self
                 .context
                 .broker
@@ -49,5 +51,27 @@ impl<'a> Validation<'a> {
             self.quick_bytes_left = self.quick_bytes_left.saturating_sub(unpacked);
         }
         Some(checked)
+    }
+}
+
+/// Validates a batch, and refuses it if its records decompress to `limit` bytes or more.
+fn validate_within(
+    records: &Bytes,
+    rules: &ProduceRules,
+    limit: usize,
+) -> Result<ValidatedBatch, RefusedBatch> {
+    if limit == DECOMPRESSED_BYTES.max {
+        return validate_produced(records, rules);
+    }
+    // Recompression holds all records in memory, so they are measured without it first.
+    match validate_if_quick(records, &ProduceRules { compression: None, ..*rules }, limit) {
+        Some(Ok(_)) if rules.compression.is_some() => validate_produced(records, rules),
+        Some(checked) => checked,
+        None => {
+            let header = batch::BatchHeader::parse(records)?;
+            let source =
+                compression::Error::TooLarge { compression: header.compression()?, limit };
+            Err(batch::Error::Compression { base_offset: header.base_offset, source }.into())
+        }
     }
 }

@@ -48,7 +48,11 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
         partitions: nodes.node(1).partitions.clone(),
         node_bytes: Arc::new(SharedBudget::new(1 << 20)),
         rate: Arc::new(ThrottledRate::new(0)),
-        shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock.clone())),
+        shared: Arc::new(MirrorShared::new(
+            MirrorName::from("m"),
+            host.clock.clone(),
+            host.memory,
+        )),
         host,
     };
     let (myself, _messages) = record().await;

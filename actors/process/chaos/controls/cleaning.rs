@@ -109,7 +109,7 @@ impl Controls {
             end,
             config: replica.shared().log_config(host),
             now: host.clock.wall_time(),
-            cleanup: log_manager::cleanup(&host.config.cleaner),
+            cleanup: log_manager::cleanup(host),
         };
         let (reply, outcome) = oneshot::channel();
         host.log_dir()

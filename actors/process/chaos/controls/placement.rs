@@ -68,7 +68,8 @@ impl Controls {
         id: NodeId,
     ) -> Result<Vec<String>, Error> {
         let invalid = |error: dev::Error| ErrorKind::Failed.because(error.to_string());
-        self.cluster.describe(dev::node_args(spec, id, &self.cluster).map_err(invalid)?);
+        let node = dev::node_args(spec, id, &self.cluster).map_err(invalid)?;
+        self.cluster.describe(vec![node]).await.map_err(|error| invalid(error.into()))?;
         chaos.nodes.apply(NodeAction::Start, &NodeRef::Id(id.0)).await
     }
 

@@ -1,0 +1,54 @@
+//! The memory and the file descriptors of the process, under Prometheus's standard names. Nodes
+//! that share a process report the same values.
+
+use rustix::process::{Resource, getrlimit};
+
+use super::families::{Definition, Families};
+use crate::limits::memory::NodeMemory;
+
+const RESIDENT_MEMORY: Definition = Definition {
+    name: "process_resident_memory_bytes",
+    help: "Resident memory of the process.",
+    labels: &[],
+};
+
+const MEMORY_LIMIT: Definition = Definition {
+    name: "heliograph_memory_limit_bytes",
+    help: "The memory limit of the process, from its cgroup or memory.limit.bytes.",
+    labels: &[],
+};
+
+const OPEN_DESCRIPTORS: Definition = Definition {
+    name: "process_open_fds",
+    help: "Open file descriptors of the process.",
+    labels: &[],
+};
+
+const DESCRIPTORS_MAX: Definition = Definition {
+    name: "process_max_fds",
+    help: "The maximum number of open file descriptors.",
+    labels: &[],
+};
+
+/// Adds the values that this system reports. Reads files.
+pub(super) fn collect(memory: NodeMemory, families: &mut Families) {
+    if let Some(bytes) = resident_bytes() {
+        families.add(&RESIDENT_MEMORY, &[], bytes as f64);
+    }
+    if let Some(bytes) = memory.process_bytes {
+        families.add(&MEMORY_LIMIT, &[], bytes as f64);
+    }
+    if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
+        families.add(&OPEN_DESCRIPTORS, &[], descriptors.count() as f64);
+    }
+    if let Some(max) = getrlimit(Resource::Nofile).current {
+        families.add(&DESCRIPTORS_MAX, &[], max as f64);
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = value.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes * 1024)
+}
