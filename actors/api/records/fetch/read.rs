@@ -82,21 +82,8 @@ pub(super) async fn read_partition(
     }
     let truncations = view.truncations();
     let mut data = bounds(handle.shared().partition, &view);
-    match start_of(&view, spec, options.replica.is_some()) {
-        FetchStart::Readable if !leaves_hole(context, options, &handle, &view, spec) => {}
-        FetchStart::Diverging(epoch, end) => {
-            data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
-            data.high_watermark = committed_for(context, options, &handle, &view).0;
-            return Ok(Read::without_records(data));
-        }
-        FetchStart::Readable | FetchStart::OutOfRange => {
-            data.error_code = ErrorCode::OffsetOutOfRange.code();
-            if options.replica.is_some() && view.log_start() == view.log_end() {
-                // No batch will show the follower the epoch in which this log ends.
-                describe_history(&mut data, &view, view.log_start());
-            }
-            return Ok(Read::without_records(data));
-        }
+    if refuse_position(context, options, &handle, &view, spec, &mut data) {
+        return Ok(Read::without_records(data));
     }
     if let Some(rack) = &options.rack
         && let Some(follower) =
@@ -159,6 +146,34 @@ pub(super) async fn read_partition(
         awaits_commit,
         commits,
     })
+}
+
+/// If the fetcher cannot continue at its position, says why in `data` and returns true.
+fn refuse_position(
+    context: &RequestContext,
+    options: &ReadOptions,
+    handle: &PartitionHandle,
+    view: &ReadView,
+    spec: &FetchSpec,
+    data: &mut PartitionData,
+) -> bool {
+    match start_of(view, spec, options.replica.is_some()) {
+        FetchStart::Readable if !leaves_hole(context, options, handle, view, spec) => {
+            return false;
+        }
+        FetchStart::Diverging(epoch, end) => {
+            data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
+            data.high_watermark = committed_for(context, options, handle, view).0;
+        }
+        FetchStart::Readable | FetchStart::OutOfRange => {
+            data.error_code = ErrorCode::OffsetOutOfRange.code();
+            if options.replica.is_some() && view.log_start() == view.log_end() {
+                // No batch will show the follower the epoch in which this log ends.
+                describe_history(data, view, view.log_start());
+            }
+        }
+    }
+    true
 }
 
 /// Whether a log still starts where a mirror began to copy it.
