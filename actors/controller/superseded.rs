@@ -23,17 +23,30 @@ pub async fn watch(
     consensus: &Consensus,
     directory: &NodeDirectory,
 ) -> Result<Infallible, String> {
+    let mut last_rival = None;
     loop {
         let own = host.instance_id();
         if !own.is_nil() && lacks_a_voter(host, consensus) {
             let (voters, servers) = tokio::join!(survey(host), survey_bootstrap_servers(host));
-            let is_superseded = voters
-                .values()
-                .chain(servers.iter().map(|(_, state)| state))
-                .flatten()
-                .any(|state| generation::supersedes(state.instance_id, own));
-            if is_superseded {
-                return Err(directory.mark_superseded().await.to_string());
+            let mut states = Vec::from_iter(voters.into_values().flatten());
+            states.extend(servers.into_iter().filter_map(|(_, state)| state.ok()));
+            for state in states {
+                let other = state.instance_id;
+                if generation::supersedes(other, own) {
+                    return Err(directory.mark_superseded(other).await.to_string());
+                }
+                let is_rival = other != own
+                    && generation::is_same_cluster(other, own)
+                    && generation::of(other) == generation::of(own);
+                if is_rival && last_rival.replace(other) != Some(other) {
+                    tracing::error!(
+                        "there are two clusters: controller {} is from another rebuild of the \
+                         same generation, {}. Stop all nodes, and run 'heliograph \
+                         rebuild-quorum' on a controller of the cluster that you want to keep",
+                        state.node_id,
+                        generation::of(own)
+                    );
+                }
             }
         }
         tokio::time::sleep(PAUSE).await;

@@ -99,8 +99,8 @@ pub struct MetaProperties {
     pub voters: Vec<Voter>,
     /// Where the node met an older cluster than the one it created. It starts no more then.
     pub older_cluster: Option<String>,
-    /// Whether the quorum was rebuilt without this node. It starts no more as a controller then.
-    pub is_superseded: bool,
+    /// The generation that was rebuilt without this node. It starts no more as a controller then.
+    pub superseded_by: Option<u8>,
     /// Whether a rebuild of the quorum from this directory has begun and not ended.
     pub is_rebuilding: bool,
 }
@@ -155,7 +155,7 @@ impl MetaProperties {
                 Err(Error::SecondCluster { path, address })
             }
             Some(found) if found.is_rebuilding => Err(Error::Rebuilding { path }),
-            Some(found) if found.is_superseded && config.roles.controller => {
+            Some(found) if found.superseded_by.is_some() && config.roles.controller => {
                 Err(Error::Superseded { path })
             }
             found => Ok(found),
@@ -186,7 +186,7 @@ impl MetaProperties {
                 initial_voters: quorum.voters,
                 voters: Vec::new(),
                 older_cluster: None,
-                is_superseded: false,
+                superseded_by: None,
                 is_rebuilding: false,
             },
         };
@@ -224,7 +224,7 @@ impl MetaProperties {
             ("node.id", Some(self.node_id.to_string())),
             ("older.cluster", self.older_cluster.clone()),
             ("rebuilding", self.is_rebuilding.then(|| "true".to_owned())),
-            ("superseded", self.is_superseded.then(|| "true".to_owned())),
+            ("superseded.by", self.superseded_by.map(|generation| generation.to_string())),
             ("version", Some("1".to_owned())),
             ("voter.id", Some(self.voter_id.to_string())),
             ("voters", Some(list(&self.voters)).filter(|listed| !listed.is_empty())),
@@ -331,7 +331,7 @@ impl NodeDirectory {
                 return Err(Error::OtherGeneration { path, generation: generation::of(bound) });
             }
             if self.is_controller {
-                return Err(self.mark_superseded().await);
+                return Err(self.mark_superseded(instance_id).await);
             }
         }
         check_cluster_id(self.given_cluster_id.as_deref(), &cluster_id)?;
@@ -370,8 +370,9 @@ impl NodeDirectory {
 
     /// Records that the quorum was rebuilt without this controller, so that it never forms one
     /// with other former voters. Returns the reason for ending it.
-    pub async fn mark_superseded(&self) -> Error {
-        let stored = self.update(|stored| MetaProperties { is_superseded: true, ..stored }).await;
+    pub async fn mark_superseded(&self, by: Uuid) -> Error {
+        let superseded_by = Some(generation::of(by));
+        let stored = self.update(move |stored| MetaProperties { superseded_by, ..stored }).await;
         if let Err(error) = stored {
             tracing::error!(%error, "the rebuild was not recorded: do not restart the node");
         }
@@ -484,6 +485,7 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
         let parsed: Result<_, String> = list.split_terminator(',').map(str::parse).collect();
         parsed.map(Some).map_err(|why| invalid(format!("{key}: {why}")))
     };
+    let superseded_by = entries.get("superseded.by").map(|text| text.parse::<u8>()).transpose();
     let has_own = entries.contains_key("log.directory.id");
     Ok(MetaProperties {
         node_id,
@@ -495,7 +497,8 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
         initial_voters: voters("initial.voters")?,
         voters: voters("voters")?.unwrap_or_default(),
         older_cluster: entries.get("older.cluster").cloned(),
-        is_superseded: entries.contains_key("superseded"),
+        superseded_by: superseded_by
+            .map_err(|_| invalid("superseded.by is not a number".to_string()))?,
         is_rebuilding: entries.contains_key("rebuilding"),
     })
 }

@@ -77,6 +77,9 @@ impl SyncContext {
 
 /// Runs all steps once.
 pub async fn run(context: SyncContext) {
+    if context.host.image().is_mirror_held(context.mirror()) {
+        return;
+    }
     let record = |step, result: StepResult| {
         let now = context.host.clock.wall_time();
         context.shared.syncs.record(context.mirror(), step, now, result);

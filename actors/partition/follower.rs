@@ -180,7 +180,12 @@ impl PartitionState {
         let allowed = self
             .check_following(divergence.leader_epoch)
             .and_then(|()| self.check_truncation(to, divergence));
+        let (image, me) = (self.host.image(), self.host.node_id());
+        let partition = image.topics.partition(self.shared.id());
+        let may_be_last_copy = to < self.lease.view.log_end()
+            && partition.is_some_and(|it| it.eligibility.from_before_rebuild.contains(&me));
         match allowed {
+            Ok(_) if may_be_last_copy => self.truncate(to, Follows::IncompleteLeader, reply),
             Ok(follows) => self.truncate(to, follows, reply),
             Err(error) => respond(reply, Err(error)),
         }

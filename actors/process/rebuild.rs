@@ -49,6 +49,12 @@ pub enum Error {
          rejoin it. To replace that cluster by this directory instead, first stop all its nodes"
     )]
     QuorumWorks(HostPort),
+    /// The directory needs no rebuild to have this generation.
+    #[error("the quorum is rebuilt already: this directory has generation {0}")]
+    AlreadyRebuilt(u8),
+    /// Two clusters of one generation would use the same epochs, and neither would end the other.
+    #[error("the cluster has had generation {0} already: pass a higher --generation")]
+    GenerationUsed(u8),
     /// There is no higher generation.
     #[error("the quorum cannot be rebuilt more than 255 times")]
     LastGeneration,
@@ -104,6 +110,8 @@ pub struct Plan {
     pub is_resumed: bool,
     /// The voters that the rebuilt cluster refuses.
     pub lost_voters: BTreeSet<NodeId>,
+    /// The brokers that partitions wait for.
+    pub brokers: BTreeSet<NodeId>,
     /// How each partition continues, sorted by name.
     pub partitions: Vec<(TopicPartition, Recovery)>,
     /// The mirrors whose topics are paused.
@@ -130,23 +138,23 @@ impl Survivor {
         Survivor { config: Arc::new(config), disk: Disk::os(), store, entropy: Entropy::System }
     }
 
-    /// Plans the `wanted` generation, by default the next one. Returns `None` if the directory has
-    /// reached it already or, by default, if its node has not run since it was rebuilt.
+    /// Plans the `wanted` generation, by default the next one.
     ///
     /// # Errors
-    /// The node runs, or its directory has no usable metadata.
-    pub async fn plan(self, wanted: Option<u8>) -> Result<Option<Rebuild>, Error> {
+    /// The node runs, or its directory has no usable metadata. [`Error::AlreadyRebuilt`] if it has
+    /// reached that generation or, by default, if the node has not run since it was rebuilt.
+    pub async fn plan(self, wanted: Option<u8>) -> Result<Rebuild, Error> {
         let (survivor, node) = (self.clone(), NodeId(self.config.node_id));
         let meta = run_blocking(move || survivor.read_meta()).await??;
         let finished = meta.instance_id.map_or(0, generation::of);
         if wanted.is_some_and(|wanted| wanted <= finished) {
-            return Ok(None);
+            return Err(Error::AlreadyRebuilt(finished));
         }
         let path = directory::path_of(&self.config).join(PROGRESS_FILE);
         let progress = ProgressPath { disk: self.disk.clone(), path };
         let store = OfflineStore::open(&self.store, &progress).await?;
         if wanted.is_none() && finished > 0 && store.is_unused && !meta.is_rebuilding {
-            return Ok(None);
+            return Err(Error::AlreadyRebuilt(finished));
         }
         let mut image = store.image.clone();
         raft::check_formats(image.feature_level(raft::HELIOGRAPH_VERSION))?;
@@ -155,7 +163,11 @@ impl Survivor {
             return Err(self.no_metadata());
         };
         let former = image.cluster.instance_id;
-        let next = wanted.or(finished.checked_add(1)).ok_or(Error::LastGeneration)?;
+        let used = meta.superseded_by.unwrap_or(0).max(finished);
+        let next = wanted.or(used.checked_add(1)).ok_or(Error::LastGeneration)?;
+        if next <= used {
+            return Err(Error::GenerationUsed(used));
+        }
         let steps = next.saturating_sub(generation::of(former));
         let mut plan = Plan {
             cluster_id: cluster_id.to_owned(),
@@ -166,8 +178,6 @@ impl Survivor {
         if !plan.is_resumed {
             let voters = store.members.iter().map(|member| member.node_id);
             plan.lost_voters = voters.filter(|voter| *voter != node).collect();
-            let running = image.mirror_names().filter(|name| image.active_topic_count(name) > 0);
-            plan.mirrors = running.map(|name| name.to_string()).collect();
             let (survivor, known) = (self.clone(), image.clone());
             let decision = image.decide_rebuild(&RebuildArgs {
                 survivor: node,
@@ -178,8 +188,12 @@ impl Survivor {
             });
             image.replay_batch(&decision.records).expect("a decided change replays");
             plan.partitions = decision.response;
+            let held = image.mirror_names().filter(|name| image.is_mirror_held(name));
+            plan.mirrors = held.map(|name| name.to_string()).collect();
+            let awaited = image.topics.partitions().flat_map(|(_, it)| &it.eligibility.awaited);
+            plan.brokers = awaited.copied().filter(|broker| *broker != node).collect();
         }
-        Ok(Some(Rebuild { plan, survivor: self, meta, store, member, image, steps }))
+        Ok(Rebuild { plan, survivor: self, meta, store, member, image, steps })
     }
 
     fn read_meta(&self) -> Result<MetaProperties, Error> {
@@ -236,7 +250,7 @@ impl Rebuild {
     /// directory of this cluster.
     ///
     /// # Errors
-    /// One of them leads a quorum.
+    /// One of them leads a quorum, or has the planned generation already.
     pub async fn find_running_controllers(&self) -> Result<BTreeSet<NodeId>, Error> {
         let config = &self.survivor.config;
         let security = NodeSecurity::new(Arc::clone(config));
@@ -259,6 +273,9 @@ impl Rebuild {
                 if state.leads {
                     return Err(Error::QuorumWorks(address.clone()));
                 }
+                if generation::of(state.instance_id) >= self.plan.generation {
+                    return Err(Error::GenerationUsed(generation::of(state.instance_id)));
+                }
                 running.insert(NodeId(state.node_id));
             }
         }
@@ -277,7 +294,7 @@ impl Rebuild {
             instance_id: Some(image.cluster.instance_id),
             voters: vec![Voter { node_id: member.node_id.0, address: member.address.clone() }],
             is_rebuilding: false,
-            is_superseded: false,
+            superseded_by: None,
             ..meta.clone()
         };
         survivor.save(MetaProperties { is_rebuilding: true, ..meta }).await?;

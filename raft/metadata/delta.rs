@@ -96,6 +96,7 @@ impl MetadataDelta {
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
+            | MetadataRecord::MirrorHold(_)
             | MetadataRecord::MirrorSourceTopicId(_)
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestCompleted(_)

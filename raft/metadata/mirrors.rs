@@ -5,6 +5,7 @@
 mod attach;
 mod bootstrap;
 mod history;
+mod hold;
 pub(crate) mod patterns;
 mod push_back;
 mod source_ids;

@@ -1,9 +1,8 @@
 //! The metadata with which a cluster continues from one controller, the *survivor*. Its image may
 //! be that of an old backup, so nothing in it proves that a replica is in sync.
 //!
-//! Every partition therefore loses its leader and its ISR, and keeps a list of last known
-//! replicas. No election from that list is unclean: a broker that returns with more committed
-//! records than the new leader still takes over.
+//! Every partition therefore loses its leader and its ISR. If brokers that did not vote have
+//! replicas, it waits for them, and the most complete log leads. Otherwise the survivor does.
 
 use std::collections::BTreeSet;
 
@@ -48,15 +47,17 @@ pub enum Recovery {
     InSync,
     /// The survivor leads it, but may lack the newest records.
     Behind,
-    /// It has no leader until this broker, which did not vote, returns with its better replica.
-    WaitsFor(NodeId),
+    /// The survivor has a replica, but so have brokers that did not vote. It waits for them.
+    Shared,
+    /// The survivor lacks it. It waits for brokers that did not vote, of which one was in sync.
+    OnBrokers,
     /// Only lost voters are known to have had its records.
     Lost,
 }
 
 impl MetadataImage {
     /// Begins a new generation: fences all brokers, raises the epochs, chooses who leads each
-    /// partition, and pauses the mirrors, because a backup may predate a failover.
+    /// partition, and holds the mirrors, because a backup may predate a failover.
     pub fn decide_rebuild(&self, args: &RebuildArgs) -> Decision<Vec<(TopicPartition, Recovery)>> {
         let steps = generation::of(args.instance_id)
             .saturating_sub(generation::of(self.cluster.instance_id));
@@ -70,22 +71,9 @@ impl MetadataImage {
         for topic in self.topics.iter_by_name() {
             for (&partition, image) in &topic.partitions {
                 let at = TopicIdPartition { topic_id: topic.id, partition };
-                let ranked = self.rank_replicas(at, image, args);
-                let recovery = ranked.first().map_or(Recovery::Lost, |(_, recovery)| *recovery);
+                let (eligibility, recovery) = self.plan_recovery(at, image, args);
                 recoveries
                     .push((TopicPartition { topic: topic.name.clone(), partition }, recovery));
-                // What these replicas truncate may be newer than a backup, so they set it aside.
-                let truncating = image.eligibility.may_truncate.iter().map(|(id, _)| *id);
-                let eligibility = Eligibility {
-                    elr: Vec::new(),
-                    log_ends: Vec::new(),
-                    survivors: Vec::new(),
-                    may_truncate: truncating
-                        .map(|id| (id, TruncationCause::UncleanElection))
-                        .collect(),
-                    last_known_elr: ranked.into_iter().map(|(replica, _)| replica).collect(),
-                    ..image.eligibility.clone()
-                };
                 records.push(MetadataRecord::PartitionChange(PartitionChange {
                     isr: Some(Vec::new()),
                     eligibility: Some(eligibility),
@@ -110,40 +98,59 @@ impl MetadataImage {
             last_incarnation: MirrorIncarnation(last_incarnation),
             last_leader_epoch: raised(deleted.last_leader_epoch),
         }));
-        records.extend(self.pause_all_mirrors());
+        records.extend(self.hold_mirrors());
         Decision::new(records, recoveries)
     }
 
-    /// The replicas that may lead a partition, best first, each with what it means if it is first.
-    /// Lost voters come last: nothing waits for them, but they may return as mere brokers.
-    fn rank_replicas(
+    /// Works out who may lead a partition.
+    fn plan_recovery(
         &self,
         at: TopicIdPartition,
         image: &PartitionImage,
         args: &RebuildArgs,
-    ) -> Vec<(LastKnownReplica, Recovery)> {
+    ) -> (Eligibility, Recovery) {
         let with_directory = |id: &NodeId| {
             let directory_id = self.cluster.broker(*id)?.directory_id;
             Some(LastKnownReplica { broker: *id, directory_id })
         };
-        let complete = image.leader.iter().chain(&image.isr).chain(&image.eligibility.elr);
-        let mut known: Vec<LastKnownReplica> = complete.filter_map(with_directory).collect();
-        let survivor = with_directory(&args.survivor)
-            .filter(|_| image.is_replica(args.survivor) && args.logs.contains(&at));
-        let in_sync = survivor.filter(|survivor| known.contains(survivor));
-        known.extend(&image.eligibility.last_known_elr);
-        known.retain(|it| it.broker != args.survivor && with_directory(&it.broker) == Some(*it));
-        let (lost, brokers): (Vec<LastKnownReplica>, Vec<LastKnownReplica>) =
-            known.into_iter().partition(|it| args.lost_voters.contains(&it.broker));
-
-        let mut ranked = Vec::from_iter(in_sync.map(|it| (it, Recovery::InSync)));
-        ranked.extend(brokers.into_iter().map(|it| (it, Recovery::WaitsFor(it.broker))));
-        ranked.extend(survivor.map(|it| (it, Recovery::Behind)));
-        ranked.extend(lost.into_iter().map(|it| (it, Recovery::Lost)));
-        let mut listed = BTreeSet::new();
-        ranked.retain(|(it, _)| {
-            image.fault_of(it.broker) != Some(ReplicaFault::Incomplete) && listed.insert(it.broker)
-        });
-        ranked
+        let before = &image.eligibility;
+        let was_complete = |id: NodeId| image.is_in_sync(id) || before.elr.contains(&id);
+        // A replica that has missed a mirror's truncation would serve the discarded records.
+        let has_discarded = !was_complete(args.survivor)
+            && image.truncation_cause(args.survivor) == Some(TruncationCause::Mirror);
+        let has_log = image.is_replica(args.survivor)
+            && args.logs.contains(&at)
+            && image.fault_of(args.survivor) != Some(ReplicaFault::Incomplete)
+            && !has_discarded;
+        let survivor = with_directory(&args.survivor).filter(|_| has_log);
+        let others = image.replicas.iter().filter(|id| **id != args.survivor);
+        let others: Vec<LastKnownReplica> = others.filter_map(with_directory).collect();
+        // This includes lost voters: nothing waits for them, but they may return as mere brokers.
+        let mut last_known = others.clone();
+        last_known.retain(|it| was_complete(it.broker) || before.last_known_elr.contains(it));
+        let mut awaited: Vec<NodeId> = others.iter().map(|it| it.broker).collect();
+        awaited.retain(|id| !args.lost_voters.contains(id));
+        let recovery = match survivor {
+            Some(_) if !awaited.is_empty() => Recovery::Shared,
+            Some(_) if was_complete(args.survivor) => Recovery::InSync,
+            Some(_) => Recovery::Behind,
+            None if last_known.iter().any(|it| awaited.contains(&it.broker)) => {
+                Recovery::OnBrokers
+            }
+            None => Recovery::Lost,
+        };
+        if recovery == Recovery::Shared {
+            awaited.push(args.survivor);
+        }
+        let eligibility = Eligibility {
+            last_known_elr: survivor.into_iter().chain(last_known).collect(),
+            emptied: before.emptied.clone(),
+            faults: before.faults.clone(),
+            may_truncate: before.may_truncate.clone(),
+            awaited,
+            from_before_rebuild: image.replicas.clone(),
+            ..Eligibility::default()
+        };
+        (eligibility, recovery)
     }
 }

@@ -14,7 +14,7 @@ mod numbers;
 pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
-pub use mirror_status::{MirrorSourceTopicId, MirrorStatus};
+pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus};
 pub use mirror_stop::{Failover, MirrorStop, PushBack};
 
 #[cfg(test)]
@@ -81,6 +81,8 @@ pub enum MetadataRecord {
     MirrorClientsRedirected(MirrorClientsRedirected),
     /// What brokers have seen of a mirror.
     MirrorStatus(MirrorStatus),
+    /// A rebuild of the quorum holds a mirror, or an operator has released it.
+    MirrorHold(MirrorHold),
     /// A quota that a mirror has copied.
     MirrorQuota(MirrorQuota),
     /// The desired state of a topic in a mirror.

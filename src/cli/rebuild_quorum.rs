@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use actors::process::rebuild::{Plan, Recovery, Survivor};
+use actors::process::rebuild::{Error, Plan, Recovery, Survivor};
 use anyhow::{Context, Result, ensure};
 use config::{BrokerConfig, Properties};
 use protocol::ids::NodeId;
@@ -62,13 +62,22 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let (node, next_steps) = (config.node_id, next_steps(&config));
     let runtime = embedded::cluster::main_runtime()?;
-    let planned = runtime.block_on(Survivor::of_server(config).plan(arguments.generation))?;
-    let Some(rebuild) = planned else {
-        say(&format!("The quorum is rebuilt already, so nothing was changed.\n\n{next_steps}"));
-        return Ok(());
+    let rebuild = match runtime.block_on(Survivor::of_server(config).plan(arguments.generation)) {
+        Err(Error::AlreadyRebuilt(generation)) => {
+            say(&format!(
+                "Nothing was changed: this directory was rebuilt already, as generation \
+                 {generation}. If that was just now, start the node. If the quorum has been lost \
+                 again since, or this directory is a backup, pass --generation {}.",
+                u16::from(generation) + 1
+            ));
+            return Ok(());
+        }
+        planned => planned?,
     };
-    let running = runtime.block_on(rebuild.find_running_controllers())?;
-    say(&describe(&rebuild.plan, node, &running));
+    let running = runtime.block_on(rebuild.find_running_controllers());
+    // The plan comes before a refusal, so that a backup can be examined while the cluster runs.
+    say(&describe(&rebuild.plan, node, running.as_ref().unwrap_or(&BTreeSet::new())));
+    running.context("nothing was changed")?;
     if arguments.dry_run {
         say("\nThis was a dry run: nothing was changed.");
         return Ok(());
@@ -121,13 +130,25 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
         ));
     }
     if !plan.mirrors.is_empty() {
-        lines.push(format!("These mirrors will be paused: {}.", listed(&plan.mirrors)));
+        lines.push(format!(
+            "These mirrors will be paused: {}. Their bootstrap ports lead no client to the source \
+             until you resume them.",
+            listed(&plan.mirrors)
+        ));
     }
     lines.push(format!(
         "If this directory is a backup, or node {node} stopped before the others, it lacks the \
-         topics, settings and records that came later. If the cluster has had generation \
-         {generation} before, choose a higher one with --generation."
+         topics, settings and records that came later, and passwords and rights that were \
+         revoked later are valid again. If the cluster has had generation {generation} before, \
+         choose a higher one with --generation."
     ));
+    if !plan.brokers.is_empty() {
+        lines.push(format!(
+            "Partitions with a replica on these brokers wait until the brokers are started: {}. \
+             The most complete replica then leads.",
+            listed(&plan.brokers)
+        ));
+    }
     lines.extend(partition_lines(plan, node));
     lines.join("\n")
 }
@@ -153,10 +174,8 @@ fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
                 "\nNode {node} will lead {share} without having been in sync, as is usual after \
                  a clean stop. Their newest records may be missing:"
             ),
-            Recovery::WaitsFor(broker) => format!(
-                "\nBroker {broker} has the best replica of {share}. They have no leader until \
-                 it is started:"
-            ),
+            Recovery::Shared => format!("\nNode {node} shares {share} with those brokers:"),
+            Recovery::OnBrokers => format!("\nOnly those brokers have {share}:"),
             Recovery::Lost => format!(
                 "\nNode {node} LACKS {share}, and no remaining broker was in sync with them:"
             ),
@@ -177,7 +196,7 @@ fn next_steps(config: &BrokerConfig) -> String {
     format!(
         "Next steps ('heliograph guide recover' explains them):\n\
          1. Start this node. Do not rebuild any other node.\n\
-         2. Restart the nodes that are only brokers, with their data, before clients write.\n\
+         2. Restart the nodes that are only brokers, with their data.\n\
          3. Start the other controllers with empty directories and --format. {joining} Writes \
          with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
          4. If partitions still have no leader, give up their missing records with 'heliograph \

@@ -129,7 +129,11 @@ impl BootstrapPortArgs {
             0 => 0,
             first => usize::from(first) + image.bootstrap_port_offset(host.node_id(), advertised),
         };
-        let target = host.drains.bootstrap_target(&image, &self.mirror)?;
+        let target = match host.drains.bootstrap_target(&image, &self.mirror)? {
+            BootstrapTarget::Here => BootstrapTarget::Here,
+            _ if image.is_mirror_held(&self.mirror) => BootstrapTarget::Nowhere,
+            target => target,
+        };
         Some(PortSpec { listener, number, source_protocol, target })
     }
 
@@ -237,7 +241,10 @@ impl BootstrapPortArgs {
         });
         let advertised =
             advertised.map(|listener| HostPort::new(&listener.host, address.port()).to_string());
-        self.report(advertised, problem);
+        let is_held = spec.target == BootstrapTarget::Nowhere
+            && self.broker.host.image().is_mirror_held(&self.mirror);
+        let held = "it is closed since the quorum was rebuilt: resume the mirror, or fail over";
+        self.report(advertised, is_held.then(|| held.to_owned()).or(problem));
     }
 
     /// Publishes the port's state for DescribeMirrorDetails.

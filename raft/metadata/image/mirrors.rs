@@ -11,7 +11,7 @@ use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicName};
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId,
+    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorHold, MirrorSourceClusterId,
     MirrorSourceTopicId, MirrorStatus, MirrorTopicListing, ResourceKind,
 };
 
@@ -33,6 +33,8 @@ pub struct MirrorImage {
     pub listings: OrdMap<TopicName, Listing>,
     /// Whether its bootstrap port leads to this cluster instead of the source.
     pub port_leads_here: bool,
+    /// See [`MetadataImage::is_mirror_held`].
+    pub has_hold: bool,
     /// When it was protected.
     pub timeline: Timeline,
     /// Its last comparison with the source, as JSON.
@@ -179,6 +181,14 @@ impl MetadataImage {
         Arc::make_mut(mirror).port_leads_here = record.leads_here;
         // A snapshot has no record for an empty entry.
         if **mirror == MirrorImage::default() {
+            self.mirrors.forget(&record.mirror);
+        }
+    }
+
+    pub(super) fn replay_mirror_hold(&mut self, record: &MirrorHold) {
+        let mirror = Arc::make_mut(self.mirrors.mirrors.entry(record.mirror.clone()).or_default());
+        mirror.has_hold = record.is_held;
+        if *mirror == MirrorImage::default() {
             self.mirrors.forget(&record.mirror);
         }
     }

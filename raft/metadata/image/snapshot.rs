@@ -4,9 +4,9 @@ use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
-    MirrorClientsRedirected, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
-    MirrorSourceClusterId, MirrorStatus, MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState,
-    PartitionRecord, ProducerIds, TopicRecord,
+    MirrorClientsRedirected, MirrorHistory, MirrorHold, MirrorPartitionStarted,
+    MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorTopicListing,
+    MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds, TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -68,6 +68,10 @@ impl MetadataImage {
                     mirror: mirror.clone(),
                     cluster_id: cluster_id.to_string(),
                 }));
+            }
+            if image.has_hold {
+                let record = MirrorHold { mirror: mirror.clone(), is_held: true };
+                records.push(MetadataRecord::MirrorHold(record));
             }
             if image.port_leads_here {
                 let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };

@@ -106,27 +106,21 @@ impl MetadataImage {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
-        let (records, outcomes) = self.change_topics(&mirror, named, |topic, member| match member
-            .desired
-        {
-            MirrorDesired::Active | MirrorDesired::Paused => Ok(MirrorDesired::Paused),
-            MirrorDesired::Stopped => Err(Error::MirrorTopicStopped { topic: topic.name.clone() }),
-        });
+        let (mut records, outcomes) =
+            self.change_topics(&mirror, named, |topic, member| match member.desired {
+                MirrorDesired::Active | MirrorDesired::Paused => Ok(MirrorDesired::Paused),
+                MirrorDesired::Stopped => {
+                    Err(Error::MirrorTopicStopped { topic: topic.name.clone() })
+                }
+            });
+        // A hold that a failover has ended must not return with this pause.
+        if !self.is_mirror_held(&mirror) {
+            records.extend(self.release_hold(&mirror));
+        }
         let topics = results!(outcomes, pause_mirror_topics_response);
         let mirror_name = mirror.to_string();
         let response = PauseMirrorTopicsResponse { mirror_name, topics, ..Default::default() };
         Ok(Decision::new(records, response))
-    }
-
-    /// The records that pause every topic that is not stopped. They also withdraw any consent to
-    /// discard local records: a broker may have new ones, from a failover after a backup.
-    pub(crate) fn pause_all_mirrors(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.topics.iter().filter_map(|topic| {
-            let member =
-                topic.mirror.as_ref().filter(|it| it.desired != MirrorDesired::Stopped)?;
-            let member = &MirrorTopic { keeps_local_records: true, ..member.clone() };
-            Some(desired_record(topic, member, MirrorDesired::Paused))
-        })
     }
 
     /// Resumes paused topics of a mirror; one result per topic. An active one succeeds unchanged.
@@ -140,13 +134,16 @@ impl MetadataImage {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
-        let (records, outcomes) =
+        let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
                 MirrorDesired::Active | MirrorDesired::Paused => Ok(MirrorDesired::Active),
                 MirrorDesired::Stopped => {
                     Err(Error::MirrorTopicNotPaused { topic: topic.name.clone() })
                 }
             });
+        if !records.is_empty() {
+            records.extend(self.release_hold(&mirror));
+        }
         let topics = results!(outcomes, resume_mirror_topics_response);
         let mirror_name = mirror.to_string();
         let response = ResumeMirrorTopicsResponse { mirror_name, topics, ..Default::default() };

@@ -311,8 +311,24 @@ impl<'a> Draft<'a> {
             )
     }
 
+    /// The most complete replica, once all that are awaited have reported, and so has one that
+    /// still has the disk from before the rebuild of the quorum.
+    fn best_after_rebuild(&self) -> Option<NodeId> {
+        let eligibility = &self.next.eligibility;
+        let has_reported = |id: NodeId| self.can_lead(id) && eligibility.log_end_of(id).is_some();
+        let is_gone =
+            |id: NodeId| self.image.cluster.broker(id).is_none() || self.is_incomplete(id);
+        let mut last_known = eligibility.last_known_elr.iter().map(|known| known.broker);
+        let is_ready = eligibility.awaited.iter().all(|id| has_reported(*id) || is_gone(*id))
+            && last_known.any(|id| has_reported(id) && !self.has_lost_disk(id));
+        self.most_complete(has_reported).filter(|_| is_ready)
+    }
+
     fn best_former_member(&self) -> Option<NodeId> {
         let eligibility = &self.next.eligibility;
+        if !eligibility.awaited.is_empty() {
+            return self.best_after_rebuild();
+        }
         if !eligibility.elr.is_empty() {
             return self.best(|id| eligibility.elr.contains(&id));
         }
@@ -481,6 +497,10 @@ impl<'a> Draft<'a> {
         next.eligibility
             .log_ends
             .retain(|(id, _)| next.leader.is_none() && next.replicas.contains(id));
+        next.eligibility.awaited.retain(|id| next.leader.is_none() && next.replicas.contains(id));
+        next.eligibility
+            .from_before_rebuild
+            .retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
         let has_other_replicas = next.replicas.len() != before.replicas.len()
             || !next.replicas.iter().all(|id| before.is_replica(*id));
         let change = PartitionChange {

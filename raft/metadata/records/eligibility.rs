@@ -28,6 +28,11 @@ pub struct Eligibility {
     pub survivors: Vec<NodeId>,
     /// The replicas that have not been in sync since a survivor was elected, and may have more.
     pub passed_over: Vec<NodeId>,
+    /// The replicas whose log ends the first election after a rebuild of the quorum waits for.
+    pub awaited: Vec<NodeId>,
+    /// The replicas that have not been in sync since a rebuild of the quorum. They set aside
+    /// whatever they truncate, because nobody knows any more what was committed.
+    pub from_before_rebuild: Vec<NodeId>,
 }
 
 impl Eligibility {

@@ -24,3 +24,11 @@ pub struct MirrorSourceTopicId {
     /// Zero as long as the source has not reported an id.
     pub source_id: TopicId,
 }
+
+/// Places or removes the hold of a mirror; see [`crate::MetadataImage::is_mirror_held`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorHold {
+    pub mirror: MirrorName,
+    /// False removes the hold.
+    pub is_held: bool,
+}

@@ -36,6 +36,7 @@ numbered!(MetadataRecord {
     34 => MirrorClientsRedirected(record),
     35 => MirrorStatus(record),
     36 => MirrorQuota(record),
+    37 => MirrorHold(record),
 });
 
 numbered!(ResourceKind {

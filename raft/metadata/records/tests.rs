@@ -48,6 +48,8 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 log_ends: vec![(NodeId(2), LogEnd { epoch: LeaderEpoch(2), offset: Offset(9) })],
                 survivors: vec![NodeId(2)],
                 passed_over: vec![NodeId(2)],
+                awaited: vec![NodeId(2)],
+                from_before_rebuild: vec![NodeId(2)],
             },
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch(3),
@@ -96,6 +98,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             broker_epoch: BrokerEpoch(5),
             next_producer_id: ProducerId(1000),
         }),
+        MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: true }),
         MetadataRecord::MirrorClientsRedirected(MirrorClientsRedirected {
             mirror: mirror.clone(),
             leads_here: true,

@@ -180,7 +180,12 @@ def test_old_voters_exit_for_good_but_may_bring_their_data_as_brokers():
     with Cluster(dynamic=True) as cluster:
         produce(cluster, harness.create_topic(cluster, "only-there", 1, [[3]]), 10)
         assert_serves_clients(cluster, "kept")
+        harness.create_topic(cluster, "late", 1, [[3, 1]])
+        cluster.stop(1)
+        produce(cluster, "late", 10)
         cluster.kill()
+        # As after a kill before the next checkpoint: node 3 forgets what was committed.
+        (cluster.data(3) / "replication-offset-checkpoint").unlink(missing_ok=True)
         assert "add-controller" in rebuild(cluster, 1, "--yes")
         cluster.start(1).start(2, 3, wait=False)
         for node in (2, 3):
@@ -188,6 +193,7 @@ def test_old_voters_exit_for_good_but_may_bring_their_data_as_brokers():
         assert "has a working quorum" in rebuild(cluster, 2, "--yes", code=1)
         cluster.kill(1)
         assert_exits(cluster, 2, "rebuilt without this controller")
+        assert "has had generation 1" in rebuild(cluster, 2, "--generation", "1", "--yes", code=1)
 
         cluster.lose_disk(2)
         cluster.nodes[3].settings.update({"process.roles": BROKER,
@@ -196,6 +202,7 @@ def test_old_voters_exit_for_good_but_may_bring_their_data_as_brokers():
         tool(cluster, "kafka-metadata-quorum", "--command-config", cluster.nodes[2].file(),
              "add-controller")
         wait_records(cluster, "only-there", 10)
+        assert list((cluster.data(3) / "late-0").glob("*.truncated.log"))
         wait_records(cluster, "kept", 30, partitions=3)
 
 
@@ -218,7 +225,7 @@ def test_broker_keeps_records_from_after_the_backup_and_a_failover_through_two_r
         def restore_controller(*options):
             cluster.kill(1)
             restore(cluster, 1, backup)
-            assert "Broker 2 has the best replica" in rebuild(cluster, 1, "--yes", *options)
+            assert "brokers are started: 2." in rebuild(cluster, 1, "--yes", *options)
             cluster.start(1)
         restore_controller()
         assert_exits(cluster, 2, "Start this node again")
@@ -234,3 +241,43 @@ def test_broker_keeps_records_from_after_the_backup_and_a_failover_through_two_r
         assert row["lastMirroredOffset"] == 99, "a failback would leave the later records behind"
         produce(cluster, "moved", 1, **{"enable.idempotence": True})
         wait_records(cluster, "moved", 111)
+
+
+@pytest.mark.long
+def test_restored_mirror_is_held_and_a_broker_sets_a_newer_mirror_topic_aside():
+    overrides = {"mirror.metadata.refresh.interval.ms": 1000, "mirror.topic.num.partitions": 1,
+                 "default.replication.factor": 1, "mirror.topic.replication.factor": 1}
+    with (harness.Heliograph(nodes=1) as source,
+          Cluster([COMBINED], overrides=overrides) as cluster):
+        mirrors, port = cluster.mirrors(), harness.free_ports(2)[0]
+        harness.create_topic(source, "orders", 1)
+        mirrors.create("main", source.bootstrap, **{"mirror.bootstrap.port": port})
+        mirrors.start("main", "orders.*")
+        mirrors.wait_state("main", "orders", "MIRRORING")
+        cluster.start(cluster.add_broker().id)
+        backup = back_up(cluster, 1)
+        produce(source, harness.create_topic(source, "orders-new", 2), 100)
+        mirrors.wait_state("main", "orders-new", "MIRRORING", partitions=2, lag=0)
+        cluster.stop()
+        assert list(cluster.data(2).glob("orders-new-?"))
+
+        restore(cluster, 1, backup)
+        rebuild(cluster, 1, "--yes")
+        cluster.start(1)
+        mirrors.wait_state("main", "orders", "PAUSED")
+        # By the time that another mirror has discovered two topics, this one has had its turn.
+        mirrors.create("other", source.bootstrap, **{"mirror.topics.include": "other.*"})
+        for topic in ("other-1", "other-2"):
+            mirrors.wait_state("other", harness.create_topic(source, topic, 1), "MIRRORING")
+        assert not mirrors.rows("main", "orders-new")
+        with pytest.raises(ConnectionRefusedError):
+            servers.metadata(f"127.0.0.1:{port}")
+
+        tool(cluster, "kafka-configs", "--entity-type", "mirrors", "--entity-name", "main",
+             "--alter", "--add-config", "mirror.replication.factor=2")
+        mirrors.must("--resume", "--mirror", "main", "--topics", ".*")
+        mirrors.wait_state("main", "orders-new", "MIRRORING", partitions=2)
+        assert servers.metadata(f"127.0.0.1:{port}").cluster_id == source.cluster_id
+        cluster.start().wait_in_sync()
+        assert len(list(cluster.data(2).glob("orders-new-?"))) == 2
+        assert list(cluster.data(2).glob("orders-new-*-stray"))

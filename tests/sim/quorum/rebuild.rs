@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::host::Host;
-use actors::process::rebuild::{Recovery, Survivor};
+use actors::process::rebuild::{Error, Recovery, Survivor};
 use actors::runtime::entropy::Entropy;
 use protocol::ids::NodeId;
 use raft::consensus::Store;
@@ -51,8 +51,8 @@ fn directory_of(simulation: &Simulation, host: &Host) -> Survivor {
 
 async fn rebuild(simulation: &Simulation, survivor: &Host) {
     let plan = || directory_of(simulation, survivor).plan(None);
-    plan().await.unwrap().unwrap().apply().await.unwrap();
-    assert!(plan().await.unwrap().is_none(), "a repeated command rebuilds again");
+    plan().await.unwrap().apply().await.unwrap();
+    assert!(matches!(plan().await, Err(Error::AlreadyRebuilt(_))));
 }
 
 /// Waits until a node has ended because of the rebuild.
@@ -92,7 +92,7 @@ async fn lose_two_disks_twice(simulation: &mut Simulation) {
         sleep(Duration::from_millis(simulation.random.next_u64() % 2_000)).await;
         simulation.crash(&[node], Crash::PowerCut).await;
         for flushes in [0, 1] {
-            let planned = directory_of(simulation, &survivor).plan(None).await.unwrap().unwrap();
+            let planned = directory_of(simulation, &survivor).plan(None).await.unwrap();
             assert_eq!(planned.plan.partitions[0].1, Recovery::InSync);
             simulation.store(node).fail_flush_after(flushes);
             planned.apply().await.unwrap_err();
@@ -125,8 +125,7 @@ async fn rebuild_beside_the_former_voters(simulation: &mut Simulation, stops_cle
         false => simulation.crash(&[node], Crash::Kill).await,
     }
     let late = write_once(&admin, TOPIC, 0).await;
-    // The broker learns that the record is committed, and writes its checkpoint.
-    sleep(Duration::from_secs(7)).await;
+    check::settle(simulation, TOPIC, 0).await.unwrap();
     let before = host(simulation, BROKER).image();
     rebuild(simulation, &survivor).await;
     simulation.restart(node).await;
@@ -138,17 +137,22 @@ async fn rebuild_beside_the_former_voters(simulation: &mut Simulation, stops_cle
     let epochs = former.map(|voter| rebuilt.image().cluster.broker(voter).unwrap().epoch);
     assert_eq!(epochs[0], epochs[1], "a former voter has registered");
     assert!(before.cluster.brokers.values().all(|broker| broker.epoch < epochs[0]));
+    // Enough replicas run to commit a write, which must not replace the broker's record.
+    for voter in former {
+        simulation.replace_disk(voter);
+        simulation.restart(voter).await;
+    }
+    let writer = Writer::start(client(simulation, "hasty"), TOPIC, 0);
+    sleep(Duration::from_secs(15)).await;
     simulation.restart(BROKER).await;
-    check::settle(simulation, TOPIC, 0).await.unwrap();
+    let hasty = writer.finish().await;
     assert!(admin.producer_id().await >= before.next_producer_id.0);
     for (at, partition) in before.topics.partitions() {
         assert!(
             rebuilt.image().topics.partition(at).unwrap().leader_epoch > partition.leader_epoch
         );
     }
-    former.into_iter().for_each(|voter| simulation.replace_disk(voter));
-    simulation.heal().await;
-    check_kept(simulation, vec![early, late]).await;
+    check_kept(simulation, vec![early, late, hasty]).await;
 }
 
 #[test]
