@@ -245,6 +245,8 @@ pub(crate) enum PartitionMsg {
         /// See [`AppendRequest::taken`].
         taken: Option<oneshot::Sender<Instant>>,
     },
+    /// The writer has refused a client's batch, because the disk is full.
+    RefusedForSpace(BatchHeader),
     /// The source has responded to a forwarded write, or failed to.
     Forwarded { id: WriteId, outcome: ForwardOutcome },
     /// The writer has appended batches of the source cluster.
@@ -379,8 +381,8 @@ pub(crate) struct PartitionState {
     mirror: Option<Box<MirrorRunner>>,
     /// `None` unless this replica leads, and its mirror is set to forward writes.
     forwarding: Option<Box<ForwardingRunner>>,
-    /// Guards the local and the forwarded writes of a mirror partition. It is cleared whenever the
-    /// mirror's state machine ends.
+    /// Guards the writes of a mirror partition, and those that a full disk has refused. It is
+    /// cleared whenever the leadership or the mirror's state machine ends.
     producer_order: ProducerOrder,
     /// When the next tick is due, if one is scheduled.
     tick_at: Option<Instant>,
@@ -443,6 +445,7 @@ impl Worker for PartitionState {
             PartitionMsg::Forwarded { id, outcome } => {
                 self.on_forwarding(ForwardingEvent::Responded { id, outcome });
             }
+            PartitionMsg::RefusedForSpace(batch) => self.on_refused_for_space(&batch),
             PartitionMsg::LogEndMoved => self.maybe_advance_high_watermark(),
             PartitionMsg::MirrorAppend { leader_epoch, fetched_from, batches, source, reply } => {
                 self.on_mirror_append(leader_epoch, fetched_from, batches, source, reply);

@@ -22,11 +22,17 @@ pub(crate) struct Backlog {
     pub replicas: usize,
     /// How many of them have no leader to copy from.
     pub leaderless: usize,
+    /// Whether any of them has no space to catch up.
+    pub has_full_disk: bool,
 }
 
 impl Backlog {
     /// Completes "waiting for". It names no topic, because anyone may read `/readyz`.
     pub(crate) fn awaited(&self) -> &'static str {
+        if self.has_full_disk {
+            return "space on this node's disk, which is too full for its replicas to catch up. \
+                    Enlarge the disk, or delete topics or records";
+        }
         if self.leaderless < self.replicas {
             return "this node's replicas to catch up with their leaders. It serves clients \
                     already, but do not stop another node yet";
@@ -49,6 +55,7 @@ impl StartingReplicas {
             Some(partition) if is_behind(partition, node) => {
                 backlog.replicas += 1;
                 backlog.leaderless += usize::from(partition.leader.is_none());
+                backlog.has_full_disk |= partition.has_full_disk(node);
                 true
             }
             Some(_) | None => false,

@@ -103,7 +103,7 @@ impl PartitionState {
         };
         // The leader waits for a higher log start, so report the position once the log has it.
         let reply = Arc::new(Mutex::new(Some(reply)));
-        let space = if append.batches.is_empty() { Ok(()) } else { self.check_space_to_follow() };
+        let space = self.check_space_to_follow(&append);
         // A follower without space still follows the log start, which is what frees space.
         if append.batches.is_empty() || space.is_err() {
             let position = finish(&view);

@@ -80,8 +80,7 @@ impl PartitionState {
         };
         // The source would store a batch that cannot be copied back, and so not be acknowledged.
         if let Err(error) = self.check_space() {
-            self.producer_order.on_refused(&batch.header, self.host.clock.now());
-            self.note_refusal();
+            self.on_refused_for_space(&batch.header);
             return respond(reply, Err(error));
         }
         let acks = match append.acks {

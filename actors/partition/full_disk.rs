@@ -3,11 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use protocol::ids::TopicIdPartition;
+use protocol::batch::{self, BatchHeader};
+use protocol::ids::{NodeId, TopicIdPartition};
 use raft::MetadataImage;
 
-use super::PartitionState;
+use super::{PartitionState, ReplicaAppend};
 use crate::error::{Error, Refusal};
+
+/// How much of a full disk's reserve a follower may use to get back into the ISR.
+const BACKLOG_BYTES_MAX: i64 = 8 << 20;
 
 /// The refusal that a partition's new records get, if the image shows that it lacks space.
 pub(crate) fn refusal(image: &MetadataImage, id: TopicIdPartition) -> Option<Refusal> {
@@ -16,6 +20,25 @@ pub(crate) fn refusal(image: &MetadataImage, id: TopicIdPartition) -> Option<Ref
     }
     let brokers = image.full_replicas(image.topics.partition(id)?).collect();
     Some(Refusal::DiskFull { brokers })
+}
+
+/// Whether a follower copies nothing, because its disk is full and enough others have space.
+pub(super) fn has_stopped_copying(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    follower: NodeId,
+) -> bool {
+    image.topics.partition(id).is_some_and(|partition| partition.has_full_disk(follower))
+        && !image.lacks_space(id)
+}
+
+/// Estimates the size of the committed records that a follower lacks, from those it has fetched.
+fn backlog_bytes(append: &ReplicaAppend) -> i64 {
+    let last = batch::split(append.batches.clone()).map_while(Result::ok).last();
+    let fetched = last.map_or(1, |batch| batch.header.next_offset().since(append.fetched_from));
+    let missing = append.high_watermark.since(append.fetched_from);
+    let bytes = i64::try_from(append.batches.len()).unwrap_or(i64::MAX);
+    bytes.saturating_mul(missing) / fetched.max(1)
 }
 
 impl PartitionState {
@@ -33,13 +56,24 @@ impl PartitionState {
     }
 
     /// Checks that this follower may append. On a full disk it uses the reserve only if the
-    /// partition depends on it.
-    pub(super) fn check_space_to_follow(&self) -> Result<(), Error> {
+    /// partition depends on it, and if it can catch up that way.
+    pub(super) fn check_space_to_follow(&self, append: &ReplicaAppend) -> Result<(), Error> {
         let Err(error) = self.check_own_space() else { return Ok(()) };
-        let (image, id) = (self.host.image(), self.shared.id());
-        let partition = image.topics.partition(id);
-        let is_in_sync = partition.is_some_and(|it| it.is_in_sync(self.host.node_id()));
-        if is_in_sync || image.lacks_space(id) { Ok(()) } else { Err(error) }
+        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let uses_reserve = if image.topics.partition(id).is_some_and(|it| it.is_in_sync(me)) {
+            !has_stopped_copying(&image, id, me)
+        } else {
+            image.lacks_space(id) && backlog_bytes(append) <= BACKLOG_BYTES_MAX
+        };
+        if uses_reserve || append.batches.is_empty() { Ok(()) } else { Err(error) }
+    }
+
+    /// Keeps a producer's later batches from overtaking this one once there is space again.
+    pub(super) fn on_refused_for_space(&mut self, batch: &BatchHeader) {
+        if self.leading_epoch().is_some() {
+            self.producer_order.on_refused(batch, self.host.clock.now());
+            self.note_refusal();
+        }
     }
 
     fn check_own_space(&self) -> Result<(), Error> {

@@ -257,6 +257,14 @@ impl ReplicaSet {
             .collect()
     }
 
+    /// The members of the ISR that are known to lack records, unless a change is under way.
+    pub fn members_behind(&self) -> impl Iterator<Item = NodeId> {
+        self.isr.iter().copied().filter(move |id| {
+            let log_end = self.followers.get(id).and_then(|progress| progress.log_end);
+            self.requested.is_none() && log_end.is_some_and(|end| end < self.leader_end)
+        })
+    }
+
     /// The broker epoch to send with an ISR: the controller refuses outdated members.
     pub fn broker_epoch(&self, follower: NodeId) -> BrokerEpoch {
         self.followers.get(&follower).map_or(BrokerEpoch(-1), |progress| progress.broker_epoch)

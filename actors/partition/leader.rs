@@ -202,7 +202,7 @@ fn is_gap(error: &Error) -> bool {
     )
 }
 
-/// Passes a mirror partition's batch through the guard of its producer's order. `checked` is the
+/// Passes a batch through the guard of its producer's order. `checked` is the
 /// result of the leader's other checks, whose refusals the guard has to remember.
 fn keep_order<T>(
     order: &mut ProducerOrder,
@@ -237,7 +237,8 @@ pub(super) fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
 impl PartitionState {
     pub(super) fn append_here(&mut self, append: AppendRequest, reply: AppendReply) {
         let mut admitted = self.admit(&append);
-        if self.mirror.is_some()
+        // An ordinary partition remembers only what it has refused for lack of space.
+        if (self.mirror.is_some() || admitted.as_ref().err().is_none_or(Error::is_disk_full))
             && let Ok(batch) = BatchHeader::parse(&append.batches)
         {
             admitted =
@@ -325,6 +326,7 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let AppendRequest { batches, origin, acks, guard, permit, taken, .. } = append;
+        let header = BatchHeader::parse(&batches).ok().filter(|_| origin == Origin::Client);
         let now = self.host.clock.wall_time();
         let myself = self.myself.clone();
         let command = storage::Append {
@@ -342,6 +344,9 @@ impl PartitionState {
             &self.lease,
             command,
             Box::new(move |result| {
+                if let (Err(storage::Error::DiskFull), Some(header)) = (&result, header) {
+                    send(&myself, PartitionMsg::RefusedForSpace(header));
+                }
                 let result = result.map(AppendResult::from).map_err(Error::from);
                 // Writes that need no followers are completed here, on the writer's thread.
                 let reply = match acks {

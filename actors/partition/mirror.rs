@@ -548,7 +548,7 @@ impl PartitionState {
     pub(super) fn on_mirror_lost(&mut self) {
         if let Some(mut runner) = self.mirror.take() {
             runner.feed(self, LeadershipEvent::LostLeadership);
-            self.producer_order = ProducerOrder::default();
         }
+        self.producer_order = ProducerOrder::default();
     }
 }

@@ -162,8 +162,7 @@ impl MetadataImage {
         let partition = PartitionIndex(requested.partition_index);
         let image = topic.partition(partition)?;
         check_leader(image, broker, requested)?;
-        let isr =
-            self.checked_isr(TopicIdPartition { topic_id, partition }, image, broker, requested)?;
+        let isr = self.checked_isr(image, broker, requested)?;
         // A leader has compared the logs of the replicas that it adds. It requests the same ISR
         // again once it has compared those of all members.
         let is_same = isr.len() == image.isr.len() && isr.iter().all(|id| image.is_in_sync(*id));
@@ -180,7 +179,6 @@ impl MetadataImage {
 
     fn checked_isr(
         &self,
-        at: TopicIdPartition,
         image: &PartitionImage,
         leader: NodeId,
         requested: &alter_partition_request::PartitionData,
@@ -208,7 +206,7 @@ impl MetadataImage {
         // since. A member that lost anything was removed, which changed the partition epoch.
         let joining = with_epochs.iter().filter(|(id, _)| !image.is_in_sync(*id));
         let ineligible = joining.filter(|(id, epoch)| {
-            !self.may_join_isr(at, *id)
+            !image.may_join_isr(*id)
                 || self.cluster.broker(*id).is_none_or(|known| {
                     !known.is_active() || (*epoch != BrokerEpoch::NONE && known.epoch != *epoch)
                 })

@@ -19,7 +19,7 @@ const RETRY_MS: i64 = 30_000;
 /// After this long without a write, the source may have expired a producer.
 const IDLE_MS: i64 = 10_000;
 
-/// How far each producer has come on the leader of a mirror partition.
+/// How far each producer has come on a partition's leader.
 #[derive(Debug, Default)]
 pub struct ProducerOrder {
     by_producer: BTreeMap<ProducerId, Progress>,

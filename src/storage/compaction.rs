@@ -144,7 +144,8 @@ impl CompactionJob {
             if segments.is_empty() {
                 return Ok(Compacted { end: latest.end(), bytes_before, bytes_after });
             }
-            let size = group_size(&segments, self.end, &self.config);
+            let limit = if files.space.is_full() { GROUP_BYTES_WHEN_FULL } else { u32::MAX };
+            let size = group_size(&segments, self.end, self.config.segment_bytes.min(limit));
             let (group, rest) = segments.split_at(size);
             let end = rest.first().map_or(self.end, |next| next.base);
             let before = group.iter().map(|segment| segment.bytes()).sum::<u64>();
@@ -265,7 +266,7 @@ impl CompactionJob {
         let buffer = self.memory.io_buffer_bytes / 2;
         let mut staged = 0;
         let mut last_dropped = None;
-        check_space(files, &self.dir)?;
+        check_space(files, &self.dir, self.config.priority)?;
         for (at, segment) in group.iter().enumerate() {
             let end = group.get(at + 1).map_or(end, |next| next.base);
             let mut order = Order::new(segment, end);
@@ -285,7 +286,7 @@ impl CompactionJob {
                 new.stage(Chunk::Shared(kept.bytes));
                 if staged >= buffer {
                     staged = 0;
-                    check_space(files, &self.dir)?;
+                    check_space(files, &self.dir, self.config.priority)?;
                     new.write_staged(files)?;
                     new.publish();
                 }
@@ -327,13 +328,21 @@ impl CompactionJob {
     }
 }
 
+/// On a full disk, segments are merged only up to this size, so that the result fits.
+const GROUP_BYTES_WHEN_FULL: u32 = 4 << 20;
+
+/// How much more compaction leaves free than the appends need that it must not hold up.
+const MARGIN_BYTES: u64 = 2 << 20;
+
 /// Checks that there is space for more than the next write. Compaction must not be what fills a
 /// disk. On one that is full already it may use a part of the reserve, since it frees space.
-fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
-    let free_min = match files.space.is_full() {
-        true => WritePriority::ReplicatedRecords.refused_below(),
-        false => 2 * WritePriority::NewRecords.refused_below(),
+fn check_space(files: &Files, dir: &Path, priority: WritePriority) -> Result<(), Error> {
+    let protected = match files.space.is_full() {
+        false => WritePriority::NewRecords,
+        true if priority == WritePriority::NewRecords => WritePriority::ReplicatedRecords,
+        true => WritePriority::Control,
     };
+    let free_min = protected.refused_below() + MARGIN_BYTES;
     // If the free space is unknown, a write to a full disk fails anyway.
     let free = files.disk.free_bytes(dir).unwrap_or(u64::MAX);
     if free >= free_min {
@@ -345,14 +354,14 @@ fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
 }
 
 /// How many of the segments fit into one. `end` is where the last one ends.
-fn group_size(segments: &[Arc<Segment>], end: Offset, config: &LogConfig) -> usize {
+fn group_size(segments: &[Arc<Segment>], end: Offset, bytes_max: u32) -> usize {
     let base = segments[0].base;
     let mut bytes = segments[0].bytes();
     let mut count = 1;
     while let Some(next) = segments.get(count) {
         bytes += next.bytes();
         let next_end = segments.get(count + 1).map_or(end, |after| after.base);
-        if bytes > u64::from(config.segment_bytes) || relative_offset(base, next_end).is_none() {
+        if bytes > u64::from(bytes_max) || relative_offset(base, next_end).is_none() {
             break;
         }
         count += 1;

@@ -69,7 +69,7 @@ pub fn read_error_code(host: &Host, id: TopicIdPartition, error: &storage::Error
         let image = host.image();
         image.topics.partition(id).is_some_and(|partition| {
             let mut others = partition.isr.iter().filter(|member| **member != host.node_id());
-            others.any(|other| partition.can_take_over(*other, |it| image.cluster.is_active(it)))
+            others.any(|other| partition.is_healthy(*other) && image.cluster.is_active(*other))
         })
     };
     match error.is_damage() && has_successor() {

@@ -36,6 +36,9 @@ const APPEND_BYTES_MAX: usize = 1 << 20;
 /// Deadline for looking up a log's start.
 const LOG_START_DEADLINE: Duration = Duration::from_secs(10);
 
+/// The pause between the fetches of a partition that has no disk space.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(4);
+
 /// How many appends in a row may miss the log end before that is reported.
 const FAILURES_MAX: u32 = 5;
 
@@ -398,7 +401,7 @@ impl MirrorFetcherState {
             offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());
         }
         self.sizing.set_behind(id, false);
-        self.try_again(id);
+        self.fetch_again_after(id, DISK_FULL_PAUSE);
     }
 
     /// Retries from the log's current end, after a pause that grows.
@@ -407,6 +410,13 @@ impl MirrorFetcherState {
             return;
         };
         let pause = assigned.retries.next_pause();
+        self.fetch_again_after(id, pause);
+    }
+
+    fn fetch_again_after(&mut self, id: TopicIdPartition, pause: Duration) {
+        let Some(assigned) = self.partitions.get_mut(&id) else {
+            return;
+        };
         // Requests in flight have a position that the log did not reach.
         assigned.valid_from = self.number + 1;
         self.session.hold(id, true);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use protocol::ids::{BrokerEpoch, NodeId, Offset, PartitionEpoch};
 
 use super::LeaderState;
+use crate::partition::full_disk::has_stopped_copying;
 use crate::partition::isr_change::{IsrChange, IsrUnchanged};
 use crate::partition::{PartitionState, Role};
 use crate::runtime::clock::millis;
@@ -77,7 +78,7 @@ impl PartitionState {
     /// end is known: after a restart, it may have lost what it had.
     fn is_acceptable(&self, leader: &LeaderState, follower: NodeId) -> bool {
         let image = self.host.image();
-        image.may_join_isr(self.shared.id(), follower)
+        image.topics.partition(self.shared.id()).is_some_and(|it| it.may_join_isr(follower))
             && image.cluster.broker(follower).is_some_and(|broker| {
                 broker.is_active() && broker.epoch == leader.replicas.broker_epoch(follower)
             })
@@ -127,7 +128,10 @@ impl PartitionState {
                 self.request_isr(requested)
             };
         }
-        let lagging = leader.replicas.lagging(now, lag_max_ms);
+        let mut lagging = leader.replicas.lagging(now, lag_max_ms);
+        let (image, id) = (self.host.image(), self.shared.id());
+        let behind = leader.replicas.members_behind();
+        lagging.extend(behind.filter(|member| has_stopped_copying(&image, id, *member)));
         if lagging.is_empty() {
             leader.isr_refused = false;
             self.maybe_expand_isr(None);

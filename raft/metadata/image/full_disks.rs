@@ -1,8 +1,9 @@
 //! What full disks mean for a partition, which the controller and the brokers must agree on.
 //!
-//! While enough replicas with space are in sync, a full one leaves the ISR, and writes go on
-//! without it. Otherwise the partition refuses new records. Its full replicas then stay in sync,
-//! so that markers are still committed and any of them can lead.
+//! While enough replicas with space are in sync, writes go on: a full one copies nothing, and its
+//! leader removes it from the ISR as soon as it is behind. Otherwise the partition refuses new
+//! records. Its full replicas then stay in sync, so that markers are still committed and any of
+//! them can lead.
 
 use protocol::ids::{NodeId, TopicIdPartition};
 
@@ -32,19 +33,6 @@ impl MetadataImage {
             !partition.eligibility.faults.is_empty()
                 && self.lacks_space_for(partition, self.min_isr(topic, partition))
         })
-    }
-
-    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
-    /// damaged leader.
-    pub fn may_join_isr(&self, id: TopicIdPartition, broker: NodeId) -> bool {
-        let Some(partition) = self.topics.partition(id) else { return false };
-        let leaders_fault = partition.leader.and_then(|leader| partition.fault_of(leader));
-        match partition.fault_of(broker) {
-            None => true,
-            Some(ReplicaFault::Offline | ReplicaFault::Incomplete) => false,
-            Some(ReplicaFault::Damaged) => leaders_fault == Some(ReplicaFault::Damaged),
-            Some(ReplicaFault::DiskFull) => self.lacks_space(id),
-        }
     }
 }
 

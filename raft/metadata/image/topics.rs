@@ -412,6 +412,17 @@ impl PartitionImage {
         }
     }
 
+    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
+    /// damaged leader.
+    pub fn may_join_isr(&self, broker: NodeId) -> bool {
+        let leaders = self.leader.and_then(|leader| self.fault_of(leader));
+        match self.fault_of(broker) {
+            None | Some(ReplicaFault::DiskFull) => true,
+            Some(ReplicaFault::Offline | ReplicaFault::Incomplete) => false,
+            Some(ReplicaFault::Damaged) => leaders == Some(ReplicaFault::Damaged),
+        }
+    }
+
     pub(crate) fn apply(&mut self, change: &PartitionChange) {
         if let Some(replicas) = &change.replicas {
             self.replicas.clone_from(replicas);

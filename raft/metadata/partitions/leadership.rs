@@ -193,13 +193,10 @@ impl<'a> Draft<'a> {
             && self.status != Some(BrokerStatus::Inactive(id))
             && !self.is_unclean(id)
             && match self.next.fault_of(id) {
-                None => true,
+                None | Some(ReplicaFault::DiskFull) => true,
                 Some(ReplicaFault::Offline) => false,
                 Some(ReplicaFault::Incomplete) => !self.is_incomplete(id) && self.next.isr == [id],
                 Some(ReplicaFault::Damaged) => !self.can_spare(id),
-                Some(ReplicaFault::DiskFull) => {
-                    self.healthy_members() < self.image.min_isr(self.topic, &self.next)
-                }
             }
     }
 
@@ -262,9 +259,10 @@ impl<'a> Draft<'a> {
 
     fn elect(&mut self) {
         let next = &self.next;
-        let gives_way = |id| {
-            matches!(next.fault_of(id), Some(ReplicaFault::Damaged | ReplicaFault::DiskFull))
-                && self.healthy_members() > 0
+        let gives_way = |id| match next.fault_of(id) {
+            Some(ReplicaFault::Damaged) => self.able(|id| next.is_healthy(id)).next().is_some(),
+            Some(ReplicaFault::DiskFull) => self.healthy_members() > 0,
+            Some(ReplicaFault::Offline | ReplicaFault::Incomplete) | None => false,
         };
         let current =
             next.leader.filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !gives_way(*id));
@@ -384,8 +382,9 @@ impl<'a> Draft<'a> {
     fn preference(&self, id: NodeId) -> impl Ord {
         let last_known = &self.next.eligibility.last_known_elr;
         let rank = last_known.iter().position(|known| known.broker == id);
-        let has_fault = self.next.fault_of(id).is_some();
-        (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), self.is_new(id), has_fault)
+        let is_full = self.next.has_full_disk(id);
+        let has_fault = self.next.fault_of(id).is_some() && !is_full;
+        (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), self.is_new(id), has_fault, is_full)
     }
 
     /// Like [`Self::best`], but by the replicas' reports: undamaged first, then the newest epoch,

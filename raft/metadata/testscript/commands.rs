@@ -227,7 +227,8 @@ fn features(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let reports =
         args.text("report").and_then(|text| text.split_once(':')).map(|(name, fault)| {
-            let faults = ["healthy", "offline", "incomplete", "damaged"].into_iter().zip(0..);
+            let faults =
+                ["healthy", "offline", "incomplete", "damaged", "full"].into_iter().zip(0..);
             broker_heartbeat_request::ReplicaReport {
                 topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
                 partition_index: 0,

@@ -22,6 +22,7 @@ use crate::compaction::pace::Pace;
 use crate::compaction::reach::CompactionReach;
 use crate::compaction::{CompactionJob, CompactionMemory, CompactionOutcome, Interruption};
 use crate::disk::ReadMode;
+use crate::disk_space::WritePriority;
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::lease::Append;
@@ -43,6 +44,9 @@ const EMPTIED: &str = "emptied";
 /// Pause after a failed compaction. It doubles up to the limit.
 const RETRY_MS: i64 = 60_000;
 const RETRY_MAX_MS: i64 = 3_600_000;
+
+/// The size from which a full disk has the active segment of an internal topic sealed.
+const SEGMENT_BYTES_WHEN_FULL: u64 = 128 << 10;
 
 /// How far a log is compacted.
 #[derive(Debug, Clone, Default)]
@@ -177,6 +181,17 @@ impl PartitionLog {
         }
         let settled = self.recovery_point.min(self.view.high_watermark());
         Ok(settled >= self.active.segment.base && !self.compaction.is_running)
+    }
+
+    /// Seals the active segment of a compacted log that keeps growing on a full disk. It would use
+    /// up the reserve long before it reached `segment.bytes`. Returns whether it was sealed.
+    pub(crate) fn seal_to_free_space(&mut self) -> bool {
+        let is_due = self.config.priority > WritePriority::NewRecords
+            && self.config.compaction.is_some()
+            && self.closed.is_none()
+            && self.active.bytes() >= SEGMENT_BYTES_WHEN_FULL;
+        // If this fails, the log closes and reports it.
+        is_due && self.roll(self.next_offset).is_ok()
     }
 
     /// Where a compaction would end; `None` if no segment may be compacted.

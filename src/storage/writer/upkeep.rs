@@ -13,6 +13,7 @@ use crate::cleaning::{Cleaning, CleaningKind};
 use crate::compaction::pace::Pace;
 use crate::compaction::{CompactionMemory, CompactionOutcome, Interruption};
 use crate::config::CleanupConfig;
+use crate::disk_space::WritePriority;
 use crate::error::Error;
 use crate::lease::Reply;
 use crate::partition_log::PartitionLog;
@@ -54,6 +55,7 @@ impl Writer {
             self.delete_expired(now);
         }
         if is_due(&mut self.upkeep.compaction_checked_at, now, cleanup.compaction_check_ms, true) {
+            self.seal_to_free_space();
             self.compact();
         }
         self.remove_files(now);
@@ -139,6 +141,18 @@ impl Writer {
     fn delete_expired(&mut self, now: TimestampMs) {
         for slot in 0..self.logs.len() {
             if self.logs[slot].as_mut().is_some_and(|log| log.delete_expired(now)) {
+                self.sync_sealed(slot);
+            }
+        }
+    }
+
+    fn seal_to_free_space(&mut self) {
+        let space = &self.files.space;
+        if !space.is_full() || space.refuses(WritePriority::Control) {
+            return;
+        }
+        for slot in 0..self.logs.len() {
+            if self.logs[slot].as_mut().is_some_and(PartitionLog::seal_to_free_space) {
                 self.sync_sealed(slot);
             }
         }

@@ -9,13 +9,14 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import OFFSET_END, TopicPartition
-from harness import confluent, namespaces, servers
+from harness import batches, confluent, namespaces, servers, wire
 from harness.metrics import Scrape
 
 pytestmark = [pytest.mark.timeout(300),
               pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)]
 
 MIB = 1 << 20
+NOT_ENOUGH_REPLICAS, KAFKA_STORAGE_ERROR = 19, 56
 SETTINGS = {
     "min.insync.replicas": 2,
     "mirror.topic.num.partitions": 3,
@@ -32,9 +33,9 @@ SETTINGS = {
 
 
 @contextlib.contextmanager
-def small_disks(directory, *sizes_mib):
+def small_disks(directory, *sizes_mib, overrides=None):
     """A cluster with a node for each size."""
-    cluster = servers.Cluster([servers.COMBINED] * len(sizes_mib), SETTINGS)
+    cluster = servers.Cluster([servers.COMBINED] * len(sizes_mib), SETTINGS | (overrides or {}))
     with contextlib.ExitStack() as cleanup:
         for node, size in zip(cluster.nodes.values(), sizes_mib, strict=True):
             disk = directory / f"disk-{node.id}"
@@ -117,8 +118,12 @@ def delete_topic(cluster, topic):
 
 
 def shorten_retention(cluster, topic):
+    configure(cluster, topic, "retention.ms=1")
+
+
+def configure(cluster, topic, setting):
     done = servers.run("kafka-configs", "--bootstrap-server", cluster.bootstrap, "--alter",
-                       "--topic", topic, "--add-config", "retention.ms=1")
+                       "--topic", topic, "--add-config", setting)
     assert done.returncode == 0, done
 
 
@@ -154,13 +159,67 @@ def test_full_disks_serve_reads_commits_and_markers_until_a_deletion(tmp_path, f
 def test_full_leader_hands_over_and_still_follows_deletions(tmp_path):
     with small_disks(tmp_path, 92, 300, 300) as cluster:
         topic = harness.create_topic(cluster, "bulk", 1, [[1, 2, 3]])
+        idle = harness.create_topic(cluster, "idle", 1, [[1, 2, 3]])
         write_mebibytes(cluster, topic, 200, until=lambda: harness.leader(cluster, topic) != 1)
         wait_until_full(cluster, 1, 0, 0)
         confluent.produce(cluster, topic, 10)
         harness.eventually(lambda: set(harness.in_sync(cluster, topic)) == {2, 3})
+        assert set(harness.in_sync(cluster, idle)) == {1, 2, 3}
+
+        # Node 1 is needed while node 2 is away, but its backlog would only waste its reserve.
+        write_mebibytes(cluster, topic, 40)
+        confluent.produce(cluster, idle, 1)
+        cluster.stop(2)
+        harness.eventually(lambda: set(harness.in_sync(cluster, idle)) == {1, 3})
+        wait_for_refusal(cluster, topic, "the disk of broker 1 is full")
+        cluster.start(2)
+        assert shutil.disk_usage(cluster.data(1)).free > 50 * MIB
+
+        cluster.stop(1)
+        cluster.start(1, wait=False)
+        harness.eventually(lambda: "too full" in cluster.nodes[1].get("/readyz")[1])
         delete_records(cluster, topic)
         wait_until_full(cluster, 0, 0, 0)
         cluster.wait_in_sync()
+
+
+@pytest.mark.long
+def test_offset_commits_do_not_use_up_the_reserve(tmp_path):
+    with small_disks(tmp_path, 32, overrides={"offset.metadata.max.bytes": 30_000}) as cluster:
+        topic = harness.create_topic(cluster, "orders", 10)
+        wait_until_full(cluster, 1)
+        confluent.commit(cluster, "readers", topic, [0])
+        offsets = [TopicPartition(topic, index, 0, "x" * 30_000) for index in range(10)]
+        with contextlib.closing(confluent.consumer(cluster, "readers")) as client:
+            # Together they are larger than the disk.
+            for _ in range(120):
+                harness.eventually(lambda: shutil.disk_usage(cluster.data(1)).free > 22 * MIB)
+                committed = client.commit(offsets=offsets, asynchronous=False)
+                assert not any(partition.error for partition in committed)
+
+
+@pytest.mark.long
+def test_compaction_frees_a_full_disk(tmp_path):
+    with small_disks(tmp_path, 110) as cluster:
+        topic = harness.create_topic(cluster, "table", 1)
+        for _ in range(25):
+            write_mebibytes(cluster, topic, 2)
+        wait_until_full(cluster, 1)
+        configure(cluster, topic, "cleanup.policy=compact")
+        wait_until_full(cluster, 0)
+
+
+def test_batch_does_not_overtake_one_that_a_full_disk_refused(tmp_path):
+    with small_disks(tmp_path, 50) as cluster, wire.Connection(cluster.address(1)) as connection:
+        topic = harness.create_topic(cluster, "orders", 1)
+
+        def send(sequence):
+            return batches.produce(connection, topic, 0, batches.batch(producer=(7, 0, sequence)))
+
+        harness.eventually(lambda: send(0)[0] == KAFKA_STORAGE_ERROR)
+        resize(cluster, 100)
+        harness.eventually(lambda: send(2)[0] == NOT_ENOUGH_REPLICAS)
+        assert [send(0), send(2)] == [(0, 0), (0, 2)]
 
 
 @pytest.mark.parametrize("is_running", [True, pytest.param(False, marks=pytest.mark.long)])
