@@ -25,8 +25,8 @@ storage:
   # By default, the cluster's default class.
   className: ""
 
-# Whether pods must be spread evenly over zones, and must each have a machine of their own:
-# required or preferred.
+# Whether pods must be spread evenly over at least three zones, and must each have a machine of
+# their own: required or preferred.
 spread:
   zones: required
   machines: required
@@ -45,6 +45,8 @@ logins:
   admin: admin
   # Whether the other users need ACLs. Turn this off if your Kafka has none.
   acls: true
+  # Confirms an upgrade that takes the logins or the ACLs away from a cluster.
+  allowRemoval: false
 
 standby:
   # Kafka's bootstrap servers, comma-separated. Without them, the chart sets up no standby.
@@ -52,8 +54,8 @@ standby:
   # Secrets for the connection to Kafka. Their keys become files in /etc/heliograph/kafka.
   secrets: []
   # none; public, which trusts the public CAs; private, which trusts the key ca.crt; or mutual,
-  # which also presents the keys tls.key and tls.crt.
-  tls: none
+  # which also presents the keys tls.key and tls.crt. You must choose one if there is a login.
+  tls: ""
   # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, with the keys username and password; AWS_MSK_IAM; or
   # OAUTHBEARER, which needs `settings`. By default, there is no login.
   mechanism: ""
@@ -61,7 +63,8 @@ standby:
   topics: [".*"]
   exclude: []
   # More settings of the mirror or its connection, such as `mirror.start.position: 24h`. A setting
-  # that begins with `mirror.` keeps its last value if you remove it here.
+  # that begins with `mirror.` keeps its last value if you remove it here. For a secret, write
+  # ${dir:/etc/heliograph/kafka:KEY}, which stands for a key of `secrets`.
   settings: {}
   # Copies a secured Kafka even though this cluster has no logins or no ACLs.
   force: false
@@ -74,14 +77,21 @@ external:
   type: LoadBalancer
   # For each Service. In a value, {host} stands for its HOST.
   annotations: {}
+  # Who may connect; required with LoadBalancer.
   loadBalancerSourceRanges: []
   allowWithoutLogins: false
 
 # Settings of the nodes; `heliograph guide settings` lists them. ${env:NAME} stands for a variable.
+# A node does not start with a setting that it does not know.
 settings:
   default.replication.factor: 3
   # This one counts only at the first installation. Change it later with kafka-configs.
   min.insync.replicas: 2
+
+# Opens the ports between nodes only to the release, and the metrics only to one namespace.
+networkPolicy:
+  enabled: false
+  monitoringNamespace: monitoring
 
 # For the Prometheus Operator.
 podMonitor:

@@ -12,4 +12,4 @@ if [ -e "$config/$POD_NAME.rebuild" ]; then
 fi
 
 # A node with an empty volume joins the others. A new cluster needs three empty controllers.
-exec heliograph server "${settings[@]}" --format
+exec heliograph server "${settings[@]}" --format --strict

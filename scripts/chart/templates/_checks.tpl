@@ -20,12 +20,27 @@
 {{- fail (print "Everybody who can reach external.addresses could read and delete all data. "
   "Set logins.secret, or external.allowWithoutLogins=true.") }}
 {{- end }}
+{{- if and .addresses (eq (eq .type "LoadBalancer") (empty .loadBalancerSourceRanges)) }}
+{{- fail (print "The external.type LoadBalancer needs external.loadBalancerSourceRanges, because "
+  "it may be open to the internet. The other types cannot have them.") }}
+{{- end }}
+{{- $ports := regexFindAll ":[0-9]+" (join "," .addresses) -1 }}
+{{- if and (eq .type "NodePort") (ne (len (uniq $ports)) (len $ports)) }}
+{{- fail "With NodePort, each of external.addresses needs a port of its own." }}
+{{- end }}
 {{- end }}
 
 {{- with .Values.standby }}
 {{- $hasPassword := eq .mechanism "PLAIN" "SCRAM-SHA-256" "SCRAM-SHA-512" }}
 {{- if and (or $hasPassword (eq .tls "private" "mutual")) (not .secrets) }}
 {{- fail "This standby.mechanism or standby.tls reads a Secret. Name it in standby.secrets." }}
+{{- end }}
+{{- if and .mechanism (not .tls) }}
+{{- fail "Set standby.tls to public or private, or to none if the login may be unencrypted." }}
+{{- end }}
+{{- if and (or .mechanism (eq .tls "mutual")) (not $.Values.logins.secret) (not .force) }}
+{{- fail (print "Kafka requires a login, and its copy would not. "
+  "Set logins.secret, or standby.force=true.") }}
 {{- end }}
 {{- end }}
 
@@ -41,11 +56,33 @@
 {{- if kindIs "map" $value }}
 {{- fail (printf "The setting %s is a map. With --set, write the dots in a name as '\\.'." $key) }}
 {{- end }}
+{{- $literal := `(?i)(password|secret|token|keystore\.key|user_\w+) *= *["']?[^$"' ]` }}
+{{- if regexMatch $literal (print $key "=" $value) }}
+{{- fail (print "The setting " $key " would put a secret into a ConfigMap. In its place, write "
+  "${dir:/etc/heliograph/kafka:KEY} in standby.settings, or ${env:NAME} in settings.") }}
+{{- end }}
+{{- end }}
+
+{{- range include "heliograph.nodeLabels" . | fromYaml | keys }}
+{{- if hasKey $.Values.podLabels . }}
+{{- fail (printf "Remove %s from podLabels: the chart chooses it." .) }}
+{{- end }}
 {{- end }}
 
 {{- with .Values.rebuild.pod }}
 {{- if not (regexMatch (printf "^%s-[012]$" $name) .) }}
 {{- fail (printf "rebuild.pod must be a controller: %s-0, %s-1 or %s-2." $name $name $name) }}
+{{- end }}
+{{- end }}
+
+{{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- $old := get .data (print $name "-0.properties") }}
+{{- $new := include "heliograph.sharedProperties" $ }}
+{{- range list "CLIENTS:SASL_SSL" "authorizer.class.name" }}
+{{- if and (contains . $old) (not (contains . $new)) (not $.Values.logins.allowRemoval) }}
+{{- fail (print "This would take the logins or the ACLs away from the cluster. If you want that, "
+  "add --set logins.allowRemoval=true.") }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -22,10 +22,6 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: node
 {{- end }}
 
-{{- define "heliograph.whenUnsatisfiable" -}}
-{{ eq . "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
-{{- end }}
-
 {{- define "heliograph.pod" -}}
 serviceAccountName: {{ .Release.Name }}
 automountServiceAccountToken: false

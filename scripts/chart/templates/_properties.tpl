@@ -87,7 +87,7 @@ sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule require
 {{/* Takes the values below `standby`. */}}
 {{- define "heliograph.kafkaProperties" -}}
 bootstrap.servers={{ .from }}
-security.protocol={{ if .mechanism }}SASL_{{ end }}{{ eq .tls "none" | ternary "PLAINTEXT" "SSL" }}
+security.protocol={{ if .mechanism }}SASL_{{ end }}{{ eq .tls "" "none" | ternary "PLAINTEXT" "SSL" }}
 {{- if eq .tls "private" "mutual" }}
 ssl.truststore.location=/etc/heliograph/kafka/ca.crt
 {{- end }}

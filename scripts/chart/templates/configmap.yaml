@@ -22,6 +22,14 @@ data:
   {{- if .Values.standby.from }}
   kafka.properties: |
     {{- include "heliograph.kafkaProperties" .Values.standby | nindent 4 }}
+  # Not in the job, because Argo CD does not notice a change that affects only a hook.
+  standby.options: |
+    --name=main
+    --topics={{ join "," .Values.standby.topics }}
+    --exclude={{ join "," .Values.standby.exclude }}
+    {{- if .Values.standby.force }}
+    --force
+    {{- end }}
   {{- end }}
   {{- with .Values.rebuild }}
   {{- if .pod }}

@@ -28,13 +28,6 @@ spec:
         - name: apply
           {{- include "heliograph.container" . | nindent 10 }}
           command: [bash, /etc/heliograph/config/standby.sh]
-          args:
-            - --name=main
-            - {{ print "--topics=" (join "," .Values.standby.topics) | quote }}
-            - {{ print "--exclude=" (join "," .Values.standby.exclude) | quote }}
-            {{- if .Values.standby.force }}
-            - --force
-            {{- end }}
           env: {{- include "heliograph.env" . | nindent 12 }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}

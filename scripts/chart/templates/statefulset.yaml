@@ -33,7 +33,13 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: {{ include "heliograph.whenUnsatisfiable" .Values.spread.zones }}
+          {{- if eq .Values.spread.zones "required" }}
+          # With two zones, one of them would hold the majority of the controllers.
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          {{- else }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{- include "heliograph.nodeLabels" . | nindent 14 }}
       {{- $nodes := dict "matchLabels" (include "heliograph.nodeLabels" . | fromYaml) }}

@@ -38,17 +38,19 @@ def file(objects, name):
 
 
 def test_nodes_but_not_the_job_are_spread_budgeted_served_and_scraped():
-    objects = render(podMonitor={"enabled": True})
+    objects = render(podMonitor={"enabled": True}, networkPolicy={"enabled": True})
     spec, budget = pod(objects)["spec"], objects["PodDisruptionBudget/standby"]["spec"]
     [zones] = spec["topologySpreadConstraints"]
     assert (zones["topologyKey"], zones["maxSkew"], zones["whenUnsatisfiable"]) == (
         "topology.kubernetes.io/zone", 1, "DoNotSchedule")
+    assert zones["minDomains"] == 3
     apart = spec["affinity"]["podAntiAffinity"]
     [machines] = apart["requiredDuringSchedulingIgnoredDuringExecution"]
     assert machines["topologyKey"] == "kubernetes.io/hostname"
     assert budget["maxUnavailable"] == 1
     for selector in [zones["labelSelector"], machines["labelSelector"], budget["selector"],
                      objects["PodMonitor/standby"]["spec"]["selector"],
+                     objects["NetworkPolicy/standby"]["spec"]["podSelector"],
                      {"matchLabels": objects["Service/standby"]["spec"]["selector"]}]:
         wanted = selector["matchLabels"].items()
         assert wanted <= pod(objects)["metadata"]["labels"].items()
@@ -62,7 +64,7 @@ def test_each_pod_advertises_the_outside_address_of_its_own_service():
     for node in range(3):
         name, host = f"standby-{node}", f"dr-{node}.example.com"
         service = objects[f"Service/{name}-external"]
-        assert list(service["metadata"]["annotations"].values()) == [host]
+        assert host in service["metadata"]["annotations"].values()
         spec = service["spec"]
         assert spec["type"] == "LoadBalancer" and spec["publishNotReadyAddresses"]
         assert spec["selector"] == {"statefulset.kubernetes.io/pod-name": name}
@@ -76,7 +78,7 @@ def test_each_pod_advertises_the_outside_address_of_its_own_service():
 
 @pytest.mark.parametrize("values", [
     {}, {"logins": {}}, {"logins": {}, "tls": {}}, {"logins": {"secret": "users", "acls": False}},
-    {"external": {"addresses": ["a:1", "b:1", "c:1", "d:1"]}},
+    {"external": {"type": "ClusterIP", "addresses": ["a:1", "b:1", "c:1", "d:1"]}},
     {"settings": {"log.retention.bytes": 10_000_000_000, "auto.create.topics.enable": False,
                   "log.cleanup.policy": ["compact", "delete"], "super.users": "User:oncall"}},
 ], ids=["secured", "tls", "open", "no-acls", "outside", "settings"])
@@ -84,7 +86,7 @@ def test_binary_accepts_the_settings_of_controllers_and_brokers(values, tmp_path
     Issuer(tmp_path, "ca").identity("node")
     for made, name in ("ca.pem", "ca.crt"), ("ca-node.key", "tls.key"), ("ca-node.crt", "tls.crt"):
         (tmp_path / made).rename(tmp_path / name)
-    objects, path = render(replicas=4, **values), tmp_path / "server.properties"
+    objects, path = render(replicas=4, standby={}, **values), tmp_path / "server.properties"
     for name, roles in ("standby-2", "broker,controller"), ("standby-3", "broker"):
         assert f"process.roles={roles}\n" in file(objects, name)
         path.write_text(file(objects, name).replace("/etc/heliograph/tls", str(tmp_path)))
@@ -99,15 +101,28 @@ def test_pods_restart_only_for_what_they_read_at_their_start():
     assert pod(render(replicas=4, standby=standby, rebuild={"pod": "standby-1"})) == before
     assert pod(render(settings={"num.partitions": 3})) != before
     moved = [*OUTSIDE["external"]["addresses"][:2], "other:9094"]
-    assert pod(render(external={"addresses": moved})) != pod(render(**OUTSIDE))
+    external = OUTSIDE["external"] | {"addresses": moved}
+    assert pod(render(external=external)) != pod(render(**OUTSIDE))
 
 
 def test_backslashes_in_patterns_survive():
     standby = {"from": "a:1", "topics": [r"eu\..*"], "settings": {"mirror.groups.include": r"\d"}}
     objects = render(standby=standby)
     assert r"mirror.groups.include=\\d" in file(objects, "kafka")
-    [job] = pod(objects, "Job/standby-apply")["spec"]["containers"]
-    assert r"--topics=eu\..*" in job["args"]
+    assert r"--topics=eu\..*" in objects["ConfigMap/standby"]["data"]["standby.options"]
+
+
+def test_network_policy_opens_only_the_ports_for_clients_to_everybody():
+    rules = render(networkPolicy={"enabled": True})["NetworkPolicy/standby"]["spec"]["ingress"]
+    assert [rule["ports"] for rule in rules if "from" not in rule] == [
+        [{"port": 9092}, {"port": 9094}]]
+
+
+def test_secrets_in_settings_must_be_placeholders():
+    for secret, code in ("${dir:/etc/heliograph/kafka:secret}", 0), ("hunter2", 1):
+        for settings in {"ssl.key.password": secret}, {"sasl.jaas.config": f'password="{secret}"'}:
+            done = template({"standby": {"from": "a:1", "settings": settings}})
+            assert done.returncode == code and "hunter2" not in done.stdout + done.stderr
 
 
 def test_default_image_tag_is_the_version_of_the_binary():
@@ -124,6 +139,13 @@ def test_default_image_tag_is_the_version_of_the_binary():
     ({"logins": {}, **OUTSIDE}, "could read and delete"),
     ({"replicas": 4, **OUTSIDE}, "each of the 4 pods"),
     ({"standby": {"from": "a:1", "mechanism": "PLAIN"}}, "standby.secrets"),
+    ({"standby": PRODUCTION["standby"] | {"tls": ""}}, "Set standby.tls"),
+    ({"logins": {}}, "its copy would not"),
+    ({"external": {"addresses": ["a:1", "b:1", "c:1"]}}, "open to the internet"),
+    ({"external": {"addresses": ["a:1", "b:1", "c:1"], "type": "NodePort"}}, "port of its own"),
+    ({"storage": {"size": "100GB"}}, "size"),
+    ({"resources": {"limit": {"memory": "2Gi"}}}, "limit"),
+    ({"podLabels": {"app.kubernetes.io/name": "other"}}, "from podLabels"),
     ({"settings": {"log.dirs": "/tmp"}}, "Remove log.dirs"),
     ({"settings": {"num": {"partitions": 3}}}, "is a map"),
     ({"rebuild": {"pod": "standby-3"}}, "must be a controller"),

@@ -91,6 +91,7 @@ class Release:
         (directory / "scripts").symlink_to(harness.ROOT / "scripts")
         (directory / "kafka-ca.pem").symlink_to(kafka.ca)
         self.values = yaml.safe_load(guides.blocks("yaml", README)[0]) | ONE_MACHINE
+        self.values["networkPolicy"] = {"enabled": True}
         self.values["standby"] |= {"from": kafka.secured, "exclude": ["local-.*"]}
         self.values["settings"] = {"offsets.topic.num.partitions": 3,
                                    "mirror.topic.num.partitions": 3}
@@ -228,7 +229,8 @@ def rotate_secrets(release, kafka):
     containers = release.containers()
     release.shell(block("generic standby-tls"))
     awkward = 'a "new" \\pass=word] $1'
-    release.change_secret("standby-logins", admin=awkward, newcomer="welcome\n")
+    release.change_secret("standby-logins", admin=f"{awkward}\n")
+    release.shell(block("patch secret"))
     release.change_secret("kafka-login", password="rotated")
     set_password(kafka, "mirror", "rotated")
     certificate = (release.directory / "tls.crt").read_text()
@@ -236,7 +238,7 @@ def rotate_secrets(release, kafka):
         address = f"{pod}.{DOMAIN}", 9092
         eventually(lambda: ssl.get_server_certificate(address, timeout=10) == certificate,
                    "the new certificate")
-    for user, password in ("admin", awkward), ("newcomer", "welcome"):
+    for user, password in ("admin", awkward), ("shipping", "new-secret"):
         release.metadata(**{"sasl.username": user, "sasl.password": password})
     # This also makes the mirror log in again.
     kafka.stop_node(1)
@@ -304,6 +306,11 @@ def test_no_record_is_lost_through_new_volumes_secrets_upgrades_and_a_failover(r
     release.wait_protected()
 
 
+def test_upgrade_that_removes_the_acls_is_refused(release):
+    upgrade = block("helm upgrade --install").strip()
+    assert "allowRemoval" in release.shell(f"{upgrade} --set logins.acls=false", code=1)
+
+
 def test_other_certificate_of_the_same_ca_is_no_node(release):
     issue = block("generic standby-tls").split("kubectl")[0]
     for name, code in ("standby.dr", 0), ("standby-dr", 1):
@@ -321,10 +328,13 @@ def test_one_volume_rebuilds_the_cluster_and_an_upgrade_keeps_the_copy_paused(re
 
     produce(kafka, "orders", 30, "before-the-loss-")
     eventually(is_equal, "an equal copy")
-    release.shell(block("data-standby-0 data-standby-2"))
+    release.shell("kubectl delete pvc data-standby-0 data-standby-2 --wait=false\n"
+                  "kubectl delete pod standby-0 standby-2")
+    release.shell(block("rebuild.pod=standby-1\n"))
     eventually(lambda: "dry run" in release.shell("kubectl logs standby-1 | head -30"), "the plan")
     release.shell(block("rebuild.confirm"))
-    assert "paused topics" in release.shell("kubectl logs job/standby-apply")
+    release.wait_ready()
+    assert "paused topics" in release.upgrade()
     eventually(is_equal, "the surviving records")
     release.shell(block("--resume"))
     produce(kafka, "orders", 30, "after-the-loss-")
