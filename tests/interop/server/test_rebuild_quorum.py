@@ -85,7 +85,7 @@ def new_producer_id(cluster, topic, transactional_id=None):
 
 def test_survivor_names_what_it_lacks_and_empty_nodes_become_voters():
     with Cluster() as cluster:
-        harness.create_topic(cluster, "elsewhere", 2, [[3], [1, 2]])
+        harness.create_topic(cluster, "elsewhere", 2, [[3, 1], [1, 2]])
         assert_serves_clients(cluster, "kept")
         cluster.kill(1, 2)
         for node in (1, 2):
