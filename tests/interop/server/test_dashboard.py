@@ -79,7 +79,8 @@ def check_dashboard(prometheus):
 
 @pytest.mark.long
 def test_every_query_has_data_and_real_faults_raise_their_alerts(tmp_path):
-    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=3) as standby, \
+    with harness.Heliograph(nodes=1) as source, \
+            harness.Heliograph(nodes=3, overrides={"memory.limit.bytes": 2**31}) as standby, \
             contextlib.closing(Prometheus(tmp_path, standby=standby)) as prometheus:
         produce(source, create_topic(source, "orders"), 100)
         mirrors = standby.mirrors()
