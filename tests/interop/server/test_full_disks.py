@@ -33,9 +33,9 @@ SETTINGS = {
 
 
 @contextlib.contextmanager
-def small_disks(directory, *sizes_mib, overrides=None):
+def small_disks(directory, *sizes_mib):
     """A cluster with a node for each size."""
-    cluster = servers.Cluster([servers.COMBINED] * len(sizes_mib), SETTINGS | (overrides or {}))
+    cluster = servers.Cluster([servers.COMBINED] * len(sizes_mib), SETTINGS)
     with contextlib.ExitStack() as cleanup:
         for node, size in zip(cluster.nodes.values(), sizes_mib, strict=True):
             disk = directory / f"disk-{node.id}"
@@ -185,11 +185,11 @@ def test_full_leader_hands_over_and_still_follows_deletions(tmp_path):
 
 @pytest.mark.long
 def test_offset_commits_do_not_use_up_the_reserve(tmp_path):
-    with small_disks(tmp_path, 32, overrides={"offset.metadata.max.bytes": 30_000}) as cluster:
-        topic = harness.create_topic(cluster, "orders", 10)
+    with small_disks(tmp_path, 32) as cluster:
+        topic = harness.create_topic(cluster, "orders", 75)
         wait_until_full(cluster, 1)
         confluent.commit(cluster, "readers", topic, [0])
-        offsets = [TopicPartition(topic, index, 0, "x" * 30_000) for index in range(10)]
+        offsets = [TopicPartition(topic, index, 0, "x" * 4_000) for index in range(75)]
         with contextlib.closing(confluent.consumer(cluster, "readers")) as client:
             # Together they are larger than the disk.
             for _ in range(120):
