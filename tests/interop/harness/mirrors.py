@@ -58,6 +58,14 @@ def wait_copied(mirrors, mirror, topic, count):
                        f"{count} records of {topic}", interval=0.2)
 
 
+def recover_until_copied(mirrors, mirror, topic, count):
+    """After a refused login, a partition would wait up to a minute for its next attempt."""
+    def is_copied():
+        mirrors.run("--recover", "--mirror", mirror, "--topics", topic)
+        return copied(mirrors, mirror, topic) == count
+    harness.eventually(is_copied, 90, f"{count} records of {topic}", interval=0.5)
+
+
 def first_write(destination, topic, timeout=30):
     """Seconds until a write to the topic is acknowledged."""
     started = time.monotonic()

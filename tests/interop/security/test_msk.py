@@ -11,7 +11,7 @@ import pytest
 from harness import aws, servers
 from harness.certificates import Issuer
 from harness.confluent import produce
-from harness.mirrors import wait_copied
+from harness.mirrors import recover_until_copied, wait_copied
 
 pytestmark = pytest.mark.mirroring
 
@@ -92,7 +92,7 @@ class Account:
             wait_copied(mirrors, "m", topic, 10)
             yield standby
             produce(self.source, topic, 10)
-            wait_copied(mirrors, "m", topic, 20)
+            recover_until_copied(mirrors, "m", topic, 20)
             log = standby.process.log.read_text()
             assert "secret/of" not in log and "token+of" not in log
 

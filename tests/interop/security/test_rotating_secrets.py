@@ -10,7 +10,7 @@ import pytest
 from harness import servers
 from harness.certificates import Issuer
 from harness.confluent import produce
-from harness.mirrors import wait_copied
+from harness.mirrors import copied, recover_until_copied, wait_copied
 from harness.push_back import read
 from harness.scram_kafka import SCRAM, at_source, secured_kafka
 from harness.token_endpoint import TokenEndpoint, encoded
@@ -123,10 +123,10 @@ def wait_for_problem(standby, text):
 
 def assert_copies(source, standby, topic, total):
     produce(source, topic, 10)
-    wait_copied(standby.mirrors(), "main", topic, total)
+    recover_until_copied(standby.mirrors(), "main", topic, total)
 
 
-def test_mirror_resumes_when_its_file_gets_the_new_password(secured, standby, secret, topic):
+def test_password_is_read_again_and_never_stored(secured, standby, secret, topic):
     set_password(secured, "first-password")
     secret.write(username="mirror", password="first-password\n")
     start_mirror(standby, secured.sasl, topic, secret.scram_login())
@@ -148,6 +148,21 @@ def test_mirror_resumes_when_its_file_gets_the_new_password(secured, standby, se
     assert_copies(secured, standby, topic, 30)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_mirror_resumes_by_itself_if_its_file_changes_first(secured, standby, secret, topic):
+    set_password(secured, "first")
+    secret.write(username="mirror", password="first")
+    start_mirror(standby, secured.sasl, topic, secret.scram_login())
+    secret.write(username="mirror", password="second")
+    standby.mirrors().wait_state("main", topic, "FAILED")
+    assert "refused" in servers.run("standby", "status", "--on", standby.bootstrap).stdout
+    set_password(secured, "second")
+    produce(secured, topic, 10)
+    harness.eventually(lambda: copied(standby.mirrors(), "main", topic) == 20, 200, interval=1)
+
+
+@pytest.mark.long
 def test_key_and_certificates_are_read_again(secured, standby, secret, topic, issuer, tmp_path):
     def issue(by, password):
         identity = by.identity("mirror", key_password=password)
@@ -180,6 +195,7 @@ def test_token_is_read_again_for_each_login(secured, standby, secret, topic):
     assert_copies(secured, standby, topic, 20)
 
 
+@pytest.mark.long
 def test_changed_client_secret_replaces_a_cached_token(secured, standby, secret, topic, issuer):
     identity = issuer.identity("endpoint", "subjectAltName=DNS:localhost")
     with TokenEndpoint(identity, "mirror", "app", "right", seconds=3600) as endpoint:
@@ -258,7 +274,8 @@ def test_standby_fails_over_without_its_secret_and_back_with_a_new_one(standby, 
 
         set_password(kafka, "second")
         secret.write(username="mirror", password="second")
-        operate("failback")
+        # A broker remembers a failed login for a few seconds.
+        harness.eventually(lambda: operate("failback"), 60, interval=2)
         reconnect(standby)
         produce(kafka, "orders", 10)
         harness.eventually(lambda: len(read(standby, "orders", 1)) == 30, 90)
