@@ -2,7 +2,7 @@
 # Stores the passwords of the mounted Secret in the cluster, and again whenever they change. It
 # connects with the nodes' certificate, so it needs no password itself.
 set -euo pipefail
-trap exit TERM
+trap 'exit 0' TERM
 
 # store USER PASSWORD
 store() {

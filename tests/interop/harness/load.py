@@ -118,10 +118,12 @@ def assert_kept(acknowledged, records, what):
 class Reader:
     """Reads a topic from its start until it is closed, and remembers the records.
 
-    Never resets by itself: an offset that has disappeared is a fault.
+    Never resets by itself: an offset that has disappeared is a fault. In each partition it may
+    skip as many offsets as there are `control_records`.
     """
 
-    def __init__(self, bootstrap, topic, partitions, **settings):
+    def __init__(self, bootstrap, topic, partitions, control_records=0, **settings):
+        self.control_records = dict.fromkeys(range(partitions), control_records)
         self.seen = {}
         self.faults = []
         self.running = True
@@ -158,7 +160,10 @@ class Reader:
 
     def _saw(self, message):
         partition, offset = message.partition(), message.offset()
-        if offset != self.next[partition]:
+        skipped = offset - self.next[partition]
+        if 0 <= skipped <= self.control_records[partition]:
+            self.control_records[partition] -= skipped
+        else:
             self.faults.append(f"{partition}: read {offset} in place of {self.next[partition]}")
         self.next[partition] = offset + 1
         self.seen[partition, offset] = message.key().decode()

@@ -166,15 +166,16 @@ def installed(kubernetes, kafka, tmp_path_factory):
 
 
 @pytest.fixture
-def release(installed):
+def release(installed, kafka):
     yield installed
     installed.print_logs()
+    kafka.restart()
 
 
 class Traffic(contextlib.ExitStack):
     """A producer of a topic on either cluster, and a reader of that topic on the standby."""
 
-    def __init__(self, release, topic, bootstrap, first_key=0):
+    def __init__(self, release, topic, bootstrap, first_key=0, control_records=0):
         super().__init__()
         self.release, self.topic = release, topic
         settings = {"message.timeout.ms": 0, **(release.login if bootstrap == BOOTSTRAP else {})}
@@ -182,7 +183,7 @@ class Traffic(contextlib.ExitStack):
         self.producer.sent = first_key
         self.enter_context(self.producer)
         self.reader = self.enter_context(
-            load.Reader(BOOTSTRAP, topic, PARTITIONS, **release.login))
+            load.Reader(BOOTSTRAP, topic, PARTITIONS, control_records, **release.login))
 
     def check(self):
         """Waits until new records arrive in every partition. None before them may be lost."""
@@ -280,7 +281,8 @@ def test_no_record_is_lost_through_new_volumes_secrets_upgrades_and_a_failover(r
             kafka.kill()
 
         assert "FAILED OVER" in release.standby("failover --yes", "standby-1")
-        with Traffic(release, "orders", BOOTSTRAP, before.producer.sent) as during:
+        first_key = before.producer.sent
+        with Traffic(release, "orders", BOOTSTRAP, first_key, control_records=1) as during:
             during.check()
             assert "has failed over" in upgrade_with_restarts(release, 3)
             kafka.restart()
