@@ -88,6 +88,7 @@ def test_survivor_names_what_it_lacks_and_empty_nodes_become_voters():
         harness.create_topic(cluster, "elsewhere", 2, [[3, 1], [1, 2]])
         assert_serves_clients(cluster, "kept")
         cluster.kill(1, 2)
+        harness.eventually(lambda: not cluster.nodes[3].is_active_controller())
         for node in (1, 2):
             cluster.lose_disk(node)
         assert "has no metadata" in rebuild(cluster, 1, "--yes", code=1)

@@ -55,6 +55,15 @@ async fn rebuild(simulation: &Simulation, survivor: &Host) {
     assert!(matches!(plan().await, Err(Error::AlreadyRebuilt(_))));
 }
 
+async fn wait_until(holds: impl Fn() -> bool) {
+    let poll = async {
+        while !holds() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, poll).await.expect("the condition holds");
+}
+
 /// Waits until a node has ended because of the rebuild.
 async fn assert_ends(simulation: &mut Simulation, node: NodeId) {
     let ended = async {
@@ -85,6 +94,8 @@ async fn lose_two_disks_twice(simulation: &mut Simulation) {
         let (survivor, lost) = choose(simulation);
         let node = survivor.node_id();
         simulation.crash(&lost, Crash::Kill).await;
+        // A new disk that meets the last leader would belong to the old generation.
+        wait_until(|| !survivor.has_quorum_leader()).await;
         for node in lost {
             simulation.replace_disk(node);
             simulation.restart(node).await;
@@ -143,7 +154,9 @@ async fn rebuild_beside_the_former_voters(simulation: &mut Simulation, stops_cle
         simulation.restart(voter).await;
     }
     let writer = Writer::start(client(simulation, "hasty"), TOPIC, 0);
-    sleep(Duration::from_secs(15)).await;
+    let is_active = |voter: &NodeId| rebuilt.image().cluster.is_active(*voter);
+    wait_until(|| former.iter().all(is_active)).await;
+    sleep(Duration::from_secs(2)).await;
     simulation.restart(BROKER).await;
     let hasty = writer.finish().await;
     assert!(admin.producer_id().await >= before.next_producer_id.0);
