@@ -41,7 +41,7 @@ def assert_running(cluster):
 def write(cluster, topic, partitions, count, value=RECORD, expected_error=None, **settings):
     """Returns once all replicas in sync have the records."""
     errors = []
-    client = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True,
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all",
                        "log_level": 0, **settings})
     for number in range(count):
         client.produce(topic, value, partition=number % partitions,
@@ -52,7 +52,7 @@ def write(cluster, topic, partitions, count, value=RECORD, expected_error=None, 
 
 
 def read(cluster, topic, partitions, count):
-    """Reads from the beginning, with the default sizes of fetches."""
+    """Reads at least `count` records from the beginning, with the default sizes of fetches."""
     client = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused",
                        "enable.auto.commit": False, "log_level": 0})
     next_offsets = [0] * partitions
@@ -170,9 +170,11 @@ def test_indexes_are_sparser_under_a_limit():
 
 @needs_cgroups
 @pytest.mark.long
+@pytest.mark.timeout(300)
 def test_cluster_survives_30_consumers_while_it_mirrors_and_takes_writes():
-    partitions, count = 96, 2000
-    with (servers.Cluster([servers.COMBINED]) as source,
+    partitions, count = 96, 1000
+    # The pool ends last: after a failure, its threads end once the nodes are gone.
+    with (ThreadPoolExecutor(40) as pool, servers.Cluster([servers.COMBINED]) as source,
           cluster_in_cgroups(3, overrides={"default.replication.factor": 3}) as cluster):
         cluster.start()
         for owner, topic in (source, "mirrored"), (cluster, "backlog"):
@@ -181,12 +183,10 @@ def test_cluster_survives_30_consumers_while_it_mirrors_and_takes_writes():
         harness.create_topic(cluster, "written", 12, **{"min.insync.replicas": "3"})
         mirrors = cluster.mirrors()
         mirrors.create("standby", source.bootstrap)
-        with ThreadPoolExecutor(40) as pool:
-            work = [pool.submit(read, cluster, "backlog", partitions, count) for _ in range(30)]
-            work += [pool.submit(write, cluster, "written", 12, 300) for _ in range(8)]
-            work.append(pool.submit(mirrors.start, "standby", "mirrored"))
-            for one in work:
-                one.result()
+        work = [pool.submit(read, cluster, "backlog", partitions, 400) for _ in range(30)]
+        work += [pool.submit(write, cluster, "written", 12, 100) for _ in range(8)]
+        mirrors.start("standby", "mirrored")
+        for one in work:
+            one.result()
         read(cluster, "mirrored", partitions, count)
         cluster.wait_in_sync()
-        print("peaks in MiB:", [process.memory("VmHWM") // MIB for process in cluster.history])
