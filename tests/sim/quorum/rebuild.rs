@@ -17,7 +17,7 @@ use crate::harness::client::Client;
 use crate::harness::nemesis::{self, Options};
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, seeds};
 use crate::harness::writer::{Acknowledged, Writer, write_once};
-use crate::quorum::voter_changes::{CONTROLLERS, assert_members, client, host};
+use crate::quorum::voter_changes::{CONTROLLERS, assert_members, client, host, wait_in_sync};
 
 const TOPIC: &str = "kept";
 const BROKER: NodeId = NodeId(4);
@@ -90,7 +90,9 @@ async fn lose_two_disks_twice(simulation: &mut Simulation) {
     for expected_generation in [1, 2] {
         nemesis::run(simulation, Options { faults: 2, power_cuts: false }).await;
         assert_members(simulation, &CONTROLLERS).await;
-        sleep(Duration::from_secs(3)).await;
+        // A follower whose fetch was lost has left the ISR by then.
+        sleep(Duration::from_secs(2)).await;
+        wait_in_sync(simulation).await;
         let (survivor, lost) = choose(simulation);
         let node = survivor.node_id();
         simulation.crash(&lost, Crash::Kill).await;

@@ -80,7 +80,7 @@ pub(super) async fn assert_members(simulation: &Simulation, voters: &[NodeId]) {
     }
 }
 
-async fn wait_in_sync(simulation: &Simulation) {
+pub(super) async fn wait_in_sync(simulation: &Simulation) {
     let in_sync = |image: &raft::MetadataImage| {
         image.topics.partitions().all(|(_, one)| one.isr.len() == one.replicas.len())
     };
