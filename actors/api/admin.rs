@@ -211,7 +211,7 @@ pub async fn elect_leaders(
         wait_until_seen(&context.broker.host, |image| {
             let mut partitions = image.topics.partitions();
             partitions.all(|(id, partition)| {
-                partition.leader.is_some() || image.awaited_log_ends(id).is_empty()
+                partition.leader.is_some() || image.missing_log_ends(id).is_empty()
             })
         })
         .await;

@@ -32,9 +32,6 @@ use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::host::Host;
 
-/// The leaders of this topic's partitions coordinate the groups.
-pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
 /// The kind of caller of ListOffsets, which decides where a log seems to end.
 #[derive(Clone, Copy)]
 struct Reader {
@@ -113,7 +110,7 @@ impl SourceChecker<'_> {
     /// The metadata of some topics and of the groups' coordinators, or of everything.
     async fn metadata(&self, topics: Option<&Topics>) -> Result<MetadataResponse, Error> {
         let names: Option<Vec<TopicName>> = topics.map(|topics| {
-            topics.keys().cloned().chain([TopicName::from(OFFSETS_TOPIC)]).collect()
+            topics.keys().cloned().chain([TopicName::from(raft::CONSUMER_OFFSETS)]).collect()
         });
         let left = self.until.saturating_duration_since(Instant::now());
         let response = self.client.call_any(metadata_request(names.as_deref()), left).await;

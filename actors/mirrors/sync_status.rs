@@ -11,7 +11,7 @@ use raft::ExplicitSettings;
 use super::error::Error;
 use super::offset_changes::OffsetChanges;
 use super::sync::delayed_settings::DelayedSettings;
-use super::sync::expiry::Expiry;
+use super::sync::expiry_state::Expiry;
 use super::sync::rounds::Round;
 use super::sync::share_groups::Floors;
 

@@ -96,12 +96,14 @@ impl MetadataDelta {
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
-            | MetadataRecord::MirrorHold(_)
             | MetadataRecord::MirrorSourceTopicId(_)
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestCompleted(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
             MetadataRecord::MirrorClientsRedirected(r) => {
+                self.mirrors.insert(r.mirror.clone());
+            }
+            MetadataRecord::MirrorHold(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }
             MetadataRecord::MirrorSourceClusterId(r) => {

@@ -8,6 +8,7 @@ mod full_disks;
 mod invariants;
 mod min_isr;
 mod mirrors;
+mod replicas;
 mod responses;
 mod snapshot;
 mod topics;

@@ -848,7 +848,9 @@ fn readmes_are_well_formed_and_their_paths_exist() {
     let documents = ["README.md", "TRACES.md", "CONTRIBUTING.md", "SECURITY.md"];
     assert_tidy(&each(&documents, |path, text| match path {
         "README.md" => check_readme(text, exists),
-        _ => check_paths(path, text, exists),
+        _ => check_paths(path, text, |target| {
+            exists(target) || root().join(path).with_file_name(target).exists()
+        }),
     }));
 }
 

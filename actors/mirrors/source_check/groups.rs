@@ -27,7 +27,7 @@ use protocol::messages::{
 use protocol::{Message, Reader};
 use tokio::time::timeout_at;
 
-use super::{OFFSETS_TOPIC, SourceChecker, Topics};
+use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::sync::group_parts::keep_listed;
@@ -196,8 +196,10 @@ impl SourceChecker<'_> {
 
 /// No broker lists the groups of a partition without a leader.
 fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
-    let offsets =
-        metadata.topics.iter().filter(|topic| topic.name.as_deref() == Some(OFFSETS_TOPIC));
+    let offsets = metadata
+        .topics
+        .iter()
+        .filter(|topic| topic.name.as_deref() == Some(raft::CONSUMER_OFFSETS));
     offsets.flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
 }
 

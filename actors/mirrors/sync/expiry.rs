@@ -7,7 +7,6 @@
 //! coordinator responds without an error and without the offset.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use config::MirrorConfig;
 use net::Client;
@@ -21,6 +20,7 @@ use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
+use super::expiry_state::{Expiry, MissingOffsets};
 use super::offsets::{self, Committed, GroupOffsets, GroupQuery};
 use super::origins::Origins;
 use super::{SyncContext, groups, join_errors, rewinds};
@@ -31,39 +31,8 @@ use crate::mirrors::source::survey::Survey;
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
 
-/// A sync that is later than its interval by more than this was held up, and the source may have
-/// been unreachable meanwhile.
-const SYNC_DELAY_MAX: Duration = Duration::from_secs(5);
-
 /// The origins of copied offsets, by group.
 type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
-
-/// The partitions in which the source has no offset, by group.
-type MissingOffsets = BTreeMap<String, BTreeSet<TopicIdPartition>>;
-
-/// What the mirror's coordinator remembers from one check to the next.
-#[derive(Debug, Default)]
-pub(in crate::mirrors) struct Expiry {
-    /// The time of the last sync, if that reached the source.
-    reached_at: Option<Instant>,
-    /// For how long the source has been reachable since the last check.
-    reachable_for: Duration,
-    has_checked: bool,
-    /// What the last check found.
-    missing: MissingOffsets,
-}
-
-impl Expiry {
-    pub(super) fn note_unreachable(&mut self) {
-        self.reached_at = None;
-    }
-
-    fn note_reachable(&mut self, now: Instant, sync_interval: Duration) {
-        if let Some(last) = self.reached_at.replace(now) {
-            self.reachable_for += (now - last).min(sync_interval + SYNC_DELAY_MAX);
-        }
-    }
-}
 
 /// Notes that the source is reachable, and checks the copied offsets if that is due.
 pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, survey: &Survey) {

@@ -16,7 +16,6 @@ use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, groups};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
-use crate::mirrors::source_check::OFFSETS_TOPIC;
 
 /// The existing topics that a mirror's start would affect, and where it would truncate them.
 #[derive(Default)]
@@ -114,7 +113,7 @@ pub(super) async fn local_groups(
     context: &SyncContext,
     image: &MetadataImage,
 ) -> Result<Vec<ListedGroup>, Error> {
-    let Some(topic) = image.topics.by_name(OFFSETS_TOPIC) else {
+    let Some(topic) = image.topics.by_name(raft::CONSUMER_OFFSETS) else {
         return Ok(Vec::new());
     };
     let coordinators: Option<BTreeSet<NodeId>> =
@@ -128,7 +127,7 @@ pub(super) async fn local_groups(
 
 async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGroup>, Error> {
     let is_coordinator = |image: &MetadataImage| {
-        let topic = image.topics.by_name(OFFSETS_TOPIC);
+        let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         topic.is_some_and(|topic| topic.led_by(node).next().is_some())
     };
     let request = ListGroupsRequest::default().into();

@@ -195,7 +195,7 @@ impl Elections {
                 .ok_or(Error::PreferredLeaderNotAvailable { topic: name, partition })?,
             Election::Unclean => image
                 .settle_uncleanly(PartitionChange::new(topic.id, partition))
-                .ok_or_else(|| match image.awaited_log_ends(at).first() {
+                .ok_or_else(|| match image.missing_log_ends(at).first() {
                     Some(broker) => Error::LogEndNotReported { broker: *broker },
                     None => Error::EligibleLeadersNotAvailable { topic: name, partition },
                 })?,

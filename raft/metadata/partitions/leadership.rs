@@ -77,7 +77,7 @@ impl MetadataImage {
     }
 
     /// The brokers whose reports an unclean election still waits for.
-    pub fn awaited_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
+    pub fn missing_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
         let unchanged = PartitionChange::new(at.topic_id, at.partition);
         let draft = Draft::new(self, &unchanged, None).filter(|draft| draft.next.leader.is_none());
         draft.map(|draft| draft.unreported(|_| true)).unwrap_or_default()

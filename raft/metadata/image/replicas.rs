@@ -1,0 +1,82 @@
+//! What a partition's replicas may do, given the ISR and the faults that they have reported.
+
+use protocol::ids::NodeId;
+
+use super::topics::PartitionImage;
+use crate::metadata::records::{Eligibility, ReplicaFault, TruncationCause};
+
+impl PartitionImage {
+    /// Whether the broker holds a replica.
+    pub fn is_replica(&self, broker: NodeId) -> bool {
+        self.replicas.contains(&broker)
+    }
+
+    /// Whether the broker is in sync.
+    pub fn is_in_sync(&self, broker: NodeId) -> bool {
+        self.isr.contains(&broker)
+    }
+
+    /// The leader's id on the wire: −1 for none.
+    pub fn leader_id(&self) -> NodeId {
+        self.leader.unwrap_or(NodeId::NONE)
+    }
+
+    /// What the broker has reported about its replica.
+    pub fn fault_of(&self, broker: NodeId) -> Option<ReplicaFault> {
+        self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
+    }
+
+    /// Whether the broker's replica is in sync and reports no fault, except a full disk.
+    pub fn is_healthy(&self, broker: NodeId) -> bool {
+        self.is_in_sync(broker) && (self.fault_of(broker).is_none() || self.has_full_disk(broker))
+    }
+
+    /// Whether the broker's replica can take the leadership over now.
+    pub fn can_take_over(&self, broker: NodeId, is_active: impl Fn(NodeId) -> bool) -> bool {
+        self.is_healthy(broker) && !self.has_full_disk(broker) && is_active(broker)
+    }
+
+    /// Whether the broker's replica can take over once its broker is active and it has caught up.
+    /// After a restart of the cluster, both may be only a moment away. Of the faults, only damage
+    /// does not pass by itself.
+    pub fn can_take_over_later(&self, broker: NodeId) -> bool {
+        self.is_replica(broker) && self.fault_of(broker) != Some(ReplicaFault::Damaged)
+    }
+
+    /// Why the broker's replica may truncate committed records to match its leader, if it may.
+    pub fn truncation_cause(&self, broker: NodeId) -> Option<TruncationCause> {
+        let mut listed = self.eligibility.may_truncate.iter();
+        listed.find(|(id, _)| *id == broker).map(|(_, cause)| *cause)
+    }
+
+    /// Whether the broker's replica takes over if the leader lacks its committed records.
+    pub fn may_replace_leader(&self, broker: NodeId) -> bool {
+        self.is_replica(broker)
+            && self.truncation_cause(broker).is_none()
+            && matches!(
+                self.fault_of(broker),
+                None | Some(ReplicaFault::Damaged | ReplicaFault::DiskFull)
+            )
+    }
+
+    /// The eligibility once the leader's log no longer has all committed records.
+    pub(crate) fn allowing_truncation(&self, cause: TruncationCause) -> Eligibility {
+        let followers = self.replicas.iter().copied().filter(|id| self.leader != Some(*id));
+        let with_cause = |id| (id, self.truncation_cause(id).map_or(cause, |old| old.max(cause)));
+        Eligibility {
+            may_truncate: followers.map(with_cause).collect(),
+            ..self.eligibility.clone()
+        }
+    }
+
+    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
+    /// damaged leader.
+    pub fn may_join_isr(&self, broker: NodeId) -> bool {
+        let leaders = self.leader.and_then(|leader| self.fault_of(leader));
+        match self.fault_of(broker) {
+            None | Some(ReplicaFault::DiskFull) => true,
+            Some(ReplicaFault::Offline | ReplicaFault::Incomplete) => false,
+            Some(ReplicaFault::Damaged) => leaders == Some(ReplicaFault::Damaged),
+        }
+    }
+}
