@@ -139,8 +139,9 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     lines.push(format!(
         "If this directory is a backup, or node {node} stopped before the others, it lacks the \
          topics, settings and records that came later, and passwords and rights that were \
-         revoked later are valid again. If the cluster has had generation {generation} before, \
-         choose a higher one with --generation."
+         revoked later are valid again. Topics that had failed over stay writable: if you have \
+         failed back since, keep clients away from them. If the cluster has had generation \
+         {generation} before, choose a higher one with --generation."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(

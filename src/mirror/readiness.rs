@@ -349,7 +349,9 @@ fn of_cause(cause: Cause) -> Finding {
         Cause::Failed => {
             finding.advise("kafka-mirrors --describe says why.").with_remedy(Remedy::RecoverTopics)
         }
-        Cause::Paused => finding.with_remedy(Remedy::ResumeTopics),
+        Cause::Paused => finding
+            .advise("If your applications have left the source, fail over instead of resuming.")
+            .with_remedy(Remedy::ResumeTopics),
         Cause::PartlyStopped => finding
             .advise("Start them again or, if they have moved here, set mirror.topics.exclude.")
             .with_remedy(Remedy::StartTopics),

@@ -266,7 +266,8 @@ impl CompactionJob {
         let buffer = self.memory.io_buffer_bytes / 2;
         let mut staged = 0;
         let mut last_dropped = None;
-        check_space(files, &self.dir, self.config.priority)?;
+        let free_min = bytes_to_leave_free(files, &self.dir, self.config.priority);
+        check_space(files, &self.dir, free_min)?;
         for (at, segment) in group.iter().enumerate() {
             let end = group.get(at + 1).map_or(end, |next| next.base);
             let mut order = Order::new(segment, end);
@@ -286,7 +287,7 @@ impl CompactionJob {
                 new.stage(Chunk::Shared(kept.bytes));
                 if staged >= buffer {
                     staged = 0;
-                    check_space(files, &self.dir, self.config.priority)?;
+                    check_space(files, &self.dir, free_min)?;
                     new.write_staged(files)?;
                     new.publish();
                 }
@@ -332,17 +333,28 @@ impl CompactionJob {
 const GROUP_BYTES_WHEN_FULL: u32 = 4 << 20;
 
 /// How much more compaction leaves free than the appends need that it must not hold up.
-const MARGIN_BYTES: u64 = 2 << 20;
+const MARGIN_BYTES_MIN: u64 = 2 << 20;
+const MARGIN_BYTES_MAX: u64 = 64 << 20;
 
-/// Checks that there is space for more than the next write. Compaction must not be what fills a
-/// disk. On one that is full already it may use a part of the reserve, since it frees space.
-fn check_space(files: &Files, dir: &Path, priority: WritePriority) -> Result<(), Error> {
-    let protected = match files.space.is_full() {
-        false => WritePriority::NewRecords,
-        true if priority == WritePriority::NewRecords => WritePriority::ReplicatedRecords,
-        true => WritePriority::Control,
+/// The space that a rewrite must leave, decided once before it begins. Compaction must not be what
+/// fills a disk. On one that is full already it may use some of the reserve, as it frees space.
+fn bytes_to_leave_free(files: &Files, dir: &Path, priority: WritePriority) -> u64 {
+    if !files.space.is_full() {
+        // Producers append meanwhile, so they get half of the remaining space.
+        let limit = WritePriority::NewRecords.refused_below();
+        let remaining = files.disk.free_bytes(dir).unwrap_or(u64::MAX).saturating_sub(limit);
+        return limit + (remaining / 2).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
+    }
+    let protected = if priority == WritePriority::NewRecords {
+        WritePriority::ReplicatedRecords
+    } else {
+        WritePriority::Control
     };
-    let free_min = protected.refused_below() + MARGIN_BYTES;
+    protected.refused_below() + MARGIN_BYTES_MIN
+}
+
+/// Checks that at least `free_min` bytes are free.
+fn check_space(files: &Files, dir: &Path, free_min: u64) -> Result<(), Error> {
     // If the free space is unknown, a write to a full disk fails anyway.
     let free = files.disk.free_bytes(dir).unwrap_or(u64::MAX);
     if free >= free_min {

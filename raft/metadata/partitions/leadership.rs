@@ -287,6 +287,8 @@ impl<'a> Draft<'a> {
 
     fn elect_uncleanly_if_allowed(&mut self) {
         if self.image.is_unclean_allowed(self.topic)
+            // After a rebuild of the quorum, the first replica to start may be an old backup.
+            && self.next.eligibility.awaited.is_empty()
             // Only an operator may choose among replicas that can all be empty.
             && self.able(|id| !self.has_lost_disk(id) && !self.is_new(id)).next().is_some()
         {

@@ -215,7 +215,7 @@ def test_broker_keeps_records_from_after_the_backup_and_a_failover_through_two_r
         mirrors.create("main", source.bootstrap)
         mirrors.start("main", "moved", discard=True)
         wait_copied(mirrors, "main", "moved", 100)
-        harness.create_topic(cluster, "local", 1)
+        harness.create_topic(cluster, "local", 1, **{"unclean.leader.election.enable": "true"})
         backup = back_up(cluster, 1)
         mirrors.stop("main", "moved")
         mirrors.wait_state("main", "moved", "STOPPED")
