@@ -8,8 +8,10 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use mirror::forwarding::events::Acks;
-use mirror::forwarding::outcome::{ForwardError, SourceFault, outcome_of};
+use mirror::forwarding::outcome::{ForwardError, SourceFault, SourceRefusal, outcome_of};
 use net::{Connection, Reconnecting};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
@@ -19,6 +21,13 @@ use crate::partition::mirror::services::ForwardedBatch;
 
 /// Connections to each broker. Kafka handles one request of a connection at a time.
 const LANES: i64 = 8;
+
+/// Further connections to each broker, opened on first use. Transactional producers cannot share
+/// requests, and the source holds a transaction's first write until its coordinator has stored it.
+const TRANSACTIONAL_LANES: i64 = 128;
+
+/// From this version on, a Produce adds its partitions to the transaction (KIP-890).
+const IMPLICIT_ADD_FROM: i16 = 12;
 
 /// The other users of the client take their lanes from either end of the range.
 const FIRST_LANE: u16 = 0x4000;
@@ -44,7 +53,11 @@ pub(super) fn lane_of(batch: &ForwardedBatch) -> u16 {
         true => batch.header.producer_id.0,
         false => i64::from(batch.partition.partition.0),
     };
-    FIRST_LANE + u16::try_from(key.rem_euclid(LANES)).unwrap_or(0)
+    let lane = match batch.transactional_id {
+        Some(_) => LANES + key.rem_euclid(TRANSACTIONAL_LANES),
+        None => key.rem_euclid(LANES),
+    };
+    FIRST_LANE + u16::try_from(lane).unwrap_or(0)
 }
 
 /// Runs until the sender is dropped. Each batch in the channel has had an append permit.
@@ -87,13 +100,26 @@ fn request_length(queue: &VecDeque<ForwardedBatch>) -> usize {
     let fitting = queue.iter().take_while(|batch| {
         let has_room = bytes < REQUEST_BYTES;
         bytes += i64::from(batch.header.batch_length);
-        has_room && batch.acks == queue[0].acks && partitions.insert(batch.partition.id())
+        has_room && may_share_request(batch, &queue[0]) && partitions.insert(batch.partition.id())
     });
     fitting.count()
 }
 
+/// Kafka refuses a transactional request whose batches differ in their producer id or epoch.
+fn may_share_request(one: &ForwardedBatch, other: &ForwardedBatch) -> bool {
+    let producer = |it: &ForwardedBatch| (it.header.producer_id, it.header.producer_epoch);
+    one.acks == other.acks
+        && one.transactional_id == other.transactional_id
+        && (one.transactional_id.is_none() || producer(one) == producer(other))
+}
+
 async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
     let Some(request) = request(&batches) else { return };
+    if request.transactional_id.is_some()
+        && connection.version(ApiKey::Produce).is_none_or(|version| version < IMPLICIT_ADD_FROM)
+    {
+        return refuse_transaction(batches);
+    }
     let response = match connection.call(&request.into(), RESPONSE_DEADLINE).await {
         Ok(response) => ProduceResponse::try_from(response).unwrap_or_default(),
         Err(error) => {
@@ -127,13 +153,23 @@ fn request(batches: &[ForwardedBatch]) -> Option<ProduceRequest> {
         let index = partition.partition.0;
         topic.partition_data.push(PartitionProduceData { index, records: Some(records) });
     }
-    let acks = if batches.first()?.acks == Acks::Leader { 1 } else { -1 };
+    let first = batches.first()?;
+    let acks = if first.acks == Acks::Leader { 1 } else { -1 };
     (!topics.is_empty()).then(|| ProduceRequest {
-        transactional_id: None,
+        transactional_id: first.transactional_id.as_deref().map(str::to_owned),
         acks,
         timeout_ms: SOURCE_TIMEOUT_MS,
         topic_data: topics.into_values().collect(),
     })
+}
+
+fn refuse_transaction(batches: Vec<ForwardedBatch>) {
+    let message = "transactions can be forwarded only to Kafka 4.0 or later: upgrade the source, \
+                   or run this application against the source itself";
+    let refusal = SourceRefusal { code: ErrorCode::PolicyViolation, message: message.to_owned() };
+    for batch in batches {
+        batch.finish(Err(ForwardError::Refused(refusal.clone())));
+    }
 }
 
 fn fail(batches: impl IntoIterator<Item = ForwardedBatch>, error: &net::Error) {
@@ -143,5 +179,56 @@ fn fail(batches: impl IntoIterator<Item = ForwardedBatch>, error: &net::Error) {
         if error.had_no_effect() { ForwardError::NotWritten } else { ForwardError::InDoubt };
     for batch in batches {
         batch.finish(Err(kind(fault.clone())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Weak;
+
+    use protocol::batch::{BatchBuilder, BatchHeader};
+    use protocol::ids::{
+        PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+    };
+
+    use super::*;
+    use crate::partition::mirror::services::SourcePartition;
+
+    fn batch(partition: i32, id: Option<&str>, producer: i64, epoch: i16) -> ForwardedBatch {
+        let bytes = BatchBuilder::new()
+            .producer(ProducerId(producer), ProducerEpoch(epoch), Sequence(0))
+            .record(TimestampMs(1), None, None)
+            .build();
+        ForwardedBatch {
+            partition: SourcePartition {
+                topic: "orders".parse().unwrap(),
+                topic_id: TopicId::default(),
+                partition: PartitionIndex(partition),
+            },
+            header: BatchHeader::parse(&bytes).unwrap(),
+            transactional_id: id.map(Arc::from),
+            records: Weak::new(),
+            acks: Acks::All,
+            reply: None,
+        }
+    }
+
+    #[test]
+    fn transactional_request_has_one_id_producer_and_epoch() {
+        let length = |id, second| request_length(&VecDeque::from([batch(0, id, 1, 0), second]));
+        assert_eq!(length(None, batch(1, None, 2, 5)), 2);
+        assert_eq!(length(Some("a"), batch(1, Some("a"), 1, 0)), 2);
+        assert_eq!(length(Some("a"), batch(1, Some("b"), 1, 0)), 1);
+        assert_eq!(length(Some("a"), batch(1, Some("a"), 2, 0)), 1);
+        assert_eq!(length(Some("a"), batch(1, Some("a"), 1, 1)), 1);
+    }
+
+    #[test]
+    fn hundred_transactional_producers_have_connections_of_their_own() {
+        let lanes = |id| -> BTreeSet<u16> {
+            (1000..1100).map(|producer| lane_of(&batch(0, id, producer, 0))).collect()
+        };
+        assert_eq!(lanes(Some("a")).len(), 100);
+        assert!(lanes(Some("a")).is_disjoint(&lanes(None)));
     }
 }

@@ -208,6 +208,7 @@ impl PartitionState {
                 partition: self.shared.partition,
             },
             header: batch.header,
+            transactional_id: None,
             records: Arc::downgrade(batch),
             acks,
             reply: Some(Box::new(move |outcome| {

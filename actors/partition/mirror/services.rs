@@ -64,6 +64,8 @@ pub enum StoreError {
 pub struct ForwardedBatch {
     pub partition: SourcePartition,
     pub header: BatchHeader,
+    /// Set if the batch is part of a transaction.
+    pub transactional_id: Option<Arc<str>>,
     /// Gone once the write has failed.
     pub records: Weak<RecordBatch>,
     pub acks: Acks,
