@@ -201,8 +201,8 @@ mod tests {
             .build();
         ForwardedBatch {
             partition: SourcePartition {
-                topic: "orders".parse().unwrap(),
-                topic_id: TopicId::default(),
+                topic: "orders".into(),
+                topic_id: TopicId::ZERO,
                 partition: PartitionIndex(partition),
             },
             header: BatchHeader::parse(&bytes).unwrap(),
