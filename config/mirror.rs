@@ -72,6 +72,11 @@ impl MirrorConfig {
                        source has lost; set it to false";
             faults.push(Fault::invalid(keys::MIRROR_WRITES, "forward", why));
         }
+        let forwarded_ids = transactional_ids(settings);
+        if !forwarded_ids.is_empty() && !forwards_writes(settings) {
+            let why = format!("it needs {}=forward; set that, or unset this", keys::MIRROR_WRITES);
+            faults.push(Fault::invalid(keys::TRANSACTIONAL_IDS, &forwarded_ids.join(","), why));
+        }
         let offsets_wait_for_records = is_true(settings.get(keys::AFTER_RECORDS));
         let offset_topics = offset_topics(settings);
         if !offset_topics.is_empty() && !offsets_wait_for_records {
@@ -190,6 +195,11 @@ pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
 /// Whether `mirror.writes` is `forward` in a mirror's validated settings.
 pub fn forwards_writes(settings: &BTreeMap<String, String>) -> bool {
     settings.get(keys::MIRROR_WRITES).is_some_and(|raw| raw.trim() == "forward")
+}
+
+/// The patterns of `mirror.transactional.ids` in a mirror's validated settings.
+pub fn transactional_ids(settings: &BTreeMap<String, String>) -> Vec<String> {
+    settings.get(keys::TRANSACTIONAL_IDS).map(|raw| split_list(raw)).unwrap_or_default()
 }
 
 /// The keys and values in `standby.properties`.
@@ -326,6 +336,14 @@ mod tests {
         MirrorConfig::from_settings(&all).unwrap();
         all.insert("mirror.follow.truncation".to_owned(), "true".to_owned());
         MirrorConfig::from_settings(&all).unwrap_err();
+    }
+
+    #[test]
+    fn forwarded_transactions_need_forwarded_writes() {
+        let mut all = settings(&[("bootstrap.servers", "a:1"), (keys::TRANSACTIONAL_IDS, ".*")]);
+        MirrorConfig::from_settings(&all).unwrap_err();
+        all.insert(keys::MIRROR_WRITES.to_owned(), "forward".to_owned());
+        MirrorConfig::from_settings(&all).unwrap();
     }
 
     #[test]

@@ -19,6 +19,9 @@ pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
 /// The setting that says what happens to writes to mirror topics.
 pub const MIRROR_WRITES: &str = "mirror.writes";
 
+/// The setting with the transactional ids whose transactions are forwarded.
+pub const TRANSACTIONAL_IDS: &str = "mirror.transactional.ids";
+
 pub(crate) const AFTER_RECORDS: &str = "mirror.groups.sync.after.records";
 
 /// The setting with the topics in which applications keep their positions.
@@ -223,6 +226,15 @@ pub(crate) const MIRROR: &[Key] = &[
         "The patterns that stops have removed from mirror.topics.include, and that no start has \
          added again. A failback restores them.",
     ),
+    Key::new(
+        TRANSACTIONAL_IDS,
+        List,
+        Some(""),
+        "Transactional ids whose transactions are forwarded to the source, as regular \
+         expressions. Needs mirror.writes=forward, and the transaction protocol of Kafka 4 at the \
+         source and in the clients. The mirror's topics can then only be stopped together.",
+    )
+    .valid(Valid::Regex),
     Key::new(
         "security.protocol",
         String,

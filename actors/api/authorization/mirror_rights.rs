@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use config::schema::{Key, split_list};
-use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE};
+use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE, TRANSACTIONAL_IDS};
 use mirror::patterns::PatternSet;
 use protocol::api::Request;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
@@ -48,11 +48,12 @@ const CONTENT_KEYS: [&str; 9] = [
 ];
 
 /// The settings that trust the source with more than records, and what it then does.
-const TRUSTING_KEYS: [(&str, &str); 4] = [
+const TRUSTING_KEYS: [(&str, &str); 5] = [
     (ACL_INCLUDE, "decides who has rights here"),
     (QUOTAS_INCLUDE, "decides which quotas apply here"),
     (BOOTSTRAP_PORT, "gets clients' passwords"),
     (MIRROR_WRITES, "gets clients' records, under the mirror's login"),
+    (TRANSACTIONAL_IDS, "lets clients here fence its own producers"),
 ];
 
 /// The settings that decide which offsets a mirror commits.
