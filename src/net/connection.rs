@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::frame::request_frame;
+use protocol::frame::{request_chunks, request_frame};
 use protocol::ids::NodeId;
 use protocol::messages::{ApiVersionsResponse, OpenLinkRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -125,7 +125,7 @@ enum Outstanding {
 }
 
 struct Outgoing {
-    frame: Bytes,
+    frame: Vec<Bytes>,
     pending: Pending,
 }
 
@@ -317,7 +317,7 @@ impl Connection {
         let inner = &*self.inner;
         let key = request.api_key();
         let correlation_id = inner.correlation.fetch_add(1, Ordering::Relaxed);
-        let frame = request_frame(request, version, correlation_id, Some(client_id))
+        let frame = request_chunks(request, version, correlation_id, Some(client_id))
             .map_err(|source| Error::Protocol { peer: self.peer().to_owned(), source })?;
         let (reply, result) = oneshot::channel();
         let hangs_at = until + inner.hang_timeout;
@@ -501,7 +501,7 @@ async fn write_requests<W: AsyncWrite + Unpin>(
                     continue;
                 }
                 link.expect(pending);
-                chunks.push(frame);
+                chunks.extend(frame);
             }
             if let Err(error) = write_chunks(&mut writing, &mut chunks).await {
                 return format!("writing failed ({error})");

@@ -3,15 +3,9 @@
 
 use crate::api::{ApiKey, ResponseHeader};
 use crate::error::Error;
-use crate::frame::PREFIX_BYTES;
+use crate::frame::chunked_frame;
 use crate::messages::{FetchResponse, ShareFetchResponse};
-use bytes::{BufMut, Bytes, BytesMut};
-
-/// Enough for the fields around the records of a few partitions.
-const SMALL_CHUNK_BYTES: usize = 512;
-
-/// The longest frame a length prefix can announce.
-const LENGTH_MAX: usize = 0x7fff_ffff;
+use bytes::{Bytes, BytesMut};
 
 /// Encodes a whole response frame, including prefix and header, as chunks to be written in order.
 ///
@@ -45,17 +39,10 @@ fn frame_chunks(
     correlation_id: i32,
     body: &dyn Fn(BytesMut) -> Result<Vec<Bytes>, Error>,
 ) -> Result<Vec<Bytes>, Error> {
-    let mut out = BytesMut::with_capacity(SMALL_CHUNK_BYTES);
-    out.put_i32(0);
-    ResponseHeader { correlation_id }.encode(key, version, &mut out);
-    let mut chunks = body(out)?;
-    let length = chunks.iter().map(Bytes::len).sum::<usize>() - PREFIX_BYTES;
-    let prefix =
-        i32::try_from(length).map_err(|_| Error::TooLong { length, length_max: LENGTH_MAX })?;
-    let mut first = BytesMut::from(std::mem::take(&mut chunks[0]));
-    first[..PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());
-    chunks[0] = first.freeze();
-    Ok(chunks)
+    chunked_frame(|mut out| {
+        ResponseHeader { correlation_id }.encode(key, version, &mut out);
+        body(out)
+    })
 }
 
 #[cfg(test)]

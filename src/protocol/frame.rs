@@ -9,6 +9,12 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// The length before every frame, in bytes.
 pub const PREFIX_BYTES: usize = 4;
 
+/// Enough for the fields around the records of a few partitions.
+const SMALL_CHUNK_BYTES: usize = 512;
+
+/// The longest frame a length prefix can announce.
+const LENGTH_MAX: usize = 0x7fff_ffff;
+
 /// Extracts frames from a stream's buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameDecoder {
@@ -87,6 +93,22 @@ pub fn put_frame(
     }
 }
 
+/// One frame as chunks to be written in order. `body` continues the buffer that has the prefix.
+pub(crate) fn chunked_frame(
+    body: impl FnOnce(BytesMut) -> Result<Vec<Bytes>, Error>,
+) -> Result<Vec<Bytes>, Error> {
+    let mut out = BytesMut::with_capacity(SMALL_CHUNK_BYTES);
+    out.put_i32(0);
+    let mut chunks = body(out)?;
+    let length = chunks.iter().map(Bytes::len).sum::<usize>() - PREFIX_BYTES;
+    let prefix =
+        i32::try_from(length).map_err(|_| Error::TooLong { length, length_max: LENGTH_MAX })?;
+    let mut first = BytesMut::from(std::mem::take(&mut chunks[0]));
+    first[..PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());
+    chunks[0] = first.freeze();
+    Ok(chunks)
+}
+
 /// Encodes a whole request frame.
 ///
 /// # Errors
@@ -98,18 +120,48 @@ pub fn request_frame(
     correlation_id: i32,
     client_id: Option<&str>,
 ) -> Result<Bytes, Error> {
-    let header = RequestHeader {
-        api_key: request.api_key().as_i16(),
-        api_version: version,
-        correlation_id,
-        client_id: client_id.map(str::to_owned),
-    };
+    let header = request_header(request, version, correlation_id, client_id);
     let mut out = BytesMut::new();
     put_frame(&mut out, |out| {
         header.encode(out)?;
         request.encode(version, out)
     })?;
     Ok(out.freeze())
+}
+
+/// Like [`request_frame`], as chunks that share the records of a Produce instead of copying them.
+///
+/// # Errors
+///
+/// As [`Request::encode`].
+pub fn request_chunks(
+    request: &Request,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+) -> Result<Vec<Bytes>, Error> {
+    let Request::Produce(produce) = request else {
+        return request_frame(request, version, correlation_id, client_id)
+            .map(|frame| vec![frame]);
+    };
+    chunked_frame(|mut out| {
+        request_header(request, version, correlation_id, client_id).encode(&mut out)?;
+        produce.chunks(out, version)
+    })
+}
+
+fn request_header(
+    request: &Request,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+) -> RequestHeader {
+    RequestHeader {
+        api_key: request.api_key().as_i16(),
+        api_version: version,
+        correlation_id,
+        client_id: client_id.map(str::to_owned),
+    }
 }
 
 /// Encodes a whole response frame.
@@ -242,5 +294,25 @@ mod tests {
             read_response(frame, ApiKey::StartMirrorTopics, 0, usize::MAX).unwrap().1,
             response
         );
+    }
+
+    #[test]
+    fn produce_chunks_equal_the_frame_and_share_the_records() {
+        use crate::messages::ProduceRequest;
+        use crate::messages::produce_request::{PartitionProduceData, TopicProduceData};
+
+        let records = Bytes::from(vec![7; 100]);
+        let partition_data =
+            vec![PartitionProduceData { index: 3, records: Some(records.clone()) }];
+        let topic_data = vec![TopicProduceData { partition_data, ..Default::default() }; 2];
+        let request = Request::from(ProduceRequest { topic_data, ..Default::default() });
+        for version in 3..=*ApiKey::Produce.versions().end() {
+            let chunks = request_chunks(&request, version, 42, Some("client")).unwrap();
+            assert_eq!(
+                chunks.concat(),
+                request_frame(&request, version, 42, Some("client")).unwrap()
+            );
+            assert_eq!(chunks[1].as_ptr(), records.as_ptr());
+        }
     }
 }

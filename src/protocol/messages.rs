@@ -98,6 +98,13 @@ mod generated {
         Ok(chunks)
     }
 
+    impl ProduceRequest {
+        /// Encodes it after the bytes in `out`, as chunks that share its records.
+        pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
+            chunks(self, out, version)
+        }
+    }
+
     impl FetchResponse {
         /// Encodes it after the bytes in `out`, as chunks that share its records.
         pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
