@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::{Either, pending};
 use futures_util::stream::FuturesUnordered;
 use mirror::forwarding::events::Acks;
 use mirror::forwarding::outcome::{ForwardError, SourceFault, SourceRefusal, outcome_of};
@@ -67,26 +68,37 @@ pub(super) async fn run(
 ) {
     let mut queue = VecDeque::new();
     let mut calls = FuturesUnordered::new();
+    // The set wakes its own task whenever it has polled all of its futures, and tokio then wakes
+    // another thread. A future that is never polled again saves that for each lone request.
+    calls.push(Either::Left(pending::<()>()));
+    let mut in_flight = 0;
     loop {
         tokio::select! {
             biased;
-            Some(()) = calls.next() => {}
+            Some(()) = calls.next() => in_flight -= 1,
             batch = arrivals.recv() => match batch {
                 Some(batch) => queue.push_back(batch),
                 None => return,
             },
         }
+        if queue.is_empty() {
+            continue;
+        }
         // Lets the other partitions of a client's request join.
         tokio::task::yield_now().await;
         queue.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
-        while !queue.is_empty() && calls.len() < REQUESTS_MAX {
+        while !queue.is_empty() && in_flight < REQUESTS_MAX {
             let count = request_length(&queue);
-            if count == queue.len() && calls.len() >= EAGER_REQUESTS {
+            if count == queue.len() && in_flight >= EAGER_REQUESTS {
                 break;
             }
             match link.connection(CONNECT_DEADLINE).await {
                 // Calls are first polled in this order. None may yield before it has sent.
-                Ok(open) => calls.push(unconstrained(call(open, queue.drain(..count).collect()))),
+                Ok(open) => {
+                    let batches = queue.drain(..count).collect();
+                    calls.push(Either::Right(unconstrained(call(open, batches))));
+                    in_flight += 1;
+                }
                 Err(error) => fail(queue.drain(..), &error),
             }
         }

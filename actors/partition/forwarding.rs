@@ -4,6 +4,7 @@
 mod confirmation;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use mirror::WriteAccess;
@@ -114,6 +115,7 @@ impl PartitionState {
     /// Reports each of the batches as [`CopyEvent::Copied`].
     pub(super) fn observe_copied_batches(&mut self, batches: &Bytes, history_end: Offset) {
         let Some(runner) = &mut self.forwarding else { return };
+        self.shared.blocked_bytes.store(runner.machine.blocked_bytes(), Ordering::Relaxed);
         let now = self.host.clock.now();
         for batch in batch::split(batches.clone()).map_while(Result::ok) {
             let event = CopyEvent::Copied { batch: &batch.header, history_end };

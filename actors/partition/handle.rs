@@ -2,7 +2,7 @@
 //! survives the actor's restarts. Callers see deadlines and typed errors, never the mailbox.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +56,8 @@ pub struct PartitionShared {
     pub delays_deletion: AtomicBool,
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
+    /// [`mirror::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
+    pub(crate) blocked_bytes: AtomicUsize,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
     view: RwLock<Option<Arc<ReadView>>>,
@@ -80,6 +82,7 @@ impl PartitionShared {
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
+            blocked_bytes: AtomicUsize::new(0),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),
             truncating: Arc::default(),

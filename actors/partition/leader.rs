@@ -455,8 +455,9 @@ impl PartitionState {
                     shared.mirror_totals.add_copied(appended, bytes);
                 }
                 let position = result.map(|_| FollowerPosition::of(&view)).map_err(Error::from);
-                respond(reply, position);
+                // This comes first, because producers and consumers wait for the high watermark.
                 send(&myself, PartitionMsg::LogEndMoved);
+                respond(reply, position);
             }),
         );
     }

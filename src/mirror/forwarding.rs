@@ -47,6 +47,9 @@ const PROBLEM_SHOWN_FOR_MS: i64 = 60_000;
 /// How long an overdue copy is awaited while nothing is committed. The source may have lost it.
 const STANDSTILL_MS: i64 = 60_000;
 
+/// How many requests an idempotent producer may have in flight.
+const PRODUCER_REQUESTS_MAX: usize = 5;
+
 /// What a leader knows about forwarded writes. It outlasts a stop, as their retries do. `R` is the
 /// leader's handle for a client's request, which is only stored and returned.
 #[derive(Debug)]
@@ -205,6 +208,15 @@ impl<R> Forwarding<R> {
     #[must_use]
     pub fn needs_tick(&self) -> bool {
         !self.queues.is_empty()
+    }
+
+    /// The pending bytes of the producers that can send no more until a write is acknowledged.
+    #[must_use]
+    pub fn blocked_bytes(&self) -> usize {
+        let blocked = self.queues.iter().filter(|(producer, queue)| {
+            **producer != ProducerId::NONE && queue.len() >= PRODUCER_REQUESTS_MAX
+        });
+        blocked.flat_map(|(_, queue)| queue).map(|pending| pending.header().size_in_bytes()).sum()
     }
 
     /// The counts and the last problem for a description; `None` once a stop is requested.

@@ -254,7 +254,12 @@ impl MirrorFetcherState {
         if seen.halt.is_some() {
             self.park(id);
         }
-        let start_moved = self.running.get(&id).is_some_and(|partition| {
+        let running = self.running.get(&id);
+        if let Some(partition) = running.as_ref().filter(|_| seen.next.is_some()) {
+            self.sizing
+                .add_blocked_bytes(partition.shared().blocked_bytes.load(Ordering::Relaxed));
+        }
+        let start_moved = running.is_some_and(|partition| {
             let shared = partition.shared();
             shared.delays_deletion.load(Ordering::Relaxed)
                 || shared.view().is_some_and(|view| source_start > view.log_start())

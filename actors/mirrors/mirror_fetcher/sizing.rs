@@ -67,6 +67,8 @@ pub(super) struct Sizing {
     floor: usize,
     /// The bytes of records in the last response.
     last_bytes: usize,
+    /// The pending bytes of the blocked producers that write to the last response's partitions.
+    blocked_bytes: usize,
     /// The partitions for which the source has more records than it has sent.
     behind: BTreeSet<TopicIdPartition>,
     /// How long the connection has been the bottleneck without interruption.
@@ -101,6 +103,7 @@ impl Sizing {
     /// Records a response with `bytes` of records. `elapsed` is the time since its request.
     pub(super) fn on_response(&mut self, bytes: usize, elapsed: Duration) {
         self.last_bytes = bytes;
+        self.blocked_bytes = 0;
         let Some(round_trip) = self.distant_round_trip() else {
             return self.start_over();
         };
@@ -120,6 +123,11 @@ impl Sizing {
         let is_slow = carried_max < RESPONSE_BYTES_MIN;
         let can_split = is_full && !is_slow && self.behind.len() > 1;
         self.saturated_for = if can_split { self.saturated_for + elapsed } else { Duration::ZERO };
+    }
+
+    /// Records the pending bytes of the blocked producers of one partition in the last response.
+    pub(super) fn add_blocked_bytes(&mut self, bytes: usize) {
+        self.blocked_bytes += bytes;
     }
 
     /// Returns to small fetches: a large one may be what timed out, or exceeded a quota.
@@ -180,6 +188,9 @@ impl Sizing {
     /// A fetch response causes forwarded writes to be acknowledged, and their producers send more
     /// at once. The new writes reach the source just after the next fetch does. They would lose a
     /// round trip unless that fetch lingers at the source.
+    ///
+    /// Blocked producers replace each acknowledged batch, so it is known how much will come. That
+    /// is worth a longer wait, which ends as soon as the source has it.
     pub(super) fn wait(&self, config: &MirrorFetchConfig) -> FetchWait {
         let min_bytes = config.fetch.min_bytes;
         let wait_max_ms = config.fetch.wait_max_ms;
@@ -190,9 +201,15 @@ impl Sizing {
         let Some(round_trip) = self.distant_round_trip().filter(|_| lingers) else {
             return FetchWait { min_bytes, wait_max_ms };
         };
-        let linger_ms = i32::try_from((round_trip / 4).min(LINGER_MAX).as_millis()).unwrap_or(0);
+        let (expected_bytes, linger) = if self.blocked_bytes >= self.last_bytes / 4 * 3 {
+            // The new batches may be a little smaller.
+            (self.blocked_bytes / 8 * 7, round_trip)
+        } else {
+            (2 * self.last_bytes, round_trip / 4)
+        };
+        let linger_ms = i32::try_from(linger.min(LINGER_MAX).as_millis()).unwrap_or(0);
         FetchWait {
-            min_bytes: i32::try_from(2 * self.last_bytes).unwrap_or(i32::MAX),
+            min_bytes: i32::try_from(expected_bytes).unwrap_or(i32::MAX),
             wait_max_ms: linger_ms.min(wait_max_ms),
         }
     }
@@ -327,6 +344,19 @@ mod tests {
         assert_eq!(wait(&forwarding, 80, 0, 500), (1, 1_000), "quiet");
         assert_eq!(wait(&read_only, 80, 0, 50_000), (1, 1_000));
         assert_eq!(wait(&tuned, 80, 0, 50_000), (7, 1_000));
+    }
+
+    #[test]
+    fn fetch_lingers_until_blocked_producers_have_replaced_their_batches() {
+        let config = MirrorFetchConfig { forwards_writes: true, ..defaults() };
+        let mut sizing = catching_up(8, 100, 0);
+        let waits = [80_000, 8_000].map(|blocked_bytes| {
+            sizing.on_response(48_000, Duration::from_millis(8));
+            sizing.add_blocked_bytes(blocked_bytes);
+            let FetchWait { min_bytes, wait_max_ms } = sizing.wait(&config);
+            (min_bytes, wait_max_ms)
+        });
+        assert_eq!(waits, [(70_000, 8), (96_000, 2)]);
     }
 
     #[test]

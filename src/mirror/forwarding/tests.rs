@@ -226,6 +226,17 @@ fn scripts_match_their_golden_output() {
 }
 
 #[test]
+fn only_a_producer_with_five_pending_writes_is_blocked() {
+    let mut script = Script::new();
+    for sequence in 0..5 {
+        script.command("write");
+        assert_eq!(script.forwarding.blocked_bytes(), 0);
+        script.command(&format!("write sequence={sequence}"));
+    }
+    assert_eq!(script.forwarding.blocked_bytes(), 5 * script.writes[1].bytes.len());
+}
+
+#[test]
 fn local_write_does_not_overtake_a_write_that_failed_when_forwarding_ended() {
     let mut script = Script::new();
     script.command("request-stop");
