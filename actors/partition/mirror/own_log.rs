@@ -120,6 +120,29 @@ pub fn local_records(
     from: Offset,
     until: Instant,
 ) -> Result<RecordCount, storage::Error> {
+    count_local(view, from, until).map(|(records, _)| records)
+}
+
+/// Whether a truncation to `to` removes the marker of a transaction that compaction has read.
+pub fn reopens_compacted_transaction(
+    view: &ReadView,
+    to: Offset,
+    until: Instant,
+) -> Result<bool, storage::Error> {
+    if to >= view.log_end() || !view.has_compacted_transaction(view.log_start()) {
+        return Ok(false);
+    }
+    let (_, first_local) = count_local(view, to, until)?;
+    let aborted = view.aborted_transactions(to, to).into_iter().map(|it| it.first_offset);
+    Ok(view.has_compacted_transaction(aborted.fold(first_local, Offset::min)))
+}
+
+/// The result of [`local_records`], and an offset below which there are none of them.
+fn count_local(
+    view: &ReadView,
+    from: Offset,
+    until: Instant,
+) -> Result<(RecordCount, Offset), storage::Error> {
     let (from, mut seen) = (from.max(view.log_start()), BTreeSet::new());
     let open = view.open_transactions().into_iter().filter(|open| open.first_offset < from);
     let mut continued: BTreeSet<ProducerId> = open.map(|open| open.producer_id).collect();
@@ -137,34 +160,39 @@ pub fn local_records(
     // No transaction continues across a gap.
     let gap_ends = view.gaps().into_iter().map(|gap| gap.end);
     let lowest = gap_ends.filter(|end| *end <= from).fold(view.log_start(), Offset::max);
-    let mut end = from;
+    let (mut end, mut first) = (from, from);
     while !continued.is_empty() && end > lowest {
         if end < from && Instant::now() >= until {
-            return Ok(RecordCount { count: records.count.max(1), is_minimum: true, ..records });
+            let count = records.count.max(1);
+            return Ok((RecordCount { count, is_minimum: true, ..records }, lowest));
         }
         let offsets = Offset(end.0 - STEP_BACK).max(lowest)..end;
-        add_unended(view, &offsets, &mut continued, &mut records)?;
+        first = add_unended(view, &offsets, &mut continued, &mut records)?.unwrap_or(first);
         end = offsets.start;
     }
-    Ok(records)
+    Ok((records, first))
 }
 
 /// Adds the records at `offsets` that follow the last marker of each of the producers, and removes
-/// the producers whose transaction begins there.
+/// the producers whose transaction begins there. Returns the offset of the first such record.
 fn add_unended(
     view: &ReadView,
     offsets: &Range<Offset>,
     producers: &mut BTreeSet<ProducerId>,
     records: &mut RecordCount,
-) -> Result<(), storage::Error> {
+) -> Result<Option<Offset>, storage::Error> {
     let mut headers = Vec::new();
     each_header(view, offsets, |header| {
         headers.extend(header.is_transactional().then_some(*header));
         Ok(true)
     })?;
+    let mut first = None;
     for header in headers.iter().rev() {
         if producers.contains(&header.producer_id) {
             records.add(header, offsets);
+            if !header.is_control() {
+                first = Some(header.base_offset);
+            }
             let is_first =
                 header.base_sequence == Sequence(0) && header.base_offset >= offsets.start;
             if is_first || header.is_control() {
@@ -172,7 +200,7 @@ fn add_unended(
             }
         }
     }
-    Ok(())
+    Ok(first)
 }
 
 fn count(

@@ -86,7 +86,8 @@ impl MirrorLog {
         if discards {
             removal.local = own_log::local_records(view, local_from, until)?;
         }
-        let starts_over = view.starts_over_at(to);
+        let starts_over =
+            view.starts_over_at(to) || own_log::reopens_compacted_transaction(view, to, until)?;
         if end > view.log_start() && (starts_over || !follows_deletions) {
             let deleted = self.first_to_keep()?..end;
             removal.deleted_at_source = own_log::records_in(view, &deleted, until)?;

@@ -7,6 +7,7 @@
 //! 3. Save the records that only the source has (`exports`).
 //! 4. Push the committed records (`pass`); in a drain, until the topics are read-only (`drain`).
 //!    `steps` plans the writes of each partition, `writer` sends them, and `window` checks them.
+//!    The records of transactions that only this cluster has committed go first (`stranded`).
 //! 5. Commit the groups' translated offsets at the source (`group_moves`).
 //!
 //! Steps 4 and 5 move the positions of applications, so both are refused if a topic would stay
@@ -40,6 +41,7 @@ mod requests;
 mod source_offsets;
 mod steps;
 mod store;
+mod stranded;
 mod survey;
 mod topic_pair;
 mod topics;
@@ -86,6 +88,8 @@ use crate::admin::{Admin, TIMEOUT};
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
+/// The same for Kafka's default `transaction.max.timeout.ms`. A drain's timeout may allow this much.
+const TRANSACTION_PATIENCE_MAX: Duration = Duration::from_secs(930);
 
 /// One run of a push-back. It may be dropped at any point, and a later run continues its work.
 pub struct PushBack<'a> {
@@ -240,7 +244,9 @@ impl<'a> PushBack<'a> {
         let run_id = producer_ids.records;
         self.store.take_over(&mut self.partitions, run_id).await?;
 
-        let plan = self.plan(TRANSACTION_PATIENCE).await?;
+        let patience = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
+        let patience = patience.clamp(TRANSACTION_PATIENCE, TRANSACTION_PATIENCE_MAX);
+        let plan = self.plan(patience).await?;
         let mut refusals = plan.refusals(open_sink.is_some());
         if let Some(open_sink) = open_sink
             && plan.records_to_export > 0
@@ -255,6 +261,7 @@ impl<'a> PushBack<'a> {
             return Ok(Ending::Refused(refusals));
         }
 
+        Box::pin(self.wait_for_pending_offsets(&groups, patience)).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await?;
         if let Some(drain) = self.options.drain {

@@ -45,6 +45,8 @@ pub struct Failback {
     pub is_pushed: bool,
     /// Whether the mirror forwards writes, so that applications stay on the standby.
     pub forwards_writes: bool,
+    /// Whether that includes the applications that use transactions.
+    pub forwards_transactions: bool,
     /// Whether the last step turns the bootstrap port back to the source.
     pub turns_port: bool,
     /// The stopped topics with partitions that were neither mirrored nor pushed so far.
@@ -103,6 +105,7 @@ impl Failback {
             has_begun: returning.iter().any(|row| row.push_back.is_some()),
             is_pushed: returning.iter().all(|row| row.push_back == Some(PushPhase::Finished)),
             forwards_writes,
+            forwards_transactions: !settings.list(config::TRANSACTIONAL_IDS).is_empty(),
             blocked_topics: Vec::from_iter(blocked_topics),
             turns_port,
             grown_topics: unpushed.map(|row| row.topic.clone()).collect(),

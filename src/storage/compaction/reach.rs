@@ -54,6 +54,12 @@ impl CompactionReach {
         }
     }
 
+    /// Whether compaction on this cluster has relied on the outcome of a transaction that begins at
+    /// `first`. After a commit it removes older records, and after an abort the transaction's own.
+    pub(crate) fn relies_on_transaction(&self, first: Offset) -> bool {
+        !self.at_source && first < self.end
+    }
+
     /// Adds this to what is known of a log that ends at `log_end` and has these epochs. Returns
     /// whether it is new.
     ///

@@ -35,7 +35,7 @@ pub(super) struct Rules<'a> {
     now: TimestampMs,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
-    /// Tombstones from this offset on do not expire.
+    /// Tombstones from this offset on do not expire, and neither do those of transactions.
     pub(super) tombstones_kept_from: Option<Offset>,
 }
 
@@ -104,7 +104,10 @@ impl<'a> Rules<'a> {
         if !is_aborted && header.base_offset >= self.latest.end() {
             return Ok(Some(batch.clone()));
         }
-        let expires = self.tombstones_kept_from.is_none_or(|from| header.last_offset() < from);
+        // An earlier transaction may have been committed beyond that offset, and only here.
+        let expires = self
+            .tombstones_kept_from
+            .is_none_or(|from| header.last_offset() < from && !header.is_transactional());
         let keeps_tombstones =
             !expires || header.delete_horizon().is_none_or(|horizon| horizon > self.now);
         let kept = batch.filtered(|record| {

@@ -75,6 +75,13 @@ impl ReadView {
         self.files.disk.modified(newest.path()).ok()
     }
 
+    /// Whether compaction has relied on the outcome of a transaction that begins at `first`. A
+    /// truncation that removes its marker empties the log, because it may end differently then.
+    #[must_use]
+    pub fn has_compacted_transaction(&self, first: Offset) -> bool {
+        self.compaction.read().iter().any(|reach| reach.relies_on_transaction(first))
+    }
+
     /// Whether a mirror's truncation to `to` would empty the log, because compaction may have read
     /// what it removes.
     #[must_use]

@@ -97,11 +97,12 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     let is_direct = !failback.forwards_writes && !failback.turns_port;
     let export_path = dated_file(connection, "only-on-kafka");
     let is_resumed = failback.has_begun;
+    let mut state_advice = Vec::new();
     if needs_push {
         let export_path = export_path.clone();
         let push = Push { dialog, connection, failback, options: &arguments.push, export_path };
         let kafka = Box::pin(connect_to_kafka(connection, arguments)).await?;
-        Box::pin(push.run(&kafka)).await?;
+        state_advice = Box::pin(push.run(&kafka)).await?;
         if is_direct {
             dialog.say(&start_applications(connection, failback));
         }
@@ -132,6 +133,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     finished?;
     if failback.forwards_writes {
         dialog.say(&format!("\n{}", start_applications(connection, failback)));
+        dialog.say_all(state_advice);
     }
     Ok(())
 }
@@ -225,7 +227,9 @@ fn refuse_if_blocked(connection: &Connection, topics: &[String]) -> Step {
 }
 
 fn start_applications(connection: &Connection, failback: &Failback) -> String {
-    if failback.forwards_writes {
+    if failback.forwards_transactions {
+        format!("Start your applications on the standby, at {}.", connection.servers)
+    } else if failback.forwards_writes {
         format!(
             "Start your applications on the standby, at {}. Those that use transactions belong on \
              Kafka.",

@@ -5,6 +5,7 @@
 mod command;
 mod pipeline;
 mod promises;
+mod stranded;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

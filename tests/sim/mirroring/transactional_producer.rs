@@ -20,6 +20,7 @@ use super::clients::GROUP;
 use super::site::{Site, accepted, retry};
 
 /// A transaction begins with its first record or offset, and has an epoch of its own (KIP-890).
+#[derive(Clone)]
 pub struct TransactionalProducer {
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -55,10 +56,15 @@ impl TransactionalProducer {
         target: &TopicPartition,
         value: u64,
     ) -> Result<(), ReadOnly> {
+        site.write(target, self.next_batch(target), &[value]).await
+    }
+
+    /// An empty batch for the transaction's next record in this partition.
+    pub fn next_batch(&mut self, target: &TopicPartition) -> BatchBuilder {
         let sequence = self.sequences.entry(target.clone()).or_default();
         let batch = BatchBuilder::new().producer(self.id, self.epoch, Sequence(*sequence));
         *sequence += 1;
-        site.write(target, batch.transactional(), &[value]).await
+        batch.transactional()
     }
 
     /// Adds the group's offset in partition 0 of the mirrored topic to the transaction.

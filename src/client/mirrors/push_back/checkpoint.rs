@@ -34,6 +34,8 @@ pub enum Shift {
     LargeGaps,
     /// The operator has chosen to write no fillers.
     Requested,
+    /// Records that the source has aborted, but this cluster has committed, are written again.
+    Stranded,
 }
 
 /// Whether offsets without a visible record get an abort marker at the source.
@@ -66,7 +68,7 @@ pub struct ProducerIds {
 /// The offsets of this cluster that a stored checkpoint counts as pushed; `None` if it is invalid.
 pub fn pushed_offsets(stored: &str) -> Option<std::ops::Range<i64>> {
     let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
-    Some(checkpoint.start..checkpoint.next)
+    Some(checkpoint.start..checkpoint.next.max(checkpoint.start))
 }
 
 /// What was sent to the source, but is not included in the checkpoint yet.
@@ -89,15 +91,19 @@ pub struct Checkpoint {
     pub producer_ids: Option<ProducerIds>,
     /// The offset at which the two logs diverge.
     pub start: i64,
-    /// The first offset here that has not been pushed.
+    /// The first offset here that has not been pushed. Below `start`, only stranded records count.
     pub next: i64,
+    /// The offset of the first stranded record, if there are any.
+    pub first_stranded: Option<i64>,
+    /// How many of the pushed records were stranded.
+    pub stranded_records: i64,
     /// How far the log here was read. It shows whether this cluster has lost records since.
     pub read: Option<LogMark>,
     /// The number of offsets that were deleted here before they could be pushed.
     pub expired: i64,
     /// The number of records pushed.
     pub records: i64,
-    /// The offset after the last pushed record here; `start` before the first.
+    /// The offset after the last pushed record here, but at least `start`.
     pub after_last_here: i64,
     /// The source's end before the first run wrote anything.
     pub origin: i64,
@@ -134,6 +140,18 @@ impl Checkpoint {
             equal_end: start,
             ..Self::default()
         }
+    }
+
+    /// Makes a new checkpoint begin with the stranded record at this offset.
+    pub fn begin_with_stranded(&mut self, offset: i64) {
+        self.first_stranded = Some(offset);
+        self.next = offset;
+        self.shift = Some(Shift::Stranded);
+    }
+
+    /// The number of pushed records that lie below `equal_end` here.
+    pub fn records_below_equal_end(&self) -> i64 {
+        self.equal_records + self.stranded_records
     }
 
     /// Whether a request of the run that stored it may still arrive at the source.
@@ -221,7 +239,7 @@ impl Checkpoint {
         self.records += count;
         self.after_last = end;
         self.source_end = end;
-        self.after_last_here = self.next;
+        self.after_last_here = self.next.max(self.start);
         // The batch has the same offsets here if it has the same end, and spans no gap.
         if self.shift.is_none() && self.next == end && contiguous_from <= base {
             self.equal_end = end;
@@ -243,6 +261,7 @@ impl Checkpoint {
             }
             self.next = end.min(start + remaining);
             remaining -= self.next - start;
+            self.stranded_records += (self.next.min(self.start) - start).max(0);
             if self.next < end {
                 self.planned.push_front((self.next, end));
             }
@@ -329,6 +348,18 @@ mod tests {
         let mut checkpoint = planned(13, &[11, 14]);
         assert!(checkpoint.confirm(&batch(13, 0, 2)));
         assert_eq!((checkpoint.shift, checkpoint.translate(12)), (Some(Shift::Occupied), None));
+    }
+
+    #[test]
+    fn stranded_records_share_the_sequences_of_the_others() {
+        let mut checkpoint = planned(11, &[]);
+        checkpoint.begin_with_stranded(4);
+        checkpoint.plan([4, 5, 9, 10, 12]);
+        assert!(checkpoint.confirm(&batch(11, 0, 1)));
+        assert_eq!((checkpoint.next, checkpoint.stranded_records), (5, 1));
+        assert_eq!([5, 10].map(|offset| checkpoint.translate(offset)), [Some(5), Some(12)]);
+        assert!(checkpoint.confirm(&batch(12, 1, 4)));
+        assert_eq!((checkpoint.next, checkpoint.stranded_records, checkpoint.records), (13, 3, 5));
     }
 
     #[test]

@@ -18,8 +18,9 @@ pub enum Event<'a> {
     Progress(Progress),
     /// Pushing a partition has failed, and is tried again.
     Retrying { progress: Progress, partition: &'a TopicPartition, cause: &'a Error },
-    /// The run waits for the end of a transaction in this partition of the source.
-    WaitingForTransaction(&'a TopicPartition),
+    /// The run waits for the end of a transaction in this partition of the source. The event is
+    /// repeated while the wait lasts.
+    WaitingForTransaction { partition: &'a TopicPartition, waited: Duration },
     /// Clients write as fast as their records are pushed. Once they have left, the rest takes
     /// about as long as the last pass.
     NotCatchingUp { last_pass: Duration },
@@ -36,6 +37,8 @@ pub enum Event<'a> {
 pub enum Stage {
     ReadingSource,
     Exporting,
+    /// Transactions at the source may still hold offsets of the groups.
+    AwaitingOffsets,
     /// A dry run's pass over the partitions.
     Counting,
     /// A pass over the partitions. A drain makes one in every round.

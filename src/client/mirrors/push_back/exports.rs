@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use protocol::batch::BatchHeader;
 use protocol::ids::TopicPartition;
 
 use super::concurrency::{CONCURRENCY, concurrently};
 use super::error::Result;
 use super::event::Stage;
+use super::partition::Partition;
 use super::plan::Plan;
 use super::{PushBack, survey, topics};
 use crate::admin::offsets::Offsets;
@@ -43,8 +45,11 @@ impl PushBack<'_> {
                 Ok(Tail::open(&partition.topic.source, partition.index(), offsets).await?)
             });
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
-                let checkpoint = &partition.checkpoint;
-                records += tail.save(|_, batch| !checkpoint.is_pushed(batch), sink).await?;
+                let Partition { checkpoint, spanning, .. } = partition;
+                let is_here = |batch: &BatchHeader| {
+                    checkpoint.is_pushed(batch) || spanning.has_committed(batch)
+                };
+                records += tail.save(|_, batch| !is_here(batch), sink).await?;
             }
         }
         Ok(records)
@@ -78,7 +83,6 @@ impl PushBack<'_> {
                 .iter()
                 .map(|partition| survey::source_tail(partition, plan.source_ends[&partition.id]));
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
-                records += Box::pin(survey::scan_stranded(partition, sink.as_mut())).await?;
                 records +=
                     survey::scan_tail(partition, tail, sink.as_mut()).await?.foreign_records;
             }

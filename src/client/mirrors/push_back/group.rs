@@ -50,6 +50,11 @@ impl Group {
         )
     }
 
+    /// Whether it will read records again that only this cluster had committed.
+    pub fn repeats_stranded(&self) -> bool {
+        self.placements.values().any(|placement| placement.repeats_stranded)
+    }
+
     pub(super) fn is_share_group(&self) -> bool {
         self.group_type == "share"
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::offset_origin::OffsetOrigin;
+use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 use serde::{Deserialize, Serialize};
 
 use super::options::Cluster;
@@ -47,6 +47,8 @@ pub struct Position<'a> {
     pub here: i64,
     pub origin: OffsetOrigin,
     pub at_source: i64,
+    /// The offset at which the two logs diverge.
+    pub divergence: i64,
 }
 
 /// Runs on other machines compare these hashes, so the function must not depend on the process.
@@ -78,7 +80,7 @@ impl KnownOffsets {
 
     /// The cluster whose offset counts; `None` if the operator has to choose.
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
-        let &Position { group, is_share, here, origin, at_source } = position;
+        let &Position { group, is_share, here, origin, at_source, divergence } = position;
         let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
         if is_lost || self.moved.contains(&hash(group, at_source)) {
             return Some(Cluster::Standby);
@@ -90,7 +92,10 @@ impl KnownOffsets {
         // offset that Kafka reports does not.
         let is_unchanged =
             at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
-        if is_unchanged || at_source == here {
+        // A forwarded transaction commits its offsets on both clusters, and they are not copied.
+        let was_forwarded = origin.author == OffsetAuthor::MovedClient
+            && (origin.copied_offset..=here.min(divergence)).contains(&at_source);
+        if is_unchanged || was_forwarded || at_source == here {
             return Some(Cluster::Standby);
         }
         preferred.or(self.is_moving.then_some(Cluster::Standby))
@@ -107,7 +112,19 @@ mod tests {
     fn choice(known: &KnownOffsets, has_committed: bool, at_source: i64) -> Option<Cluster> {
         let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
         let origin = if has_committed { copy.after_commit_while_writable() } else { copy };
-        known.choose(&Position { group: "g", is_share: false, here: 50, origin, at_source }, None)
+        known.choose(&position(origin, at_source), None)
+    }
+
+    fn position(origin: OffsetOrigin, at_source: i64) -> Position<'static> {
+        Position { group: "g", is_share: false, here: 50, origin, at_source, divergence: 30 }
+    }
+
+    #[test]
+    fn offsets_of_forwarded_transactions_need_no_choice() {
+        let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
+        let origin = copy.after_commit_while_mirrored(TimestampMs::NONE);
+        let choose = |offset| KnownOffsets::default().choose(&position(origin, offset), None);
+        assert_eq!([9, 30, 31].map(choose), [None, Some(Cluster::Standby), None]);
     }
 
     #[test]

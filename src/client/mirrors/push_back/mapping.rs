@@ -29,8 +29,8 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
         return Vec::new();
     }
     let &Checkpoint { equal_end, after_last, after_last_here, .. } = checkpoint;
-    let shifted = checkpoint.records - checkpoint.equal_records;
-    let source_first = equal_end.max(checkpoint.origin);
+    let shifted = checkpoint.records - checkpoint.records_below_equal_end();
+    let source_first = equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
     // Counting back would skip records if the source had anything else between them.
     let counted = if after_last - source_first == shifted { shifted } else { 0 };
     let first_counted = after_last_here - counted;
@@ -54,6 +54,9 @@ mod tests {
     /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
     fn pushed(origin: i64, records: &[(i64, i64)], end: i64) -> Vec<[i64; 4]> {
         let mut checkpoint = Checkpoint { source_end: origin, ..Checkpoint::new(10, origin) };
+        if let Some(&(first @ ..10, _)) = records.first() {
+            checkpoint.begin_with_stranded(first);
+        }
         for &(here, there) in records {
             checkpoint.plan([here]);
             checkpoint.advance(1, there, there + 1);
@@ -74,6 +77,13 @@ mod tests {
     fn shifted_records_without_gaps_are_mapped_exactly() {
         let found = pushed(60, &[(11, 60), (12, 61)], 14);
         assert_eq!(found, [[10, 10, 60, 60], [11, 12, 60, 61], [13, 14, 62, 62]]);
+    }
+
+    #[test]
+    fn positions_from_the_divergence_on_are_mapped_behind_stranded_records() {
+        assert_eq!(pushed(11, &[(4, 11), (7, 12)], 11), [[10, 11, 13, 13]]);
+        let found = pushed(11, &[(4, 11), (7, 12), (12, 13)], 13);
+        assert_eq!(found, [[10, 11, 13, 13], [12, 12, 13, 13], [13, 13, 14, 14]]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! What a run knows about one partition. No I/O.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use mirror::push_back::PushPhase;
@@ -11,6 +12,7 @@ use super::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use super::error::{Error, Result};
 use super::meter::Meter;
 use super::records::BatchSize;
+use super::stranded::SpanningTransactions;
 use super::topic_pair::TopicPair;
 use crate::mirrors::rows::PartitionRow;
 
@@ -23,8 +25,8 @@ pub struct Totals {
     pub fillers: i64,
     /// Records that only the source has.
     pub only_at_source: u64,
-    /// Committed records whose commit marker the source has lost.
-    pub stranded: u64,
+    /// Those of the records to push that the source has aborted, but this cluster has committed.
+    pub stranded: usize,
 }
 
 /// A stopped partition on both clusters.
@@ -35,7 +37,12 @@ pub struct Partition {
     pub last_mirrored_epoch: i32,
     /// The offset after the last mirrored batch.
     pub mirrored_end: i64,
+    /// The offset after the markers with which the stop has ended all transactions.
+    pub stop_end: i64,
     pub failover: FailoverPoint,
+    pub spanning: SpanningTransactions,
+    /// The offsets below the checkpoint's start that this run has to push.
+    pub stranded: Rc<BTreeSet<i64>>,
     pub checkpoint: Checkpoint,
     /// The version of the stored checkpoint; 0 if there is none.
     pub version: i32,
@@ -52,7 +59,10 @@ impl Partition {
             topic,
             last_mirrored_epoch: row.last_mirror_epoch,
             mirrored_end: row.last_mirrored_offset + 1,
+            stop_end: row.failover.log_end_offset.min(row.destination_offset),
             failover: row.failover.clone(),
+            spanning: SpanningTransactions::default(),
+            stranded: Rc::default(),
             checkpoint: Checkpoint::default(),
             version: 0,
             phase: PushPhase::Writable,
@@ -80,7 +90,7 @@ impl Partition {
     }
 
     pub fn records_to_export(&self) -> u64 {
-        self.totals.only_at_source + self.totals.stranded
+        self.totals.only_at_source
     }
 
     /// The number of offsets below `end` that have not been pushed.

@@ -44,6 +44,8 @@ pub struct Placement {
     pub reads_exported: bool,
     /// Whether it is moved past all such records, and has not read them.
     pub skips_exported: bool,
+    /// Whether it has read stranded records, and resumes in front of their second copies.
+    pub repeats_stranded: bool,
 }
 
 /// Places a group that has the offset `theirs` at the source.
@@ -68,6 +70,9 @@ pub fn place(
         held_back_from: held_at.map(|_| translated),
         reads_exported: offset < checkpoint.exported_end,
         skips_exported: has_unread_exports && offset >= checkpoint.exported_end,
+        repeats_stranded: checkpoint.first_stranded.is_some_and(|first| {
+            first < translation.offset && translation.offset < checkpoint.start
+        }),
     }
 }
 

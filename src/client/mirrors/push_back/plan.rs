@@ -1,5 +1,6 @@
 //! Compares the two clusters before anything is pushed, and changes neither of them.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::ids::TopicPartition;
@@ -12,15 +13,17 @@ use super::event::{Event, Stage};
 use super::log_offsets::log_offsets;
 use super::partition::Partition;
 use super::refusal::{Refusal, Right, StayingTopics};
+use super::stranded::{self, SpanningTransactions};
 use super::survey::SourceScan;
 use super::{PushBack, survey, topics};
 use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::admin::topics::{ALTER, WRITE};
-use crate::mirrors::export::sink::Discard;
 use crate::topic::Isolation;
 
 /// Polling interval while a transaction is open at the source.
 const TRANSACTION_PAUSE: Duration = Duration::from_millis(500);
+/// Interval between the events that report this wait.
+const NOTICE_PERIOD: Duration = Duration::from_secs(15);
 
 /// What a run has to export, where it then begins to push, and what stands in its way.
 pub struct Plan {
@@ -59,6 +62,8 @@ impl Plan {
 pub struct SourceEnds {
     /// A partition that the source does not have yet ends at 0.
     pub offsets: Offsets,
+    /// The last stable offsets of the partitions that the source has.
+    stable: Offsets,
     /// A partition in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
 }
@@ -68,7 +73,7 @@ impl PushBack<'_> {
     pub(super) async fn plan(&mut self, patience: Duration) -> Result<Plan> {
         let ends = Box::pin(self.source_ends(patience)).await?;
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
-        let checkpoints = Box::pin(self.survey_all(&ends.offsets)).await?;
+        let checkpoints = Box::pin(self.survey_all(&ends)).await?;
         let missing_rights = Box::pin(self.missing_rights()).await?;
         let staying_topics = Box::pin(self.staying_topics()).await?;
         Ok(Plan {
@@ -86,7 +91,7 @@ impl PushBack<'_> {
         let ids = self.ids_at_source();
         let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
         let began = Instant::now();
-        let mut has_reported = false;
+        let mut next_notice = Duration::ZERO;
         loop {
             let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
             let stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
@@ -95,36 +100,39 @@ impl PushBack<'_> {
                 for partition in &self.partitions {
                     offsets.entry(partition.id.clone()).or_insert(0);
                 }
-                return Ok(SourceEnds { offsets, open_transaction: open_transaction.cloned() });
+                return Ok(SourceEnds {
+                    offsets,
+                    stable,
+                    open_transaction: open_transaction.cloned(),
+                });
             };
-            if !has_reported {
-                self.events.send(Event::WaitingForTransaction(awaited));
-                has_reported = true;
+            if began.elapsed() >= next_notice {
+                self.events.send(Event::WaitingForTransaction {
+                    partition: awaited,
+                    waited: next_notice,
+                });
+                next_notice += NOTICE_PERIOD;
             }
             tokio::time::sleep(TRANSACTION_PAUSE).await;
         }
     }
 
     /// Gives each partition without a stored checkpoint one that starts where its logs diverge.
+    /// Also finds the transactions that span that offset.
     pub(super) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
-        let new = self.partitions.iter_mut().filter(|partition| !partition.is_stored());
-        let searches = new.map(async |partition| {
+        let searches = self.partitions.iter_mut().map(async |partition| {
             let source_end = source_ends[&partition.id];
-            let start = survey::common_end(partition, source_end).await;
-            let start = start.map_err(|error| error.in_partition(&partition.id))?;
-            partition.checkpoint = Checkpoint::new(start, source_end);
-            Ok(())
+            let found = Box::pin(find_divergence(partition, source_end)).await;
+            found.map_err(|error| error.in_partition(&partition.id))
         });
         concurrently(searches).await?;
         Ok(())
     }
 
-    async fn survey_all(&mut self, source_ends: &Offsets) -> Result<Vec<Checkpoint>> {
+    async fn survey_all(&mut self, ends: &SourceEnds) -> Result<Vec<Checkpoint>> {
         let _stage = self.events.begin(Stage::ReadingSource);
-        let surveys = self.partitions.iter_mut().map(|partition| {
-            let source_end = source_ends[&partition.id];
-            survey_partition(partition, source_end)
-        });
+        let surveys =
+            self.partitions.iter_mut().map(|partition| survey_partition(partition, ends));
         concurrently(surveys).await
     }
 
@@ -145,8 +153,19 @@ impl PushBack<'_> {
     }
 }
 
-/// Counts a partition's records to export, and returns its checkpoint for after the export.
-async fn survey_partition(partition: &mut Partition, source_end: i64) -> Result<Checkpoint> {
+async fn find_divergence(partition: &mut Partition, source_end: i64) -> Result<()> {
+    if !partition.is_stored() {
+        let start = survey::common_end(partition, source_end).await?;
+        partition.checkpoint = Checkpoint::new(start, source_end);
+    }
+    partition.spanning = SpanningTransactions::find(partition).await?;
+    Ok(())
+}
+
+/// Finds a partition's stranded records, counts its records to export, and returns its checkpoint
+/// for after the export.
+async fn survey_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<Checkpoint> {
+    let source_end = ends.offsets[&partition.id];
     let scan = survey::scan_source(partition, source_end).await;
     let SourceScan { mut checkpoint, foreign_records } =
         scan.map_err(|error| error.in_partition(&partition.id))?;
@@ -154,7 +173,14 @@ async fn survey_partition(partition: &mut Partition, source_end: i64) -> Result<
     if partition.checkpoint.records > 0 {
         survey::verify(partition).await.map_err(|error| error.in_partition(&partition.id))?;
     }
-    partition.totals.stranded = survey::scan_stranded(partition, &mut Discard).await?;
+    let stable_end = ends.stable.get(&partition.id).copied().unwrap_or(0);
+    let stranded = Box::pin(stranded::find(partition, stable_end)).await;
+    let stranded = stranded.map_err(|error| error.in_partition(&partition.id))?;
+    if let Some(&first) = stranded.first().filter(|_| !partition.is_stored()) {
+        checkpoint.begin_with_stranded(first);
+    }
+    partition.totals.stranded = stranded.range(checkpoint.next..).count();
+    partition.stranded = Rc::new(stranded);
     partition.totals.only_at_source = foreign_records;
     if foreign_records > 0 {
         checkpoint.exported_end = source_end;

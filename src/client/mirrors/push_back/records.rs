@@ -1,7 +1,9 @@
 //! Reads the committed records of a partition, and packs them into plain batches for the source.
 //! A request carries one batch for each partition, so small batches are merged.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::rc::Rc;
 
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
@@ -64,6 +66,9 @@ pub struct Chunks {
     /// The last fetched batch that was compared with `furthest`.
     checked: Option<LogMark>,
     offsets: Range<i64>,
+    /// Below this offset, only the `stranded` records are wanted.
+    divergence: i64,
+    stranded: Rc<BTreeSet<i64>>,
     batch: Option<OpenBatch>,
 }
 
@@ -76,7 +81,25 @@ struct OpenBatch {
 impl Chunks {
     pub fn new(topic: &Topic, partition: i32, offsets: Range<i64>) -> Chunks {
         let reader = PartitionReader::new(topic, partition, offsets.clone(), Isolation::Committed);
-        Chunks { reader, furthest: None, checked: None, offsets, batch: None }
+        Chunks {
+            reader,
+            furthest: None,
+            checked: None,
+            offsets,
+            divergence: 0,
+            stranded: Rc::default(),
+            batch: None,
+        }
+    }
+
+    /// Leaves out the records below `divergence`, except for the `stranded` ones.
+    pub fn with_stranded(self, divergence: i64, stranded: &Rc<BTreeSet<i64>>) -> Chunks {
+        Chunks { divergence, stranded: Rc::clone(stranded), ..self }
+    }
+
+    fn is_wanted(&self, offset: i64) -> bool {
+        self.offsets.contains(&offset)
+            && (offset >= self.divergence || self.stranded.contains(&offset))
     }
 
     /// Fails later if the log has lost what an earlier reader has read, up to `furthest`.
@@ -109,7 +132,7 @@ impl Chunks {
                 self.batch = Some(OpenBatch { records, compression: batch.header.compression()? });
                 continue;
             };
-            if self.offsets.contains(&record.offset()) {
+            if self.is_wanted(record.offset()) {
                 bytes += record.encoded_bytes_max();
                 if chunk.last().is_some_and(|last| last.offset() + 1 < record.offset()) {
                     gaps += 1;

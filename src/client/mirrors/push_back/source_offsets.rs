@@ -1,15 +1,19 @@
 //! Compares the groups' offsets on both clusters. `known_offsets.rs` decides which of them count.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
+use tokio::time::Instant;
 
 use super::PushBack;
+use super::checkpoint::Checkpoint;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::group::Group;
-use super::known_offsets::{KnownOffsets, Position};
+use super::event::Stage;
+use super::group::{Group, Obstacle};
+use super::known_offsets::Position;
 use super::options::Cluster;
 use super::refusal::{OffsetConflict, Refusal};
 use crate::admin::group::commits::Commits;
@@ -34,15 +38,40 @@ impl PushBack<'_> {
         let comparisons = Box::pin(concurrently(reads)).await?;
         self.note_offsets_before_first_push(&comparisons);
         let partitions = self.partitions.iter();
-        let known: BTreeMap<_, _> = partitions
-            .map(|partition| (&partition.id, &partition.checkpoint.known_offsets))
-            .collect();
+        let checkpoints: BTreeMap<_, _> =
+            partitions.map(|partition| (&partition.id, &partition.checkpoint)).collect();
         let preferred = self.options.preferred_offsets;
         let mut conflicts = Vec::new();
         for (group, comparison) in groups.into_iter().zip(&comparisons) {
-            conflicts.extend(choose_offsets(group, comparison, &known, preferred));
+            conflicts.extend(choose_offsets(group, comparison, &checkpoints, preferred));
         }
         Ok((!conflicts.is_empty()).then_some(Refusal::OffsetConflicts(conflicts)))
+    }
+
+    /// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
+    /// for them too, but by then the applications are down.
+    pub(super) async fn wait_for_pending_offsets(
+        &self,
+        groups: &[Group],
+        patience: Duration,
+    ) -> Result<()> {
+        let _stage = self.events.begin(Stage::AwaitingOffsets);
+        let began = Instant::now();
+        let unstable = Some(ErrorCode::UnstableOffsetCommit);
+        let moving = groups
+            .iter()
+            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersHere)));
+        let waits = moving.map(async |group| {
+            loop {
+                // Each call retries for a while by itself.
+                match self.group_at_source(group).committed(true).await {
+                    Err(error) if error.code() == unstable && began.elapsed() < patience => {}
+                    result => return result.map(drop).map_err(Error::MoveGroup),
+                }
+            }
+        });
+        concurrently(waits).await?;
+        Ok(())
     }
 
     async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
@@ -98,7 +127,7 @@ impl PushBack<'_> {
 fn choose_offsets(
     group: &mut Group,
     comparison: &Comparison,
-    known: &BTreeMap<&TopicPartition, &KnownOffsets>,
+    checkpoints: &BTreeMap<&TopicPartition, &Checkpoint>,
     preferred: Option<Cluster>,
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
@@ -110,8 +139,9 @@ fn choose_offsets(
             here: ours.offset,
             origin: comparison.origins.get(id).copied().unwrap_or_default(),
             at_source: theirs.offset,
+            divergence: checkpoints[id].start,
         };
-        match known[id].choose(&position, preferred) {
+        match checkpoints[id].known_offsets.choose(&position, preferred) {
             Some(Cluster::Standby) => {}
             Some(Cluster::Source) => {
                 group.left_alone.insert(id.clone());

@@ -61,6 +61,7 @@ impl Steps {
         let offsets = partition.checkpoint.next..end;
         let chunks = Chunks::new(&partition.topic.here, partition.index(), offsets)
             .with_slot(slot)
+            .with_stranded(partition.checkpoint.start, &partition.stranded)
             .after(partition.checkpoint.read);
         Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
     }

@@ -96,7 +96,7 @@ pub async fn scan_tail(
         if is_pushed {
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
-        !is_pushed
+        !is_pushed && !partition.spanning.has_committed(batch)
     };
     let foreign_records = tail.save(is_foreign, sink).await?;
     if records_found < checkpoint.records - partition.checkpoint.records {
@@ -150,21 +150,4 @@ pub async fn verify(partition: &Partition) -> Result<Verified> {
     }
     let source_epoch = header.map_or(-1, |header| header.leader_epoch.0);
     Ok(Verified { end: checkpoint.next, source_end, source_epoch })
-}
-
-/// Writes the stranded records to `sink`, and counts them. These are committed records below the
-/// first pushed offset whose commit marker the source has lost. The source has aborted them, and
-/// pushing them now would break the order.
-pub async fn scan_stranded(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
-    // The run that stored the first checkpoint has exported them.
-    if partition.is_stored() {
-        return Ok(0);
-    }
-    let start = partition.checkpoint.start;
-    let is_stranded = |lost: &LostRecords, batch: &BatchHeader| {
-        batch.next_offset().0 <= start && lost.is_committed(batch)
-    };
-    let lost_at_source = start..partition.mirrored_end;
-    let tail = Tail::open(&partition.topic.here, partition.index(), lost_at_source).await?;
-    Ok(tail.save(is_stranded, sink).await?)
 }

@@ -87,12 +87,13 @@ pub async fn translate(
 }
 
 /// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
-/// A group at such an offset has caught up, so it also skips the records that only the source has.
+/// A group at such an offset has caught up, so it also skips the records that only the source has,
+/// and the second copies of stranded records.
 async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Result<i64> {
     let here = &partition.topic.here;
     let index = partition.index();
     let mut caught_up = partition.checkpoint.start;
-    if partition.checkpoint.exported_end == 0 {
+    if partition.checkpoint.exported_end == 0 && partition.checkpoint.first_stranded.is_none() {
         return Ok(caught_up);
     }
     for &offset in offsets.range(..partition.checkpoint.start).rev() {
@@ -208,7 +209,7 @@ impl SourceLog<'_> {
         let lowest = if self.partition.topic.is_compacted {
             // Compaction may have removed later records, but at most one for each offset.
             let offsets_left = checkpoint.next - record.offset.0;
-            let known_before = checkpoint.equal_records + position.records_before;
+            let known_before = checkpoint.records_below_equal_end() + position.records_before;
             known_before.max(checkpoint.records - offsets_left)
         } else {
             highest
@@ -221,7 +222,7 @@ impl SourceLog<'_> {
     /// one record for each offset that is empty here.
     async fn step_back(&self, position: &Position, next: PushedRecord) -> Result<Translation> {
         let checkpoint = &self.partition.checkpoint;
-        let lowest = checkpoint.equal_records + position.records_before;
+        let lowest = checkpoint.records_below_equal_end() + position.records_before;
         if next.number <= lowest {
             return Ok(next.translation);
         }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -143,7 +144,8 @@ impl Pair {
         }
     }
 
-    /// Records after the source's end. The control records of a stop do not count.
+    /// Records after the source's end. The control records of a stop do not count, except for a
+    /// commit: consumers get its records only here.
     async fn only_here(
         &self,
         partition: i32,
@@ -152,8 +154,19 @@ impl Pair {
     ) -> crate::Result<Option<Difference>> {
         let offset = rest.start;
         let extra = Mismatch::ExtraOffsets { location: Location::Here, last_offset: rest.end - 1 };
-        let rest = PartitionReader::new(&self.here, partition, rest, Isolation::Committed);
-        Ok(rest.with_slot(slot).next().await?.map(|_| Difference::new(offset, extra)))
+        let read = |isolation| {
+            PartitionReader::new(&self.here, partition, rest.clone(), isolation).with_slot(slot)
+        };
+        let mut differs = read(Isolation::Committed).next().await?.is_some();
+        let mut batches = read(Isolation::Uncommitted);
+        while !differs && let Some(batch) = batches.next().await? {
+            differs = batch.header.is_control()
+                && matches!(
+                    ControlRecord::of_batch(&batch),
+                    Ok(Some(ControlRecord::EndTransaction { end: TransactionEnd::Commit, .. }))
+                );
+        }
+        Ok(differs.then(|| Difference::new(offset, extra)))
     }
 
     fn isolation(&self) -> Isolation {

@@ -15,6 +15,7 @@ pub fn partition_json(partition: &PartitionReport) -> Value {
         "bytes": totals.bytes,
         "fillers": totals.fillers,
         "recordsOnlyAtSource": totals.only_at_source,
+        "recordsAbortedAtSource": totals.stranded,
         "offsetsEqual": partition.has_equal_offsets,
         "shiftReason": partition.shift.map(shift_reason),
         "endOffset": partition.end_offset,

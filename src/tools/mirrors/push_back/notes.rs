@@ -12,7 +12,7 @@ use super::reasons::{blocked_groups_text, open_transaction_advice, shift_reason,
 /// All notes, in the order in which they are printed.
 pub fn all(report: &Report) -> Vec<String> {
     let Report { partitions, topics, groups, warnings, .. } = report;
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(stranded_note(partitions));
     for (remark, names) in by_remark(partitions, partition_remarks, |partition| &partition.id) {
         notes.push(format!("{}: {remark}", short_list(names)));
     }
@@ -30,6 +30,20 @@ pub fn all(report: &Report) -> Vec<String> {
     }
     notes.extend(warnings.iter().map(warning_text));
     notes
+}
+
+/// Explains why records from before the failover are pushed.
+pub fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
+    let affected = partitions.iter().filter(|partition| partition.totals.stranded > 0);
+    let count: usize = partitions.iter().map(|partition| partition.totals.stranded).sum();
+    (count > 0).then(|| {
+        format!(
+            "The standby has committed transactions that the source has not. Their records are \
+             written to the source again, before the newer ones: {} in {}.",
+            plural(count, "record"),
+            short_list(affected.map(|partition| &partition.id))
+        )
+    })
 }
 
 /// For each remark, the names of the items to which it applies.
@@ -65,12 +79,6 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
     }
     if partition.source_lost_mirrored_records && totals.records > 0 {
         remark("the source has lost records that were mirrored. They are pushed too.");
-    }
-    if totals.stranded > 0 {
-        remark(
-            "the source has lost the end of a committed transaction. Its earlier records stay \
-             invisible there, so --export saves them too.",
-        );
     }
     if totals.only_at_source > 0 && partition.is_compacted {
         remark(
@@ -115,6 +123,12 @@ fn group_remarks(group: &Group) -> Vec<String> {
     }
     if group.placements.values().any(|placement| placement.skips_exported) {
         remark("resume after the exported records, and will not read them");
+    }
+    if group.repeats_stranded() {
+        remark(
+            "will read some records a second time, because they have read only a part of what was \
+             written just before the failover",
+        );
     }
     if !group.left_alone.is_empty() {
         remark(

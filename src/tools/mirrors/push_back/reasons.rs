@@ -167,6 +167,7 @@ pub fn shift_reason(shift: Shift) -> &'static str {
         Shift::NoRight => "filling unused offsets needs the right ClusterAction at the source",
         Shift::LargeGaps => "compaction or retention has left gaps too large to fill",
         Shift::Requested => "you chose to shift the offsets",
+        Shift::Stranded => "records that only the standby has committed are written again",
     }
 }
 

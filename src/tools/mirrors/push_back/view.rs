@@ -57,10 +57,15 @@ impl View {
                 let text = format!("retrying {partition}: {cause}");
                 self.show_progress(progress, &printable(&text));
             }
-            Event::WaitingForTransaction(partition) => {
+            Event::WaitingForTransaction { partition, waited: Duration::ZERO } => {
                 let open = open_transaction(partition);
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
+            Event::WaitingForTransaction { partition, waited } => say(&format!(
+                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts it when \
+                 its producer's transaction.timeout.ms has passed.",
+                waited.as_secs()
+            )),
             Event::NotCatchingUp { last_pass } => say(&format!(
                 "Applications write as fast as their records are pushed, so the rest will take \
                  about {} s after they have stopped. If they write many small transactions, it \
@@ -84,6 +89,9 @@ impl View {
         match stage {
             Stage::ReadingSource => self.spinner = Some(Spinner::start("Reading the source")),
             Stage::Exporting => self.spinner = Some(Spinner::start("Exporting")),
+            Stage::AwaitingOffsets => {
+                self.spinner = Some(Spinner::start("Waiting for transactions that hold offsets"));
+            }
             Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
             Stage::Counting => self.pass = Some(pass("counted")),
             Stage::Pushing => self.pass = Some(pass("pushed")),

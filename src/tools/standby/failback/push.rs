@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::push_back::{
-    self, Cluster, Drain, Ending, Error, Event, PushBack, Refusal, Report, Right, Stage,
+    self, Cluster, Drain, Ending, Error, Event, PushBack, Refusal, Report, Right, Stage, Warning,
 };
 use client::mirrors::request::TopicSelector;
 use client::standby::applications::SCHEMAS_TOPIC;
@@ -55,7 +55,8 @@ pub struct Push<'a> {
 
 impl Push<'_> {
     /// Returns once Kafka has all records and groups, and the topics are read-only on the standby.
-    pub async fn run(&self, kafka: &Kafka) -> Step {
+    /// The result says what to do with the applications' state before they start again.
+    pub async fn run(&self, kafka: &Kafka) -> Step<Vec<String>> {
         let Connection { admin, mirror, .. } = self.connection;
         let Failback { stopped_topics, new_topics, left_behind, .. } = self.failback;
         let mut options = push_back::Options {
@@ -186,8 +187,7 @@ impl Push<'_> {
     fn show_plan(&self, plan: &Report, kafka: &Kafka) {
         let totals = || plan.partitions.iter().map(|partition| partition.totals);
         let records: usize = totals().map(|totals| totals.records).sum();
-        let only_on_kafka: u64 =
-            totals().map(|totals| totals.only_at_source + totals.stranded).sum();
+        let only_on_kafka: u64 = totals().map(|totals| totals.only_at_source).sum();
         self.dialog.set("recordsToCopy", records);
         self.dialog.set("recordsOnlyOnKafka", only_on_kafka);
         let mut lines = vec![format!(
@@ -212,6 +212,8 @@ impl Push<'_> {
                 shift_reason(shift).replace("the source", "Kafka")
             ));
         }
+        lines.extend(state_advice(plan));
+        lines.extend(transaction_lines(plan));
         self.dialog.set("newTopics", self.failback.new_topics.names());
         lines.extend(self.conflict_line(plan));
         self.dialog.say_all(lines);
@@ -233,7 +235,7 @@ impl Push<'_> {
         Some(format!("- These groups have committed on both clusters: {groups}. {choice}"))
     }
 
-    async fn execute(&self, kafka: &Kafka, options: &push_back::Options) -> Step {
+    async fn execute(&self, kafka: &Kafka, options: &push_back::Options) -> Step<Vec<String>> {
         let view = RefCell::new(View::new());
         let has_shown_export = Cell::new(false);
         let on_event = |event: Event<'_>| match event {
@@ -249,7 +251,7 @@ impl Push<'_> {
             | Event::Ended(_)
             | Event::Progress(_)
             | Event::Retrying { .. }
-            | Event::WaitingForTransaction(_)
+            | Event::WaitingForTransaction { .. }
             | Event::NotCatchingUp { .. }
             | Event::DrainWaiting(_) => view.borrow_mut().show(event),
         };
@@ -264,7 +266,7 @@ impl Push<'_> {
         let mut lines = match &done.ending {
             Ending::Complete => {
                 self.show_result(&done);
-                return Ok(());
+                return Ok(state_advice(&done));
             }
             Ending::Failed(error) => vec![error_text(error)],
             Ending::Refused(refusals) => self.refusal_lines(refusals, &[], false, kafka),
@@ -303,8 +305,7 @@ impl Push<'_> {
         let mapping = report::mapping(done);
         if !mapping.is_empty() {
             self.dialog.say(&report::mapping_text(&mapping));
-            let topics = mapping.iter().map(|(partition, _)| partition.topic.as_str());
-            self.dialog.say_all(wording::applications::after_shift(topics));
+            self.dialog.say_all(state_advice(done));
             self.dialog.say("");
         }
         let records =
@@ -314,6 +315,38 @@ impl Push<'_> {
             plural(groups, "group")
         ));
     }
+}
+
+/// What to do about the applications whose local state refers to offsets that change.
+fn state_advice(report: &Report) -> Vec<String> {
+    let mapping = report::mapping(report);
+    wording::applications::after_shift(
+        mapping.iter().map(|(partition, _)| partition.topic.as_str()),
+    )
+}
+
+/// What the plan says about the transactions that the failover has interrupted.
+fn transaction_lines(plan: &Report) -> Vec<String> {
+    let stranded = notes::stranded_note(&plan.partitions);
+    let stranded = stranded.map(|note| format!("- {}", note.replace("the source", "Kafka")));
+    let mut lines = Vec::from_iter(stranded);
+    let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
+    let repeating = Vec::from_iter(repeating.map(|group| &group.id));
+    if !repeating.is_empty() {
+        lines.push(format!(
+            "- These groups would read some of those records a second time: {}. To prevent that, \
+             let them catch up on the standby before you stop them.",
+            short_list(repeating)
+        ));
+    }
+    if plan.warnings.iter().any(|warning| matches!(warning, Warning::OpenTransaction(_))) {
+        lines.push(
+            "- Kafka still has open transactions. The failback waits until Kafka has ended them, \
+             usually within a minute, so the numbers above may be too high."
+                .to_owned(),
+        );
+    }
+    lines
 }
 
 fn grant(principal: Option<&str>, right: Right, names: &[String]) -> Command {
