@@ -54,12 +54,14 @@ pub struct Partition {
 
 impl Partition {
     pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> Partition {
+        // The log may have lost its end since the failover. A negative end is unknown.
+        let log_end = if row.destination_offset < 0 { i64::MAX } else { row.destination_offset };
         Partition {
             id: TopicPartition::new(&row.topic, row.partition),
             topic,
             last_mirrored_epoch: row.last_mirror_epoch,
             mirrored_end: row.last_mirrored_offset + 1,
-            stop_end: row.failover.log_end_offset.min(row.destination_offset),
+            stop_end: row.failover.log_end_offset.min(log_end),
             failover: row.failover.clone(),
             spanning: SpanningTransactions::default(),
             stranded: Rc::default(),
