@@ -88,7 +88,7 @@ use crate::admin::{Admin, TIMEOUT};
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
-/// The same for Kafka's default `transaction.max.timeout.ms`. A drain's timeout may allow this much.
+/// The same for Kafka's default `transaction.max.timeout.ms`, if a drain's timeout allows it.
 const TRANSACTION_PATIENCE_MAX: Duration = Duration::from_secs(930);
 
 /// One run of a push-back. It may be dropped at any point, and a later run continues its work.

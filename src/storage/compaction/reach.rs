@@ -54,7 +54,7 @@ impl CompactionReach {
         }
     }
 
-    /// Whether compaction on this cluster has relied on the outcome of a transaction that begins at
+    /// Whether this cluster's compaction has relied on the outcome of a transaction that begins at
     /// `first`. After a commit it removes older records, and after an abort the transaction's own.
     pub(crate) fn relies_on_transaction(&self, first: Offset) -> bool {
         !self.at_source && first < self.end

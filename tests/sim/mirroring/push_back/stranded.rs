@@ -1,10 +1,12 @@
-//! The way back after a failover has committed a forwarded transaction whose marker was not copied.
+//! The way back after a failover has completed the commit of a forwarded transaction.
 //! The source may have committed that transaction too, or aborts it when it times out.
 
 use std::time::Duration;
 
 use chaos::Command as Chaos;
 use client::mirrors::push_back::{Drain, Group, Report};
+use client::mirrors::request::TopicSelector;
+use client::mirrors::verify::Verifier;
 use client::topic::{Pipeline, Topic};
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
@@ -250,6 +252,50 @@ async fn write_invisible_offset(pair: &Pair) {
     pipeline.receive().await.unwrap();
     let end = pair.source.leader(0).await.1.log_end();
     pair.row("the marker", |row| row.destination_offset == end.0).await;
+}
+
+/// Kafka Streams deletes what it has read from its repartition topics.
+#[test]
+fn group_that_deletes_what_it_has_read_resumes_at_its_next_record() {
+    pair::run_with_kafka(2, async |pair| {
+        let Pair { source, standby, .. } = &*pair;
+        forward_transactions(pair, "delete").await;
+        for base in [0, 10] {
+            strand(pair, &[InTransaction(base + 1)]).await;
+            write(standby, BatchBuilder::new(), base + 2).await;
+            let position = standby.leader(0).await.1.log_end().0;
+            write(standby, BatchBuilder::new(), base + 3).await;
+            standby.commit_for(GROUPS[0], 0, position).await;
+            standby.delete_records(0, position).await;
+            Box::pin(draining_command(pair).repeat(0)).await;
+            assert_eq!(unread(source, GROUPS[0]).await, [base + 3]);
+            standby.start(Start::Keep).await;
+            pair.row("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
+            let moved = source.committed_by(GROUPS[0], 0).await;
+            retry("the group's offset", async || match standby.committed_by(GROUPS[0], 0).await {
+                offset if offset == moved => Ok(()),
+                offset => Err(format!("{offset:?} instead of {moved:?}")),
+            })
+            .await;
+            assert_eq!(unread(standby, GROUPS[0]).await, [base + 3]);
+        }
+    });
+}
+
+#[test]
+fn verification_reports_a_commit_that_only_the_standby_has() {
+    pair::run_with_kafka(2, async |pair| {
+        forward_transactions(pair, "delete").await;
+        let producer = begin(&pair.standby, &INTERLEAVED).await;
+        commit_during_failover(&pair.standby, &producer).await;
+        let admin = &Command::new(pair).tool.standby();
+        let verifier =
+            Verifier { admin, source: &pair.source.client, rate_mb: 100, on_progress: &|_| {} };
+        let topics = TopicSelector::parse(TOPIC);
+        let mut report = Box::pin(verifier.compare_mirror(MIRROR, &topics)).await.unwrap();
+        let difference = report.partitions.remove(0).findings.unwrap().difference;
+        assert_eq!(difference.map(|difference| difference.offset), Some(4));
+    });
 }
 
 #[test]

@@ -24,6 +24,26 @@ fn truncation_below_the_compaction_point_empties_the_log() {
     }
 }
 
+#[test]
+fn kept_tombstones_include_those_of_earlier_transactions() {
+    let mut config = compacted();
+    config.compaction.as_mut().unwrap().tombstones_kept_from = Some(Offset(2));
+    let bench = Bench::new();
+    let lease = bench.lease_with(config);
+    bench.produce(&lease, batch(-1, -1, 0, &[(1, None)]).build()).unwrap();
+    bench.produce(&lease, batch(1, 0, 1, &[(2, None)]).transactional().build()).unwrap();
+    bench.append(&lease, marker(1, TransactionEnd::Commit)).unwrap();
+    for now in [HOUR, 3 * HOUR] {
+        for _ in 0..40 {
+            bench.produce(&lease, batch(-1, -1, 3, &[(3, Some(1))]).build()).unwrap();
+        }
+        advance(&lease, lease.view.log_end().0);
+        compact(&bench, now);
+    }
+    let first = consume(&lease, 0).into_iter().find(|batch| batch.header.record_count > 0);
+    assert_eq!(first.unwrap().header.base_offset, Offset(1));
+}
+
 /// A batch with one record, copied from a log of which compaction may have read the records below
 /// `read_to`, with epochs up to `read_epoch`.
 fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -> Append {
