@@ -41,6 +41,15 @@ impl MirroredPartitions for CurrentImage {
         self.0.image().mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
     }
 
+    fn is_forwarded(&self, id: TopicIdPartition) -> bool {
+        let image = self.0.image();
+        let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
+        membership.is_some_and(|member| {
+            config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &member.mirror))
+                && self.is_mirrored(id)
+        })
+    }
+
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
         if self.is_mirrored(id) {
             return now;

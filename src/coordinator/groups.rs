@@ -559,6 +559,7 @@ impl Machine for GroupMachine {
 #[cfg(test)]
 mod tests {
     mod awaited_offsets;
+    mod copied_offsets;
     mod missing_offsets;
     mod properties;
     mod scripted;

@@ -2,8 +2,9 @@
 //! source. It is stored with committed offsets and with the start offsets of share groups.
 //!
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
-//! (8 bytes), the time of the stop (8 bytes) and the missing time (8 bytes). All offsets in
-//! ordinary topics have the default origin, which is encoded as an empty field.
+//! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes) and the transaction's
+//! offset (8 bytes). All offsets in ordinary topics have the default origin, which is encoded as
+//! an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -35,6 +36,9 @@ pub struct OffsetOrigin {
     pub stopped_at: TimestampMs,
     /// For how long a reachable source has lacked this offset. Always 0 unless it is a copy.
     pub missing_ms: i64,
+    /// The last offset that a transaction committed here while writes were forwarded, after
+    /// `stopped_at`; -1 if there is none, or if a client has rewound the group since.
+    pub transaction_offset: i64,
 }
 
 impl Default for OffsetOrigin {
@@ -44,6 +48,7 @@ impl Default for OffsetOrigin {
             copied_offset: -1,
             stopped_at: TimestampMs::NONE,
             missing_ms: 0,
+            transaction_offset: -1,
         }
     }
 }
@@ -53,7 +58,7 @@ impl OffsetOrigin {
     /// partition's last stop.
     #[must_use]
     pub fn of_copy(copied_offset: i64, stopped_at: TimestampMs) -> Self {
-        Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at, missing_ms: 0 }
+        Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at, ..Self::default() }
     }
 
     /// The origin after a client's commit in a partition that is being mirrored.
@@ -86,6 +91,7 @@ impl OffsetOrigin {
             bytes.put_i64(self.copied_offset);
             bytes.put_i64(self.stopped_at.0);
             bytes.put_i64(self.missing_ms);
+            bytes.put_i64(self.transaction_offset);
         }
         bytes.freeze()
     }
@@ -104,6 +110,7 @@ impl OffsetOrigin {
             copied_offset: bytes.try_get_i64().ok()?,
             stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
             missing_ms: bytes.try_get_i64().ok()?,
+            transaction_offset: bytes.try_get_i64().ok()?,
         })
     }
 }

@@ -31,6 +31,11 @@ pub trait MirroredPartitions: Debug + Send {
     /// Whether it is a mirror partition that has not been stopped.
     fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
 
+    /// Whether it is mirrored by a mirror that forwards writes.
+    fn is_forwarded(&self, _partition: TopicIdPartition) -> bool {
+        false
+    }
+
     /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
 
@@ -140,6 +145,19 @@ impl CommittedOffset {
             }
             Some(_) | None => self.clone(),
         }
+    }
+
+    /// The offset that a transaction has committed since the mirror's last start, as truncations
+    /// have left it.
+    pub(super) fn transaction_offset(
+        &self,
+        partition: i32,
+        mirrored: &dyn MirroredPartitions,
+    ) -> Option<i64> {
+        let id = partition_id(self.topic_id, partition);
+        let OffsetOrigin { transaction_offset, stopped_at, .. } = self.origin;
+        (transaction_offset >= 0 && stopped_at == mirrored.stopped_at(id))
+            .then(|| transaction_offset.min(self.lowered(partition, mirrored).offset))
     }
 
     /// Whether the partition has been mirrored since the commit, so that the group may have

@@ -2,9 +2,11 @@
 //! in a transaction, its marker. The caller has checked the topics, and passes each with its name
 //! and id.
 
+use std::collections::BTreeSet;
+
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{ProducerId, TimestampMs};
+use protocol::ids::{ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -172,10 +174,15 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
-/// Selects the offsets to store. Metadata that is too long is refused for its partition only.
+/// Selects the offsets to store. Metadata that is too long is refused for its partition only. A
+/// copy is skipped without an error if it would undo a transaction's offset, pending or committed.
 fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
     let mut response = accept_all(&request);
     let (stored, mut offsets) = (cx.offsets.finder(&request.group_id), Vec::new());
+    let held = match sender {
+        Sender::Mirror => places_in_transactions(cx, &request.group_id),
+        Sender::Client | Sender::Transaction(_) => BTreeSet::new(),
+    };
     for (topic, result) in request.topics.into_iter().zip(&mut response.topics) {
         for (partition, result) in topic.partitions.into_iter().zip(&mut result.partitions) {
             let metadata = partition.committed_metadata.unwrap_or_default();
@@ -186,16 +193,18 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
             } else {
                 let id = partition_id(topic.topic_id, partition.partition_index);
                 let place = (topic.name.clone(), partition.partition_index);
-                let origin = if matches!(sender, Sender::Mirror) {
-                    OffsetOrigin::of_copy(partition.committed_offset, cx.mirrored.stopped_at(id))
-                } else {
-                    let previous = stored(&place);
-                    let previous = previous.filter(|offset| offset.belongs_to(topic.topic_id));
-                    let previous = previous.map(|offset| offset.origin).unwrap_or_default();
-                    cx.mirrored.origin_after_commit(id, previous)
+                let previous = stored(&place).filter(|offset| offset.belongs_to(topic.topic_id));
+                // The offset of a push-back is newer than any transaction here.
+                let is_awaited = |previous: &CommittedOffset| {
+                    cx.mirrored.owes_pushed_offset(id, &request.group_id, previous.origin)
                 };
+                if held.contains(&place) && !previous.is_some_and(is_awaited) {
+                    continue;
+                }
+                let offset = partition.committed_offset;
+                let Some(origin) = next_origin(cx, sender, id, offset, previous) else { continue };
                 let committed = CommittedOffset {
-                    offset: partition.committed_offset,
+                    offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata,
                     commit_timestamp: cx.now.0,
@@ -208,6 +217,49 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
         }
     }
     Commit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
+}
+
+/// The partitions for which a transaction has an offset of this group, or is appending one.
+fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<Place> {
+    let mut places: BTreeSet<_> =
+        cx.offsets.transactional.of(group).map(|(place, _)| place).collect();
+    for pending in cx.pending.values() {
+        if let Pending::Offsets { group_id, commit, .. } = pending
+            && commit.producer_id.is_some()
+            && group_id == group
+        {
+            places.extend(commit.places().cloned());
+        }
+    }
+    places
+}
+
+/// The origin of an offset that replaces `previous`. Returns `None` for a copy that was read
+/// before a forwarded transaction committed, or that only repeats that transaction's offset.
+fn next_origin(
+    cx: &Context<'_>,
+    sender: Sender,
+    id: TopicIdPartition,
+    offset: i64,
+    previous: Option<&CommittedOffset>,
+) -> Option<OffsetOrigin> {
+    let floor = previous.and_then(|stored| stored.transaction_offset(id.partition.0, cx.mirrored));
+    let origin = if matches!(sender, Sender::Mirror) {
+        let is_unchanged = previous.is_some_and(|stored| stored.offset == offset);
+        if floor.is_some_and(|floor| offset < floor || (offset == floor && is_unchanged)) {
+            return None;
+        }
+        OffsetOrigin::of_copy(offset, cx.mirrored.stopped_at(id))
+    } else {
+        cx.mirrored
+            .origin_after_commit(id, previous.map(|stored| stored.origin).unwrap_or_default())
+    };
+    let transaction_offset = if sender.producer().is_some() && cx.mirrored.is_forwarded(id) {
+        offset
+    } else {
+        floor.filter(|floor| *floor <= offset).unwrap_or(-1)
+    };
+    Some(OffsetOrigin { transaction_offset, ..origin })
 }
 
 /// Stores copied offsets again, with the time for which their source has lacked them. Skips those
