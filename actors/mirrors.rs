@@ -4,6 +4,7 @@
 
 pub(crate) mod handle;
 pub(crate) mod services;
+pub(crate) mod source_admin;
 pub(crate) mod source_check;
 mod source_offsets;
 

@@ -2,6 +2,7 @@
 //! quotas, features. The node forwards them and responds once its own image shows the change,
 //! so that the client's next request sees it. It decides nothing.
 
+pub(crate) mod creation;
 pub(crate) mod reassignments;
 
 use std::collections::BTreeSet;
@@ -56,7 +57,13 @@ pub(crate) async fn forward<T>(context: &RequestContext, request: impl ForContro
 where
     T: TryFrom<Response, Error = protocol::Error>,
 {
-    let request: Request = request.into();
+    forward_request(context, request.into()).await
+}
+
+async fn forward_request<T>(context: &RequestContext, request: Request) -> T
+where
+    T: TryFrom<Response, Error = protocol::Error>,
+{
     let forwarding = context.forwarding();
     let outcome = controller_client::forward(&context.broker.host, forwarding, &request).await;
     outcome.and_then(typed).unwrap_or_else(|error| refuse(context, &request, &error))
@@ -94,7 +101,7 @@ pub async fn create_topics(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let mut response: CreateTopicsResponse = forward(&context, request).await;
+    let mut response = creation::create_topics(&context, request).await;
     // A topic that was only validated has no id.
     let (created, names): (Vec<TopicId>, Vec<&str>) = response
         .topics
@@ -182,7 +189,7 @@ pub async fn create_partitions(
         request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
     let validate_only = request.validate_only;
     let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
-    let response: CreatePartitionsResponse = forward(&context, request).await;
+    let response = creation::create_partitions(&context, request).await;
     if !validate_only {
         let done = response.results.iter().filter(|result| result.error_code == 0);
         let done: BTreeSet<&str> = done.map(|result| result.name.as_str()).collect();

@@ -5,6 +5,7 @@
 //! Codes 134 to 145 appear only in these responses: elsewhere they mean something else to Kafka.
 
 pub(crate) mod bootstrap_ports;
+pub(crate) mod copies;
 pub(crate) mod describe;
 pub(crate) mod descriptions;
 pub(crate) mod drain_lease;
@@ -21,7 +22,6 @@ pub(crate) mod stop;
 pub(crate) mod stop_check;
 pub(crate) mod summary;
 
-mod copies;
 mod source_ends;
 mod states;
 mod topic_notes;

@@ -122,6 +122,8 @@ pub enum Error {
     // This broker cannot do the work.
     #[error("the mirror is restarting")]
     Restarting,
+    #[error("the mirror is not running on this node")]
+    NotRunning,
     #[error("another broker coordinates the mirror now")]
     NotCoordinator,
     #[error("the offsets were not copied in time")]

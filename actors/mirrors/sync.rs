@@ -35,7 +35,8 @@ pub use offset_copy::copy_offsets;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::MirrorConfig;
+use config::{MirrorConfig, StartPosition};
+use mirror::patterns::TopicPatterns;
 use net::Client;
 use protocol::api::Response;
 
@@ -141,6 +142,27 @@ pub async fn before_stop(
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
     uncopied
+}
+
+/// Mirrors the new topics and partitions of a survey now, because a client is waiting for them.
+/// Any broker may do that: the controller refuses what another has done first.
+///
+/// # Errors
+/// Why some of them were not added.
+pub(super) async fn add_surveyed(context: &SyncContext, survey: &Survey) -> Result<(), Error> {
+    let image = context.host.image();
+    let config = image.mirror_config(context.mirror())?;
+    let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
+    let listing = survey.listing();
+    let errors = topics::start(context, StartPosition::Earliest, &patterns, &listing).await?;
+    let has_grown = listing.topics.iter().any(|(name, listed)| {
+        image.topics.by_name(name).is_some_and(|topic| topic.partition_count() < listed.partitions)
+    });
+    if has_grown {
+        let copied = locate::copied_topics(context).await;
+        partitions::sync(context, survey, &copied.all).await?;
+    }
+    join_errors(errors)
 }
 
 /// Lists everything that the source has, and remembers its topics.

@@ -4,7 +4,7 @@
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
 use protocol::ids::TopicName;
-use raft::{Listing, MetadataImage, ResourceKind};
+use raft::{Listing, MetadataImage, MirrorName, ResourceKind};
 
 use super::source::survey::{ListedTopic, TopicListing};
 
@@ -29,26 +29,36 @@ pub fn new_topics<'a>(
     new.collect()
 }
 
-/// Removes the names that match the patterns of a mirror that forwards writes. Created here, such
-/// a topic would take writes that never reach the source.
-pub fn remove_reserved(image: &MetadataImage, names: &mut Vec<&TopicName>) {
-    if names.is_empty() {
-        return;
+/// The mirrors that forward writes and have not failed over, with their patterns. A matching topic
+/// must be created at the source: created here, it would take writes that never get there.
+pub struct ReservedNames(Vec<(MirrorName, TopicPatterns)>);
+
+impl ReservedNames {
+    pub fn new(image: &MetadataImage) -> ReservedNames {
+        let forwarding =
+            image.mirror_names().into_iter().filter(|name| is_forwarding(image, name));
+        let with_patterns = forwarding.filter_map(|mirror| {
+            let config = image.mirror_config(&mirror).ok()?;
+            Some((
+                mirror,
+                TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()?,
+            ))
+        });
+        ReservedNames(with_patterns.collect())
     }
-    let has_failed_over = |mirror: &str| {
-        let mut topics = image.mirror_topics(mirror).peekable();
-        topics.peek().is_some() && !topics.any(|topic| image.forwards_writes(topic.id))
-    };
-    for mirror in image.mirror_names() {
-        if config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &mirror))
-            && !has_failed_over(&mirror)
-            && let Ok(config) = image.mirror_config(&mirror)
-            && let Ok(patterns) =
-                TopicPatterns::new(&config.topics_include, &config.topics_exclude)
-        {
-            names.retain(|name| raft::is_internal(name) || !patterns.matches(name));
-        }
+
+    /// The first mirror whose patterns match the name.
+    pub fn mirror_of(&self, topic: &str) -> Option<&MirrorName> {
+        let (mirror, _) = self.0.iter().find(|(_, patterns)| patterns.matches(topic))?;
+        (!raft::is_internal(topic)).then_some(mirror)
     }
+}
+
+/// Whether a mirror forwards writes, and has not failed over.
+pub fn is_forwarding(image: &MetadataImage, mirror: &str) -> bool {
+    let mut topics = image.mirror_topics(mirror).peekable();
+    config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
+        && (topics.peek().is_none() || topics.any(|topic| image.forwards_writes(topic.id)))
 }
 
 /// A message for topics that are not mirrored, and one for those that lack partitions.
@@ -227,9 +237,8 @@ mod tests {
         let names = ["orders-new", "orders-deleted-here", "payments"].map(TopicName::from);
         let mut free_after = |record| {
             image.replay(&record).unwrap();
-            let mut free = Vec::from_iter(&names);
-            remove_reserved(&image, &mut free);
-            free
+            let reserved = ReservedNames::new(&image);
+            Vec::from_iter(names.iter().filter(|name| reserved.mirror_of(name).is_none()))
         };
         assert_eq!(free_after(setting("mirror.writes", "forward")), [&names[2]]);
         assert_eq!(free_after(state_of_orders(MirrorDesired::Paused)), [&names[2]]);

@@ -25,10 +25,10 @@ use raft::is_internal;
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
 use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
-use crate::api::admin;
+use crate::api::admin::creation::create_topics;
 use crate::request::context::RequestContext;
 
-/// How long a heartbeat waits for the controller to create topics. After a timeout, the next
+/// How long a heartbeat waits for the creation of topics. After a timeout, the next
 /// heartbeat tries again.
 const CREATION_WAIT: Duration = Duration::from_secs(2);
 
@@ -124,7 +124,7 @@ async fn create_internal_topics(
     // Use the newest version of CreateTopics, which refuses topics beyond the client's quota.
     let newest_version = *ApiKey::CreateTopics.versions().end();
     let creator = context.with_request(newest_version, context.client_id.clone());
-    let creation = admin::forward(&creator, CreateTopicsRequest { topics, ..Default::default() });
+    let creation = create_topics(&creator, CreateTopicsRequest { topics, ..Default::default() });
     let Ok(CreateTopicsResponse { topics, .. }) =
         tokio::time::timeout(CREATION_WAIT, creation).await
     else {

@@ -48,7 +48,8 @@ fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
     if has_topics || last_sync.is_some() { StartPosition::Earliest } else { config.start_position }
 }
 
-async fn start(
+/// Starts the listed topics that are new, and returns an error for each that was refused.
+pub(super) async fn start(
     context: &SyncContext,
     position: StartPosition,
     patterns: &TopicPatterns,

@@ -1,6 +1,7 @@
 //! Producers write through the standby while a seed breaks both clusters and the links, fails
 //! over, and does the same in the other direction.
 
+mod administration;
 mod cases;
 mod producers;
 

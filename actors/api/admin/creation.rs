@@ -1,0 +1,344 @@
+//! Routes the creation of topics and partitions. Those that belong to a mirror that forwards
+//! writes are created at its source, and the response waits until they are mirrored. All others go
+//! to the controller. The caller's rights have been checked.
+//!
+//! While the source is down, a request waits. After a failover it goes to the controller, so that
+//! an application that needs a new topic survives the outage like one that only writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mirror::names::name_fault;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicName};
+use protocol::items::Item;
+use protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+};
+use raft::{Listing, MetadataImage, MirrorName};
+use tokio::time::{Instant, sleep};
+
+use super::{forward, forward_request};
+use crate::mirrors::error::Error;
+use crate::mirrors::source_admin::SourceAdmin;
+use crate::mirrors::unmirrored::{ReservedNames, is_forwarding};
+use crate::request::context::RequestContext;
+
+/// The limits of a request's timeout. Some clients send 0, and still expect the result.
+const WAIT_MIN: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The limits of the growing pause between two attempts.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Why a topic of a forwarding mirror is not sent to the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+enum Refusal {
+    #[error(
+        "This cluster forwards the request to a mirror's source, which has other brokers. Leave \
+         out the replica assignment, or send the request to the source."
+    )]
+    Assignment,
+    #[error(
+        "A mirror that forwards writes has this name in its patterns, but the topic was deleted \
+         here. Create it at the source, and add it with kafka-mirrors --start."
+    )]
+    DeletedHere,
+}
+
+impl Refusal {
+    fn code(self) -> ErrorCode {
+        match self {
+            Refusal::Assignment => ErrorCode::InvalidReplicaAssignment,
+            Refusal::DeletedHere => ErrorCode::PolicyViolation,
+        }
+    }
+}
+
+/// How many partitions each topic must at least have here before the response.
+type PartitionCounts = BTreeMap<String, i32>;
+
+/// The topics of a request that are not for the controller, by their mirror or their refusal.
+type Routes = BTreeMap<Result<MirrorName, Refusal>, PartitionCounts>;
+
+/// Creates topics here or at a source. The results list only explicit settings.
+pub(crate) async fn create_topics(
+    context: &RequestContext,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let routes = topic_routes(&context.broker.host.image(), &request);
+    if routes.is_empty() {
+        return forward(context, request).await;
+    }
+    let creation = Creation::new(context, request.timeout_ms, request.validate_only);
+    let mut response: CreateTopicsResponse = Box::pin(creation.run(request.into(), routes)).await;
+    for topic in &mut response.topics {
+        if let Some(configs) = &mut topic.configs {
+            configs.retain(|setting| setting.config_source == config::Source::DynamicTopic.id());
+        }
+        if creation.validate_only {
+            topic.topic_id = TopicId::ZERO.0;
+        }
+    }
+    response
+}
+
+/// Adds partitions here or at a source.
+pub(super) async fn create_partitions(
+    context: &RequestContext,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let routes = partition_routes(&context.broker.host.image(), &request);
+    if routes.is_empty() {
+        return forward(context, request).await;
+    }
+    let creation = Creation::new(context, request.timeout_ms, request.validate_only);
+    Box::pin(creation.run(request.into(), routes)).await
+}
+
+fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes {
+    let reserved = ReservedNames::new(image);
+    let mut routes = Routes::new();
+    for topic in request.topics.iter().filter(|topic| topic.mirror_info.is_none()) {
+        let name = &topic.name;
+        if name_fault(name).is_some() || image.topics.by_name(name).is_some() {
+            continue;
+        }
+        let Some(mirror) = reserved.mirror_of(name) else { continue };
+        let route = if image.mirrors.listing(mirror, name) == Some(Listing::Excluded) {
+            Err(Refusal::DeletedHere)
+        } else if topic.assignments.is_empty() {
+            Ok(mirror.clone())
+        } else {
+            Err(Refusal::Assignment)
+        };
+        routes.entry(route).or_default().insert(name.clone(), 1);
+    }
+    routes
+}
+
+/// A paused topic cannot follow its source, so the controller gets it, and refuses.
+fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) -> Routes {
+    let mut routes = Routes::new();
+    for requested in &request.topics {
+        if let Some(topic) = image.topics.by_name(&requested.name)
+            && let Some(member) = &topic.mirror
+            && topic.is_active_in(&member.mirror)
+            && image.forwards_writes(topic.id)
+        {
+            let route = match requested.assignments {
+                None => Ok(member.mirror.clone()),
+                Some(_) => Err(Refusal::Assignment),
+            };
+            routes.entry(route).or_default().insert(requested.name.clone(), requested.count);
+        }
+    }
+    routes
+}
+
+/// A request of which some topics belong to a forwarding mirror.
+struct Creation<'a> {
+    context: &'a RequestContext,
+    arrived: Instant,
+    wait: Duration,
+    validate_only: bool,
+}
+
+/// How far the topics of one mirror have come.
+#[derive(Default)]
+struct Progress {
+    /// The source's response.
+    response: Option<Response>,
+    /// The topics that the source has, and that are not mirrored yet.
+    awaited: PartitionCounts,
+    last_error: Option<Error>,
+}
+
+impl<'a> Creation<'a> {
+    fn new(context: &'a RequestContext, timeout_ms: i32, validate_only: bool) -> Creation<'a> {
+        let wait =
+            Duration::from_millis(timeout_ms.try_into().unwrap_or(0)).clamp(WAIT_MIN, WAIT_MAX);
+        Creation { context, arrived: Instant::now(), wait, validate_only }
+    }
+
+    async fn run<T>(&self, request: Request, routes: Routes) -> T
+    where
+        T: TryFrom<Response, Error = protocol::Error> + Into<Response>,
+    {
+        let mut responses = Vec::new();
+        let mut finished = BTreeSet::new();
+        for (route, counts) in routes {
+            let Some(part) = select(&request, |name| counts.contains_key(name)) else { continue };
+            let response = match route {
+                Ok(mirror) => self.at_source(&mirror, &part, &counts).await,
+                Err(why) => Some(part.refused_whole(why.code().code(), &why.to_string())),
+            };
+            if let Some(response) = response {
+                responses.push(response);
+                finished.extend(counts.into_keys());
+            }
+        }
+        if let Some(rest) = select(&request, |name| !finished.contains(name)) {
+            responses.push(forward_request::<T>(self.context, rest).await.into());
+        }
+        let merged = responses.into_iter().reduce(Response::merge).expect("a topic has a route");
+        T::try_from(merged).expect("a response has the type of its request")
+    }
+
+    /// Returns `None` if the mirror fails over first.
+    async fn at_source(
+        &self,
+        mirror: &str,
+        request: &Request,
+        counts: &PartitionCounts,
+    ) -> Option<Response> {
+        let host = &self.context.broker.host;
+        let time_left = || self.wait.saturating_sub(self.arrived.elapsed());
+        let mut progress = Progress::default();
+        let attempts = async {
+            loop {
+                progress.last_error =
+                    self.attempt(mirror, request, counts, &mut progress).await.err();
+                let image = host.image();
+                progress.awaited.retain(|name, count| !self.is_usable(&image, name, *count));
+                if progress.is_complete() {
+                    return;
+                }
+                sleep((self.arrived.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = host.wait_for_image(time_left(), |image| !is_forwarding(image, mirror)) => {}
+            () = attempts => {}
+        }
+        // The controller adds partitions to a topic only once its stop is complete.
+        let is_writable = |image: &MetadataImage| {
+            let mut topics = counts.keys().filter_map(|name| image.topics.by_name(name));
+            !topics.any(|topic| topic.is_read_only())
+        };
+        if !progress.is_complete()
+            && !is_forwarding(&host.image(), mirror)
+            && host.wait_for_image(time_left(), is_writable).await
+        {
+            return None;
+        }
+        Some(progress.into_response(mirror, request))
+    }
+
+    async fn attempt(
+        &self,
+        mirror: &str,
+        request: &Request,
+        counts: &PartitionCounts,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
+        let broker = &self.context.broker;
+        let source = SourceAdmin::of(&broker.host, &broker.mirrors, mirror).await?;
+        if progress.response.is_none() {
+            let mut response = source.create(request.clone()).await?;
+            let rows = results(&mut response);
+            let is_unserved = |row: &TopicResult<'_>| {
+                matches!(row.code(), ErrorCode::NotController | ErrorCode::RequestTimedOut)
+            };
+            if rows.iter().all(is_unserved) {
+                return Err(Error::SourceTimedOut);
+            }
+            // A client that is told that its topic exists will use it next.
+            for row in rows.iter().filter(|_| !self.validate_only) {
+                if matches!(row.code(), ErrorCode::None | ErrorCode::TopicAlreadyExists)
+                    && let Some(count) = counts.get(row.name)
+                {
+                    progress.awaited.insert(row.name.to_owned(), *count);
+                }
+            }
+            progress.response = Some(response);
+        }
+        let names: Vec<_> = progress.awaited.keys().map(TopicName::from).collect();
+        if names.is_empty() { Ok(()) } else { source.mirror_now(&names).await }
+    }
+
+    /// Whether the topic has this many partitions here, and does not wait for the source's ACLs.
+    fn is_usable(&self, image: &MetadataImage, name: &str, count: i32) -> bool {
+        let checks_acls = self.context.broker.host.config.authorizer.is_some();
+        image.topics.by_name(name).is_some_and(|topic| topic.partition_count() >= count)
+            && !(checks_acls && image.acls.is_awaited_by(name))
+    }
+}
+
+impl Progress {
+    fn is_complete(&self) -> bool {
+        self.response.is_some() && self.awaited.is_empty()
+    }
+
+    fn into_response(self, mirror: &str, request: &Request) -> Response {
+        // The error may name the source's addresses, or the topics of other users.
+        if let Some(error) = self.last_error {
+            tracing::info!(mirror, %error, "an attempt to forward a creation has failed");
+        }
+        let timed_out = ErrorCode::RequestTimedOut.code();
+        let advice = "Try again, or see kafka-mirrors --describe.";
+        let Some(mut response) = self.response else {
+            let message = format!("The source of mirror '{mirror}' did not respond. {advice}");
+            return request.refused_whole(timed_out, &message);
+        };
+        let right = if matches!(request, Request::CreateTopics(_)) { "CREATE" } else { "ALTER" };
+        for row in results(&mut response) {
+            let message = match row.code() {
+                _ if self.awaited.contains_key(row.name) => {
+                    *row.code = timed_out;
+                    format!("The source has the change, but mirror '{mirror}' not yet. {advice}")
+                }
+                ErrorCode::TopicAuthorizationFailed => {
+                    format!(
+                        "The user of mirror '{mirror}' needs {right} on this topic at the source."
+                    )
+                }
+                // Kafka Streams reads the messages of other errors.
+                _ => continue,
+            };
+            *row.message = Some(message);
+        }
+        response
+    }
+}
+
+fn select(request: &Request, keep: impl Fn(&str) -> bool) -> Option<Request> {
+    let version = *request.api_key().versions().end();
+    request.select(version, &|item: Item<'_>| item.topic.is_some_and(&keep))
+}
+
+/// One topic in the response to CreateTopics or CreatePartitions.
+struct TopicResult<'a> {
+    name: &'a str,
+    code: &'a mut i16,
+    message: &'a mut Option<String>,
+}
+
+impl<'a> TopicResult<'a> {
+    fn new(name: &'a str, code: &'a mut i16, message: &'a mut Option<String>) -> Self {
+        TopicResult { name, code, message }
+    }
+
+    fn code(&self) -> ErrorCode {
+        ErrorCode::from_code(*self.code)
+    }
+}
+
+fn results(response: &mut Response) -> Vec<TopicResult<'_>> {
+    match response {
+        Response::CreateTopics(response) => response
+            .topics
+            .iter_mut()
+            .map(|row| TopicResult::new(&row.name, &mut row.error_code, &mut row.error_message))
+            .collect(),
+        Response::CreatePartitions(response) => response
+            .results
+            .iter_mut()
+            .map(|row| TopicResult::new(&row.name, &mut row.error_code, &mut row.error_message))
+            .collect(),
+        _ => Vec::new(),
+    }
+}

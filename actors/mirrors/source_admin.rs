@@ -1,0 +1,143 @@
+//! Changes topics at the source of a mirror that forwards writes, for a client of this cluster and
+//! under the mirror's login. Each call makes one attempt, and first checks the cluster's id.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{Offset, TopicName, TopicPartition};
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, MetadataRequest};
+
+use super::RunningMirrors;
+use super::error::Error;
+use super::source::check_cluster;
+use super::source::survey::{Survey, metadata_request};
+use super::sync::{self, SyncContext, expect};
+use crate::host::Host;
+use crate::partition::mirror::services::SourcePartition;
+
+/// Kafka handles one request of a connection at a time, and these two kinds can be slow.
+const CREATION_LANE: u16 = 0x6000;
+const DELETION_LANE: u16 = 0x6001;
+
+/// Deadline for one request to the source.
+const DEADLINE: Duration = Duration::from_secs(20);
+
+/// How long the source may wait for its followers to delete records.
+const DELETION_TIMEOUT_MAX_MS: i32 = 15_000;
+
+/// The new log start of each partition, or its error.
+pub(crate) type LogStarts = BTreeMap<TopicPartition, Result<Offset, ErrorCode>>;
+
+/// Access to a source that is not known to be down.
+pub(crate) struct SourceAdmin {
+    context: SyncContext,
+}
+
+impl SourceAdmin {
+    /// Uses the client of the running mirror.
+    pub(crate) async fn of(
+        host: &Arc<Host>,
+        mirrors: &RunningMirrors,
+        mirror: &str,
+    ) -> Result<SourceAdmin, Error> {
+        let running = mirrors.get(mirror).filter(|_| !host.image().is_mirror_held(mirror));
+        let handle = running.ok_or(Error::NotRunning)?;
+        let shared = Arc::clone(handle.shared());
+        if shared.unreachable_since().is_some() {
+            handle.probe_soon();
+            return Err(Error::SourceUnreachable);
+        }
+        // Clients must not multiply the attempts of a login that the source refuses.
+        if let Some(reason) = shared.refusal.load_full() {
+            return Err(mirror::SourceError::Other { reason: reason.to_string() }.into());
+        }
+        let client = handle.source_client(DEADLINE).await.ok_or(Error::Restarting)?;
+        Ok(SourceAdmin { context: SyncContext { host: Arc::clone(host), shared, client } })
+    }
+
+    /// Sends CreateTopics or CreatePartitions to the source's controller.
+    pub(crate) async fn create(&self, request: Request) -> Result<Response, Error> {
+        self.survey(metadata_request(Some(&[]))).await?;
+        let client = &self.context.client;
+        let controller = client.view().controller_id.ok_or(Error::SourceUnreachable)?;
+        Ok(client.call_on(controller, CREATION_LANE, request, DEADLINE).await?)
+    }
+
+    /// Requests the topics as a producer does, so that the source's own settings decide whether
+    /// and how it creates them. Those that it has already are mirrored.
+    pub(crate) async fn create_automatically(&self, topics: &[TopicName]) -> Result<(), Error> {
+        self.survey(metadata_request(Some(&[]))).await?;
+        let request =
+            MetadataRequest { allow_auto_topic_creation: true, ..metadata_request(Some(topics)) };
+        self.survey(request).await?;
+        self.mirror_now(topics).await
+    }
+
+    /// Mirrors those of the topics and their partitions that the source lists by now.
+    pub(crate) async fn mirror_now(&self, topics: &[TopicName]) -> Result<(), Error> {
+        let mut survey = self.survey(metadata_request(Some(topics))).await?;
+        survey.restrict_to(topics);
+        Box::pin(sync::add_surveyed(&self.context, &survey)).await
+    }
+
+    /// Deletes the records below each offset. The result leaves out partitions that have no
+    /// leader that responds, and those of a topic that was created again at the source.
+    pub(crate) async fn delete_records(
+        &self,
+        deletions: &[(SourcePartition, Offset)],
+        timeout_ms: i32,
+    ) -> Result<LogStarts, Error> {
+        let mut names: Vec<_> = deletions.iter().map(|(at, _)| at.topic.clone()).collect();
+        names.dedup();
+        let survey = self.survey(metadata_request(Some(&names))).await?;
+        let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<_>>> = BTreeMap::new();
+        for (at, offset) in deletions {
+            if let Some(leader) = survey.leader(at).ok().and_then(|leader| leader.broker) {
+                let row =
+                    DeleteRecordsPartition { partition_index: at.partition.0, offset: offset.0 };
+                by_leader
+                    .entry(leader)
+                    .or_default()
+                    .entry(at.topic.to_string())
+                    .or_default()
+                    .push(row);
+            }
+        }
+        let timeout_ms = timeout_ms.min(DELETION_TIMEOUT_MAX_MS);
+        let mut calls = Vec::new();
+        for (leader, topics) in by_leader {
+            let topics = topics
+                .into_iter()
+                .map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
+            let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms };
+            calls.push(self.context.client.call_on(leader, DELETION_LANE, request, DEADLINE));
+        }
+        let mut starts = LogStarts::new();
+        for response in join_all(calls).await {
+            let Ok(DeleteRecordsResponse { topics, .. }) = expect(response) else { continue };
+            for topic in &topics {
+                for row in &topic.partitions {
+                    let start = match ErrorCode::from_code(row.error_code) {
+                        ErrorCode::None => Ok(Offset(row.low_watermark)),
+                        code if code.is_retriable() => continue,
+                        code => Err(code),
+                    };
+                    starts.insert(TopicPartition::new(&topic.name, row.partition_index), start);
+                }
+            }
+        }
+        Ok(starts)
+    }
+
+    async fn survey(&self, request: MetadataRequest) -> Result<Survey, Error> {
+        let SyncContext { host, shared, client } = &self.context;
+        let survey = Survey::new(expect(Box::pin(client.call_any(request, DEADLINE)).await)?);
+        check_cluster(host, &shared.name, survey.cluster_id.as_deref())?;
+        Ok(survey.with_local_ids(&host.image()))
+    }
+}
