@@ -62,6 +62,9 @@ standby:
   # Names or regular expressions. Topics that Kafka gets later are copied if they match.
   topics: [".*"]
   exclude: []
+  # true lets applications write through the standby, also in transactions, and false ends that.
+  # Without a value, the standby stays as it is. See `heliograph guide forward`.
+  forward: null
   # More settings of the mirror or its connection, such as `mirror.start.position: 24h`. A setting
   # that begins with `mirror.` keeps its last value if you remove it here. For a secret, write
   # ${dir:/etc/heliograph/kafka:KEY}, which stands for a key of `secrets`.

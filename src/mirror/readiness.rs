@@ -180,6 +180,12 @@ impl Finding {
         Finding { advice: Some(advice.into()), ..self }
     }
 
+    /// Whether it names transaction coordinators that a stop would wait for.
+    #[must_use]
+    pub fn is_missing_coordinator(&self) -> bool {
+        matches!(self.remedy, Some(Remedy::ElectCoordinators | Remedy::LowerCoordinatorMinIsr))
+    }
+
     /// Adds the affected topics, groups or users. Returns `None` if nothing is affected.
     #[must_use]
     pub fn about(self, names: impl IntoIterator<Item = impl Into<String>>) -> Option<Finding> {

@@ -17,6 +17,10 @@ pub enum Remedy {
     CreateUsers,
     CopyAcls,
     CopyQuotas,
+    /// Elects leaders for `__transaction_state` uncleanly, and lets one replica be enough.
+    ElectCoordinators,
+    /// Lets one replica of `__transaction_state` be enough.
+    LowerCoordinatorMinIsr,
     /// This remedy and all that follow grant the mirror's user a right at the source.
     AllowReading,
     /// Also retries the partitions that have failed for lack of that right.
@@ -28,6 +32,10 @@ pub enum Remedy {
     AllowCluster,
     AllowClusterSettings,
     AllowTransactions,
+    AllowCreating,
+    AllowAddingPartitions,
+    AllowDeletingRecords,
+    AllowForwardingTransactions,
 }
 
 /// What a remedy's commands need apart from the finding's names.
@@ -49,7 +57,9 @@ impl Remedy {
             | Remedy::AlterTopics
             | Remedy::CreateUsers
             | Remedy::CopyAcls
-            | Remedy::CopyQuotas => None,
+            | Remedy::CopyQuotas
+            | Remedy::ElectCoordinators
+            | Remedy::LowerCoordinatorMinIsr => None,
             Remedy::ExcludeTopics => Some(Argument::ExcludedTopics),
             Remedy::AllowReading
             | Remedy::AllowReadingAndRecover
@@ -59,7 +69,11 @@ impl Remedy {
             | Remedy::AllowGroupSettings
             | Remedy::AllowCluster
             | Remedy::AllowClusterSettings
-            | Remedy::AllowTransactions => Some(Argument::Principal),
+            | Remedy::AllowTransactions
+            | Remedy::AllowCreating
+            | Remedy::AllowAddingPartitions
+            | Remedy::AllowDeletingRecords
+            | Remedy::AllowForwardingTransactions => Some(Argument::Principal),
         }
     }
 }

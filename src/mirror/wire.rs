@@ -93,6 +93,12 @@ codes!(Remedy {
     AllowCluster = 14,
     AllowClusterSettings = 15,
     AllowTransactions = 16,
+    AllowCreating = 17,
+    AllowAddingPartitions = 18,
+    AllowDeletingRecords = 19,
+    AllowForwardingTransactions = 20,
+    ElectCoordinators = 21,
+    LowerCoordinatorMinIsr = 22,
 });
 
 impl Protection {

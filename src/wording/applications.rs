@@ -62,7 +62,7 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         );
         risks.push(
             "To prevent that, add --forward and let them connect to the standby. Applications \
-             that use transactions cannot do that yet."
+             that use transactions need Kafka 4 and its transaction protocol for that."
                 .to_owned(),
         );
     }

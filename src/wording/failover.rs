@@ -102,7 +102,11 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
     if elections.len() > WARNINGS_MAX {
         lines.push("The report of the failover names more such topics.".to_owned());
     }
-    lines.extend(applications::before_start_on_standby(standby.topics()));
+    let advice = applications::before_start_on_standby(standby.topics());
+    if !advice.is_empty() && standby.rows.iter().all(|row| row.forwarding.is_some()) {
+        lines.push("Only for applications that were connected to Kafka directly:".to_owned());
+    }
+    lines.extend(advice);
     lines
 }
 
@@ -141,6 +145,11 @@ fn losses(report: &Report) -> [String; 3] {
     };
     let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
         Count::Exact(0) => "Transactions: none is open.".to_owned(),
+        _ if rows.iter().all(|row| row.forwarding.is_some()) => {
+            "Transactions: those that went through the standby end up whole or absent. Others \
+             that are open get aborted."
+                .to_owned()
+        }
         Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),
         count @ (Count::Exact(_) | Count::AtLeast(_)) => {
             format!("Transactions: the open ones get aborted, with {}.", plural(count, "record"))

@@ -105,7 +105,23 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::AllowCluster => allow_on_cluster("Describe"),
         Remedy::AllowClusterSettings => allow_on_cluster("DescribeConfigs"),
         Remedy::AllowTransactions => allow(&["Describe"], "--transactional-id", &["*"]),
+        Remedy::AllowCreating => allow(&["Create"], "--topic", &["*"]),
+        Remedy::AllowAddingPartitions => allow(&["Alter"], "--topic", &topics),
+        Remedy::AllowDeletingRecords => allow(&["Delete"], "--topic", &topics),
+        Remedy::AllowForwardingTransactions => {
+            [allow(&["Write"], "--transactional-id", &["*"]), allow(&["Read"], "--group", &["*"])]
+                .concat()
+        }
+        Remedy::ElectCoordinators => {
+            let election = "kafka-leader-election --election-type unclean --all-topic-partitions";
+            vec![Command::new(Side::Standby, election), lower_coordinator_min_isr()]
+        }
+        Remedy::LowerCoordinatorMinIsr => vec![lower_coordinator_min_isr()],
     }
+}
+
+fn lower_coordinator_min_isr() -> Command {
+    alter("topics", "__transaction_state", "min.insync.replicas=1")
 }
 
 /// For how many of the affected topics, groups or users the [`commands`] resolve a finding.
@@ -119,6 +135,8 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::AllowReading
         | Remedy::AllowReadingAndRecover
         | Remedy::AllowWriting
+        | Remedy::AllowAddingPartitions
+        | Remedy::AllowDeletingRecords
         | Remedy::AllowGroups
         | Remedy::AllowGroupSettings => names,
         Remedy::ResumeTopics
@@ -128,7 +146,11 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::AllowAllGroups
         | Remedy::AllowCluster
         | Remedy::AllowClusterSettings
-        | Remedy::AllowTransactions => finding.count,
+        | Remedy::AllowTransactions
+        | Remedy::AllowCreating
+        | Remedy::AllowForwardingTransactions
+        | Remedy::ElectCoordinators
+        | Remedy::LowerCoordinatorMinIsr => finding.count,
     }
 }
 

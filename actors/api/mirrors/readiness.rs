@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::DesiredState;
 use mirror::protection::{PartitionFacts, Protection, assess};
 use mirror::readiness::{
     Comparison, Finding, Readiness, Severity, Subject, of_full_disks, of_offset_sync,
@@ -13,6 +12,7 @@ use mirror::readiness::{
 };
 use mirror::remedy::{Argument, Remedy};
 use mirror::watermarks::OFFSETS_WAIT;
+use mirror::{DesiredState, MirroringState};
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use protocol::messages::{
@@ -34,6 +34,7 @@ use crate::mirrors::sync::comparison::{self, security};
 use crate::mirrors::sync::write_rights::NEEDS_WRITE;
 use crate::mirrors::sync_status::Step;
 use crate::mirrors::{source, watch};
+use crate::partition::min_isr::is_under_min_isr;
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
 
@@ -154,6 +155,8 @@ pub fn readiness(
     findings.extend(partial_copies(&image, described));
     findings.extend(only_here(&image, mirror));
     findings.extend(full_disks(host, &image, mirror));
+    findings.extend(missing_coordinators(host, &image, described));
+    findings.extend(refused_transactions(&image, described));
     let offsets = described.syncs.iter().find(|sync| sync.name == Step::Groups.name());
     if !protection.state.is_stopped() {
         findings.extend(offsets.and_then(|sync| of_waiting_offsets(sync, now_ms)));
@@ -193,6 +196,67 @@ fn obstacle_to_stop(host: &Host, image: &raft::MetadataImage, mirror: &str) -> O
         return None;
     };
     Some(Subject::Copy.finding(Severity::Blocker, text).advise("Restart the nodes that are down."))
+}
+
+/// A blocker if a stop would wait, or is waiting, for a transaction coordinator: only that knows
+/// which forwarded transactions are committing.
+fn missing_coordinators(
+    host: &Host,
+    image: &raft::MetadataImage,
+    described: &DescribedMirror,
+) -> Option<Finding> {
+    let mut rows = described.topics.iter().flat_map(|topic| &topic.partitions);
+    if !image.has_transactional_ids(&described.mirror_name)
+        || rows.all(|row| row.state == MirroringState::Stopped.name())
+    {
+        return None;
+    }
+    let topic = image.topics.by_name(raft::TRANSACTION_STATE)?;
+    let mut names = Vec::new();
+    let mut brokers: BTreeSet<NodeId> = BTreeSet::new();
+    let mut needs_election = false;
+    for (index, partition) in &topic.partitions {
+        let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+        let has_leader = partition.leader.is_some();
+        if !has_leader || is_under_min_isr(host, image, id) {
+            names.push(format!("{}-{index}", topic.name));
+            let replicas = partition.replicas.iter().copied();
+            brokers.extend(replicas.filter(|node| !has_leader || !partition.is_in_sync(*node)));
+            needs_election |= !has_leader;
+        }
+    }
+    let (remedy, last_resort) = if needs_election {
+        let text = "hold an unclean election. That can lose records, and tear transactions";
+        (Remedy::ElectCoordinators, text)
+    } else {
+        (Remedy::LowerCoordinatorMinIsr, "lower min.insync.replicas of that topic")
+    };
+    let brokers = Vec::from_iter(brokers.iter().map(ToString::to_string)).join(", ");
+    Subject::Transactions
+        .finding(
+            Severity::Blocker,
+            "a failover needs transaction coordinators that are missing here",
+        )
+        .advise(format!("Bring these brokers back: {brokers}. If you cannot, {last_resort}."))
+        .with_remedy(remedy)
+        .about(names)
+}
+
+/// The transactional ids whose clients cannot use a forwarding standby.
+fn refused_transactions(
+    image: &raft::MetadataImage,
+    described: &DescribedMirror,
+) -> Option<Finding> {
+    let ignored = comparison::patterns(image, &described.mirror_name, config::CHECK_EXCLUDE);
+    let text =
+        "transactional ids were refused, because they do not use Kafka 4's transaction protocol";
+    Subject::Transactions
+        .finding(Severity::Warning, text)
+        .advise(
+            "Use a client that has it, such as Java's from 4.0 on, or connect them to the source. \
+             Flink's prepared transactions are not protected with any client.",
+        )
+        .about(described.refused_ids.iter().filter(|id| !ignored.matches(id)))
 }
 
 /// A blocker if topics could not accept writes after a failover. While they are only copied, one
@@ -377,6 +441,9 @@ fn remedy_argument(
 
 /// Removes the names that the caller has no right to see. The finding still counts them.
 fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
+    if finding.is_missing_coordinator() {
+        return;
+    }
     // The preview of a stop shows the source's topics and groups to these callers too.
     let may_stop = access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror);
     let describes = |of, name: &str| access.allows(Operation::Describe, of, name);

@@ -1,6 +1,7 @@
 //! Finds what applications would miss after a failover, by comparing this cluster with the source.
 //! It only reads, with the mirror's own login, and any broker can run it.
 
+mod forwarding;
 pub(crate) mod security;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,6 @@ use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::group_settings::SourceGroupSettings;
-use super::write_rights::{self, NEEDS_WRITE};
 use super::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use super::{
     SOURCE_DEADLINE, SyncContext, group_settings, groups, join_errors, list_source, settings,
@@ -211,19 +211,6 @@ impl Comparer<'_> {
                 .advise("Unless they are new, kafka-mirrors --describe says why.")
                 .about(others.iter().map(TopicName::as_str)),
         ]
-    }
-
-    async fn writes(&self) -> Findings {
-        let mut topics = self.image.mirror_topics(self.context.mirror());
-        if !topics.any(|topic| self.image.forwards_writes(topic.id)) {
-            return Ok(Vec::new());
-        }
-        let denied = write_rights::denied(self.context).await?;
-        let fault = Subject::Writes
-            .finding(Blocker, NEEDS_WRITE)
-            .with_remedy(Remedy::AllowWriting)
-            .about(denied);
-        Ok(or_ok(Subject::Writes, [fault], "the mirror's user may forward them to the source"))
     }
 
     async fn groups(&self) -> Findings {

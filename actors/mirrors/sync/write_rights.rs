@@ -1,6 +1,8 @@
 //! Checks whether the source would accept forwarded writes, so that the operator learns of a
 //! missing right before a producer fails.
 
+use std::collections::BTreeSet;
+
 use protocol::messages::{MetadataRequest, MetadataResponse};
 use raft::acl::Operation;
 
@@ -11,15 +13,30 @@ use crate::mirrors::source::survey::metadata_request;
 /// The problem that checks and descriptions report if the mirror may not write to a topic.
 pub const NEEDS_WRITE: &str = "the mirror's user needs WRITE at the source to forward writes";
 
-/// The topics that forward writes, although the mirror's user may not write to them at the
-/// source.
-pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, Error> {
+/// What the mirror's user may do at the source with each topic that forwards writes.
+#[derive(Default)]
+pub(super) struct TopicRights(Vec<(String, i32)>);
+
+impl TopicRights {
+    /// The topics on which it lacks a right.
+    pub(super) fn denied(&self, operation: Operation) -> impl Iterator<Item = &str> {
+        let denied = self.0.iter().filter(move |(_, bits)| !includes(*bits, operation));
+        denied.map(|(topic, _)| topic.as_str())
+    }
+}
+
+/// Whether a response's authorized operations include this one.
+pub(super) fn includes(bits: i32, operation: Operation) -> bool {
+    bits & (1 << operation.code()) != 0
+}
+
+pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {
     let image = context.host.image();
     let topics =
         image.mirror_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
     let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
-        return Ok(Vec::new());
+        return Ok(TopicRights::default());
     }
     let request = MetadataRequest {
         include_topic_authorized_operations: true,
@@ -32,19 +49,19 @@ pub(super) async fn denied(context: &SyncContext) -> Result<Vec<String>, Error> 
     if described.iter().any(|topic| topic.topic_authorized_operations < 0) {
         return Err(Error::RightsNotReported);
     }
-    let write_bit = 1 << Operation::Write.code();
-    let denied =
-        described.into_iter().filter(|topic| topic.topic_authorized_operations & write_bit == 0);
-    Ok(denied.filter_map(|topic| topic.name).collect())
+    let rights = described
+        .into_iter()
+        .filter_map(|topic| Some((topic.name?, topic.topic_authorized_operations)));
+    Ok(TopicRights(rights.collect()))
 }
 
 /// Records in each topic's status whether the source denies writes. If the source does not
 /// respond, the status stays as it is.
 pub(super) async fn note(context: &SyncContext) {
-    let Ok(mut denied) = denied(context).await else { return };
-    denied.sort_unstable();
+    let Ok(rights) = read(context).await else { return };
+    let denied: BTreeSet<&str> = rights.denied(Operation::Write).collect();
     for topic in context.host.image().mirror_topics(context.mirror()) {
-        let is_denied = denied.binary_search_by_key(&topic.name.as_str(), String::as_str).is_ok();
+        let is_denied = denied.contains(topic.name.as_str());
         context.shared.syncs.edit_topic(topic.id, |status| status.is_write_denied = is_denied);
     }
 }

@@ -27,6 +27,9 @@ data:
     --name=main
     --topics={{ join "," .Values.standby.topics }}
     --exclude={{ join "," .Values.standby.exclude }}
+    {{- if kindIs "bool" .Values.standby.forward }}
+    --forward={{ .Values.standby.forward }}
+    {{- end }}
     {{- if .Values.standby.force }}
     --force
     {{- end }}

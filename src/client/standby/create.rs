@@ -116,6 +116,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         stored = StoredSettings::of(admin, &mirror).await?;
         rows = admin.describe(Some(&mirror)).await?;
     }
+    add_transactional_ids(&mut settings, &stored.readable());
     let mut exposures = Vec::new();
     exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
     exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
@@ -190,6 +191,22 @@ fn add_defaults(
         settings.entry(key).or_insert(value);
     }
     Ok(())
+}
+
+/// Turns the forwarding of transactions on and off together with that of writes, unless the
+/// operator has chosen the ids.
+fn add_transactional_ids(settings: &mut Properties, stored: &Properties) {
+    let key = config::TRANSACTIONAL_IDS;
+    if !settings.contains_key(config::MIRROR_WRITES) || settings.contains_key(key) {
+        return;
+    }
+    let has_choice = config::forwards_writes(stored) && stored.contains_key(key);
+    let ids = match (config::forwards_writes(settings), has_choice) {
+        (true, false) => ".*",
+        (false, true) => "",
+        (true, true) | (false, false) => return,
+    };
+    settings.insert(key.to_owned(), ids.to_owned());
 }
 
 impl Plan {

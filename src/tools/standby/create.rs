@@ -56,6 +56,19 @@ Exit codes:
   1  it failed: invalid usage, a refused login, no matching topic
   3  it was refused or not confirmed, and nothing was changed";
 
+const FORWARDING: &str = "\
+The standby will accept writes, and forward them to Kafka under its own login. Besides the rights \
+for copying, that login needs these on Kafka:
+- Write on the topics
+- Create, Alter and Delete on the topics, if applications create topics, add partitions or delete \
+records, as Kafka Streams does";
+
+const FORWARDED_TRANSACTIONS: &str = "\
+Transactions are forwarded too, if Kafka and the client use Kafka 4's transaction protocol, which \
+librdkafka does not. Flink's prepared transactions are not protected. The login also needs:
+- Write on the transactional ids
+- Read on the groups that commit offsets in transactions";
+
 /// Copy a Kafka cluster to a standby, and keep the copy current
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
@@ -258,10 +271,10 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         );
     }
     if turns_on(config::MIRROR_WRITES, |value| value == "forward") {
-        dialog.say(
-            "The standby will accept writes, and forward them to Kafka under its own login. That \
-             login needs the right to write to these topics.",
-        );
+        dialog.say(FORWARDING);
+    }
+    if turns_on(config::TRANSACTIONAL_IDS, |value| !value.is_empty()) {
+        dialog.say(FORWARDED_TRANSACTIONS);
     }
     if !config::forwards_writes(&plan.settings) {
         dialog.say_all(wording::applications::risks(plan.new_topics.iter().map(String::as_str)));
@@ -309,7 +322,7 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
 
 /// Refuses a change that may open more topics, or Kafka itself, to everybody.
 fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
-    let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES];
+    let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES, config::TRANSACTIONAL_IDS];
     let widens = !plan.new_topics.is_empty()
         || plan.differences.iter().any(|change| widening_keys.contains(&change.key.as_str()));
     if plan.exposures.is_empty() || !widens || is_forced {

@@ -4,9 +4,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::check::{Subject, Verdict};
+use client::mirrors::check::{Finding, Subject, Verdict};
 use client::mirrors::stop::{self, Stopped};
 use client::standby::failover::{Assessment, Standby};
+use tokio::time::{Instant, sleep, timeout};
 use wording::failover::{REFUSAL, REQUESTED_EARLIER, question};
 
 use super::connection::{self, Connection};
@@ -19,6 +20,10 @@ use crate::progress::with_spinner;
 
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// How long a stop waits for a missing transaction coordinator, which may be restarting.
+const COORDINATOR_PATIENCE: Duration = Duration::from_secs(10);
+const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
 
 const HELP: &str = "\
 Examples:
@@ -63,14 +68,18 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
         return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
     }
     let assessing = standby.assess(&connection.admin, arguments.force);
-    let assessment = with_spinner("Trying to reach Kafka", assessing).await;
+    let assessing = async { tokio::join!(assessing, Box::pin(lacks_coordinator(connection))) };
+    let (assessment, is_blocked) =
+        with_spinner("Trying to reach Kafka", Box::pin(assessing)).await;
     if !assessment.allows_failover(arguments.force) {
         return Err(Halt::Refused(refusal(connection, &standby)));
     }
     show_assessment(dialog, &standby, &assessment);
+    if is_blocked {
+        show_problems(dialog, connection, Finding::is_missing_coordinator).await;
+    }
     dialog.confirm(&question(&standby, &connection.servers)).await?;
-    let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
-    let stopped = stop::run(&connection.admin, &standby.stop_request(), options).await?;
+    let stopped = Box::pin(stop_all(dialog, connection, &standby)).await?;
     Box::pin(conclude(dialog, connection, &standby, &stopped)).await
 }
 
@@ -122,8 +131,54 @@ pub(super) async fn continue_stop(
         false => "Wait for it to finish?",
     };
     dialog.confirm(question).await?;
+    Box::pin(stop_all(dialog, connection, standby)).await
+}
+
+async fn stop_all(dialog: &Dialog, connection: &Connection, standby: &Standby) -> Step<Stopped> {
     let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
-    Ok(stop::run(&connection.admin, &standby.stop_request(), options).await?)
+    let request = standby.stop_request();
+    unless_blocked(dialog, connection, stop::run(&connection.admin, &request, options)).await
+}
+
+/// Waits for a stop, but fails with the remedy if a transaction coordinator stays away.
+pub(super) async fn unless_blocked(
+    dialog: &Dialog,
+    connection: &Connection,
+    stop: impl Future<Output = client::Result<Stopped>>,
+) -> Step<Stopped> {
+    let blocked = async {
+        let mut since = Instant::now();
+        while since.elapsed() < COORDINATOR_PATIENCE {
+            sleep(COORDINATOR_POLL_PAUSE).await;
+            if !lacks_coordinator(connection).await {
+                since = Instant::now();
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        stopped = Box::pin(stop) => return Ok(stopped?),
+        () = Box::pin(blocked) => {}
+    }
+    show_problems(dialog, connection, Finding::is_missing_coordinator).await;
+    let message = "The topics are not writable yet, because a transaction coordinator is missing. \
+                   A stop that has begun finishes by itself once that is fixed. Then run this \
+                   command again.";
+    Err(Halt::failed(&[message.to_owned()]))
+}
+
+async fn lacks_coordinator(connection: &Connection) -> bool {
+    let checking = connection.admin.check(&connection.mirror, Duration::ZERO);
+    let Ok(Ok(readiness)) = timeout(ADVICE_DEADLINE, checking).await else { return false };
+    readiness.findings.iter().any(Finding::is_missing_coordinator)
+}
+
+/// Shows some problems of the last check, with their commands.
+async fn show_problems(dialog: &Dialog, connection: &Connection, is_shown: fn(&Finding) -> bool) {
+    let checking = Status::check(connection, Duration::ZERO);
+    if let Ok(Ok(status)) = timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
+        status.show_problems(dialog, status.problems().filter(|problem| is_shown(problem)));
+    }
 }
 
 /// Saves the report of a stop, and says what to do next.
@@ -145,14 +200,9 @@ pub(super) async fn conclude(
     let next_step = wording::failover::next_step(standby, report, &connection.servers);
     dialog.say(&format!("\nFAILED OVER. {next_step}"));
     dialog.say_all(wording::failover::precautions(standby, report));
-    let checking = Status::check(connection, Duration::ZERO);
-    if let Ok(Ok(status)) = tokio::time::timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
-        // The other problems would be fixed on Kafka, or by copying more.
-        let problems = status
-            .problems()
-            .filter(|problem| matches!(problem.subject, Subject::Logins | Subject::Disks));
-        status.show_problems(dialog, problems);
-    }
+    // The other problems would be fixed on Kafka, or by copying more.
+    let is_local = |problem: &Finding| matches!(problem.subject, Subject::Logins | Subject::Disks);
+    show_problems(dialog, connection, is_local).await;
     dialog.say(&format!(
         "\nTo see the report, run:\n{}\nTo return to Kafka once it works, run:\n{}",
         connection.command("status --report"),

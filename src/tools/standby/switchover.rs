@@ -70,7 +70,8 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
     let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
     let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let request = standby.stop_request();
-    let stopped = stop::after_drain(&connection.admin, &request, None, draining, stopping).await?;
+    let stop = stop::after_drain(&connection.admin, &request, None, draining, stopping);
+    let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
     if stopped.is_drain_abandoned() {
         let mut lines = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
         lines.push(format!(

@@ -9,10 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 import harness
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer
+from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from harness import load, segments, steady_producers
 from harness.metrics import Scrape
 from harness.mirrors import EXACTLY_NONE, assert_refuses_writes
 from harness.steady_producers import PARTITIONS, SteadyProducer, assert_stored_once_in_order
+from harness.topics import delete_records
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1800)]
 
@@ -179,18 +181,38 @@ def test_reports_name_direct_writers_and_count_their_records(source, destination
     assert [scrape.values(f"mirror_{name}", mirror=topic) for name in names] == [[0], [5], [7]]
 
 
-def test_topic_that_the_mirror_would_discover_is_not_created_here(source, destination, unique):
-    topic, local = harness.create_topic(source, unique("pattern"), 1), unique("local")
+def test_topics_are_created_grown_and_purged_at_the_source(source, destination, unique):
+    stem, local = harness.create_topic(source, unique("pattern"), 1), unique("local")
+    created, automatic = f"{stem}-created", f"{stem}-automatic"
     cli = destination.mirrors()
-    cli.create(topic, source.bootstrap, **FORWARD)
-    cli.must("--start", "--mirror", topic, "--topics", f"{topic}.*", "--wait")
-    producer = Producer({"bootstrap.servers": destination.bootstrap})
-    # A producer's request for metadata creates the topic.
-    for name in (f"{topic}-new", local):
-        producer.list_topics(name, timeout=30)
-    harness.eventually(lambda: local in producer.list_topics(timeout=30).topics)
-    assert f"{topic}-new" not in producer.list_topics(timeout=30).topics
-    assert "topics here are in no mirror" in cli.run("--check", "--mirror", topic).stdout
+    cli.create(stem, source.bootstrap, **FORWARD)
+    cli.must("--start", "--mirror", stem, "--topics", f"{stem}.*", "--wait")
+    here, there = harness.admin(destination.bootstrap), harness.admin(source.bootstrap)
+
+    def partition_counts(topic):
+        found = [admin.list_topics(timeout=30).topics.get(topic) for admin in (there, here)]
+        return [len(listed.partitions) if listed else 0 for listed in found]
+
+    new = [NewTopic(created, 1, config={"retention.ms": "-1"})]
+    here.create_topics(new, validate_only=True)[created].result(30)
+    assert partition_counts(created) == [0, 0]
+    here.create_topics(new)[created].result(30)
+    assert partition_counts(created) == [1, 1]
+    [settings] = here.describe_configs([ConfigResource("topic", created)]).values()
+    assert settings.result(30)["retention.ms"].value == "-1"
+    write(destination, created, 5)
+    assert delete_records(destination, created, 3) == 3
+    assert len(load.read_all(source.bootstrap, created, 1)) == 2
+    here.create_partitions([NewPartitions(created, 3)])[created].result(30)
+    with pytest.raises(KafkaException):
+        here.delete_topics([created])[created].result(30)
+    assert partition_counts(created) == [3, 3]
+
+    for topic in (automatic, local):
+        write(destination, topic, 1)
+    assert [partition_counts(topic) for topic in (automatic, local)] == [[1, 1], [0, 1]]
+    assert len(load.read_all(source.bootstrap, automatic, 1)) == 1
+    assert "topics here are in no mirror" in cli.run("--check", "--mirror", stem).stdout
 
 
 @pytest.mark.long

@@ -112,6 +112,12 @@ def test_backslashes_in_patterns_survive():
     assert r"--topics=eu\..*" in objects["ConfigMap/standby"]["data"]["standby.options"]
 
 
+def test_forwarding_is_changed_only_if_the_values_say_so():
+    for value, expected in [(None, []), (True, ["--forward=true"]), (False, ["--forward=false"])]:
+        data = render(standby={"from": "a:1", "forward": value})["ConfigMap/standby"]["data"]
+        assert [line for line in data["standby.options"].split() if "forward" in line] == expected
+
+
 def test_network_policy_opens_only_the_ports_for_clients_to_everybody():
     rules = render(networkPolicy={"enabled": True})["NetworkPolicy/standby"]["spec"]["ingress"]
     assert [rule["ports"] for rule in rules if "from" not in rule] == [

@@ -79,6 +79,28 @@ def test_failover_and_failback_work_between_secured_clusters():
         move(standby.bootstrap, main)
 
 
+def test_first_write_to_a_forwarded_new_topic_waits_for_its_acls():
+    with heliograph(["orders"]) as main, heliograph() as standby:
+        User(main, "admin").run(f"acls --add {RIGHTS[0]}")
+        admin = User(standby, "admin")
+        admin.create("m", [f"bootstrap.servers={main.bootstrap}", "mirror.writes=forward",
+                           "security.protocol=SASL_PLAINTEXT", login("admin"),
+                           "mirror.acl.include=*"])
+        admin.run("mirrors --start --mirror m --topics .* --wait")
+        harness.eventually(lambda: "User:shop" in admin.run("acls --list"))
+        errors = {}
+        producer = Producer({
+            "bootstrap.servers": standby.bootstrap, "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN", "sasl.username": "shop", "sasl.password": "x"})
+        for topic in ("ordeal", "wages"):
+            producer.produce(topic, b"v", on_delivery=lambda error, message:
+                             errors.update({message.topic(): error and error.name()}))
+            producer.list_topics(topic, timeout=30)
+        assert producer.flush(30) == 0
+        assert errors == {"ordeal": None, "wages": "TOPIC_AUTHORIZATION_FAILED"}
+        assert "wages" not in User(main, "admin").run("topics --list")
+
+
 @pytest.mark.long
 def test_a_user_of_kafka_has_the_same_rights_after_a_failover():
     kafka = harness.Kafka()

@@ -12,9 +12,11 @@ from pathlib import Path
 
 import harness
 import pytest
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import (
     AclOperation,
     AclPermissionType,
+    NewTopic,
     ResourceType,
 )
 from harness import wire
@@ -389,3 +391,34 @@ def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(sourc
             admin.delete_consumer_groups([group])[group].result(20)
             harness.eventually(lambda: groups_after_expiry() == {*kept, *deleted},
                                what=f"the expiry of only {group}", interval=0.2)
+
+
+def test_check_names_each_right_that_forwarding_lacks(source, destination, issuer, unique):
+    name = harness.create_topic(source, unique("forwarding"), 1)
+    source.set_password(name, SECRET)
+    source.set_rights(name, [*RIGHTS, (AclOperation.WRITE, ResourceType.TOPIC)])
+    cli, admin = destination.mirrors(), harness.admin(destination.bootstrap)
+    cli.create(name, source.listener("SASL"), **login(issuer, user=name),
+               **{"mirror.writes": "forward", "mirror.transactional.ids": ".*"})
+    cli.must("--start", "--mirror", name, "--topics", f"{name}.*", "--wait")
+
+    def check():
+        return cli.run("--check", "--mirror", name, "--json").stdout
+
+    def create():
+        admin.create_topics([NewTopic(f"{name}-new", 1)])[f"{name}-new"].result(30)
+
+    with pytest.raises(KafkaException, match="needs CREATE on this topic at the source"):
+        create()
+    source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)])
+    for operation, resource in [("CREATE", "TOPIC"), ("ALTER", "TOPIC"), ("DELETE", "TOPIC"),
+                                ("WRITE", "TRANSACTIONAL_ID")]:
+        finding = f"needs {operation} "
+        assert finding in check()
+        source.set_rights(name, [(AclOperation[operation], ResourceType[resource])])
+        harness.eventually(lambda finding=finding: finding not in check())
+    assert "Flink's prepared transactions are not protected" in check()
+    create()
+    source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)], AclPermissionType.DENY)
+    harness.eventually(lambda: "READ on groups" in check())
+    cli.must("--stop", "--mirror", name, "--topics", ".*", "--wait")

@@ -5,12 +5,13 @@ import json
 import os
 import pty
 import re
+import shlex
 import subprocess
 import time
 
 import harness
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaException, Producer
 from harness import transactions
 from harness.confluent import commit, produce
 from harness.distance import DistantKafka
@@ -106,8 +107,12 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
     stopped = operator.add_topic("stopped")
     assert "\nREADY " in operator.answer("y", *operator.creation())
     assert "no setting differs" in operator.run(*operator.creation())
-    assert "mirror.writes: (none) -> forward" in operator.run("create", "--forward", "--yes")
+    output = operator.run("create", "--forward", "--yes")
+    assert "mirror.writes: (none) -> forward" in output and "ids: (none) -> .*" in output
+    assert "Write on the transactional ids" in output
     assert "no setting differs" in operator.run("create", "--forward")
+    assert "ids: .* -> (none)" in operator.run("create", "--forward=false", "--yes")
+    assert "ids: (none) -> .*" in operator.run("create", "--forward", "--dry-run")
     refusal = operator.run("create", "--exclude", ".*orders", "--yes", code=REFUSED)
     assert operator.orders in refusal
     operator.standby.mirrors().stop("main", stopped)
@@ -116,6 +121,51 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
     operator.run("create", "--topics", f".*{operator.stem}.*", "--yes")
     assert operator.states() == {operator.orders: "MIRRORING", added: "MIRRORING",
                                  stopped: "STOPPED"}
+
+
+def test_forwarding_standby_names_old_clients_and_allows_a_drill(operator):
+    operator.create("--forward")
+    with pytest.raises(KafkaException):
+        client = transactions.producer(operator.standby, "old-client")
+        transactions.begin(client, "key", operator.orders).commit_transaction(20)
+    assert "protocol: old-client." in " ".join(operator.run("status", "--all").split())
+    operator.run("drill")
+
+
+def test_status_says_if_kafka_is_too_old_for_forwarded_transactions(operator):
+    with harness.Heliograph(1, arguments=["--kafka-version", "3.9"]) as operator.kafka:
+        operator.add_topic("orders")
+        operator.create("--forward")
+        assert "lacks transaction.version 2" in " ".join(operator.run("status", "--all").split())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_leaderless", [False, True])
+def test_printed_commands_recover_a_missing_transaction_coordinator(source, tmp_path, unique,
+                                                                    is_leaderless):
+    with harness.Heliograph(3) as standby:
+        operator = Operator(source, standby, tmp_path, unique("shop"))
+        tool(standby, "kafka-topics", "--create", "--topic", "__transaction_state",
+             "--replica-assignment", "3:2", "--config", "min.insync.replicas=1")
+        operator.create("--forward")
+        if is_leaderless:
+            # Node 2 misses what node 3 commits alone, and so may not lead.
+            standby.chaos("stop", node=2)
+            transactions.producer(standby, "late")
+            standby.chaos("kill", node=3)
+            standby.chaos("start", node=2)
+        else:
+            tool(standby, "kafka-configs", "--alter", "--topic", "__transaction_state",
+                 "--add-config", "min.insync.replicas=2")
+            standby.chaos("stop", node=3)
+        harness.eventually(lambda: "_state-0" in operator.run("status", "--all", code=2),
+                           60, interval=1)
+        output = operator.run("failover", "--force", "--yes", code=1)
+        assert ("kafka-leader-election" in output) == is_leaderless
+        commands = re.findall(r"^    heliograph (kafka-.*)", output.replace("\\\n", ""), re.M)
+        for command in dict.fromkeys(commands):
+            subprocess.run([standby.binary, *shlex.split(command)], check=True, timeout=60)
+        assert "FAILED OVER" in operator.run("failover", "--yes")
 
 
 def test_unattended_create_keeps_a_pause_a_failover_and_topics_left_behind(operator, monkeypatch):

@@ -16,6 +16,7 @@ use self::round_trip::Step::{
     Status, Switchover, WorkOnStandby,
 };
 use self::round_trip::{Access, RoundTrip, Step};
+use super::operator::TOPIC_RESOURCE;
 use super::pair;
 use crate::harness::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 
@@ -86,6 +87,28 @@ fn repeated_switchover_fails_if_kafka_was_written_to_after_the_stop() {
         trip.only_on_kafka.write_batch(&trip.pair.source).await.unwrap();
         assert_eq!(trip.run_once("switchover --yes").await.unwrap()["result"], "failed");
         assert!(trip.last_laptop().has_shown("records past the earlier stop of t."));
+    });
+}
+
+#[test]
+fn failover_names_a_missing_transaction_coordinator_and_completes_after_the_remedy() {
+    pair::run_without_mirror(THREE_STANDBY_NODES, async |pair| {
+        let topic = raft::TRANSACTION_STATE;
+        pair.standby.create_topic(topic, 1).await;
+        let node = pair.standby.cluster.nodes()[2];
+        pair.standby.cluster.stop(node).await;
+        let mut trip = Box::pin(RoundTrip::begin(pair, Access::Forwarding)).await;
+        let create = format!("create --yes --forward --from {}", pair.source.bootstrap[0]);
+        assert_eq!(trip.run_once(&create).await.unwrap()["verdict"], "ready");
+        pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "3").await;
+        assert_eq!(trip.run_once("status --all").await.unwrap()["verdict"], "not-ready");
+        assert!(trip.last_laptop().has_shown("__transaction_state-0"));
+        assert_eq!(trip.run_once("failover --force --yes").await.unwrap()["result"], "failed");
+        for phrase in ["__transaction_state-0", "--add-config min.insync.replicas=1"] {
+            assert!(trip.last_laptop().has_shown(phrase), "{phrase}");
+        }
+        trip.pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "1").await;
+        assert_eq!(trip.run_once("failover --yes").await.unwrap()["verdict"], "failed-over");
     });
 }
 

@@ -255,14 +255,18 @@ impl Comparer<'_> {
                 response.transaction_states.into_iter().map(|state| state.transactional_id),
             );
         }
-        if ids.is_empty() && self.are_transactions_hidden().await? {
+        let mut findings = Vec::new();
+        if self.image.has_transactional_ids(self.context.mirror()) {
+            findings = self.forwarded_transactions(&mut ids).await?;
+        } else if ids.is_empty() && self.are_transactions_hidden().await? {
             return Err(Error::TransactionsHidden);
         }
         ids.retain(|id| !self.ignored.matches(id));
         let fault = Subject::Transactions
             .finding(Warning, "transactional ids are not copied")
             .advise("Their producers must initialize again here; open transactions are aborted.");
-        Ok(or_ok(Subject::Transactions, [fault.about(ids)], "no transactional id is missing"))
+        let findings = findings.into_iter().map(Some).chain([fault.about(ids)]);
+        Ok(or_ok(Subject::Transactions, findings, "no transactional id is missing"))
     }
 
     /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits
