@@ -444,6 +444,8 @@ apis! {
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewTruncations, Brokers, Cluster(ClusterAction):
             mirrors::start::truncations::here(&context, &request).await;
+        PollSourceSilence, Brokers, Cluster(ClusterAction):
+            mirrors::automatic_failover::poll(&context.broker, request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
         ApplyDrainLease, Brokers, Cluster(ClusterAction):
@@ -468,6 +470,8 @@ apis! {
         BrokerHeartbeat, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         AllocateProducerIds, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
+        FailOverMirror, Nodes, Cluster(ClusterAction):
+            mirrors::automatic_failover::fail_over(&context, request).await;
         RecordMirrorAcls, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorQuotas, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;

@@ -11,6 +11,7 @@ mod source_offsets;
 pub(crate) mod mirror;
 mod mirror_fetcher;
 
+mod automatic_failover;
 pub(crate) mod batches;
 pub(crate) mod error;
 mod forwarder;

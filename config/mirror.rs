@@ -23,6 +23,9 @@ use crate::topic::MIRROR_THROTTLED_REPLICAS;
 /// Topic settings that depend on a cluster's own brokers, and so are never copied.
 const REPLICATION_SETTINGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
+/// A source that works can be silent for almost this long, until a probe has reached it.
+const FAILOVER_AFTER_MIN_MS: i64 = 2_000;
+
 /// A mirror's settings as plain data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorConfig {
@@ -77,6 +80,7 @@ impl MirrorConfig {
             let why = format!("it needs {}=forward; set that, or unset this", keys::MIRROR_WRITES);
             faults.push(Fault::invalid(keys::TRANSACTIONAL_IDS, &forwarded_ids.join(","), why));
         }
+        faults.extend(failover_fault(settings));
         let offsets_wait_for_records = is_true(settings.get(keys::AFTER_RECORDS));
         let offset_topics = offset_topics(settings);
         if !offset_topics.is_empty() && !offsets_wait_for_records {
@@ -200,6 +204,30 @@ pub fn forwards_writes(settings: &BTreeMap<String, String>) -> bool {
 /// The patterns of `mirror.transactional.ids` in a mirror's validated settings.
 pub fn transactional_ids(settings: &BTreeMap<String, String>) -> Vec<String> {
     settings.get(keys::TRANSACTIONAL_IDS).map(|raw| split_list(raw)).unwrap_or_default()
+}
+
+/// `mirror.failover.after.ms` in a mirror's validated settings; `None` if it is off.
+pub fn failover_after_ms(settings: &BTreeMap<String, String>) -> Option<i64> {
+    settings.get(keys::FAILOVER_AFTER)?.trim().parse().ok().filter(|after_ms| *after_ms > 0)
+}
+
+/// `mirror.failover.disarmed` in a mirror's validated settings.
+pub fn is_failover_disarmed(settings: &BTreeMap<String, String>) -> bool {
+    is_true(settings.get(keys::FAILOVER_DISARMED))
+}
+
+fn failover_fault(settings: &BTreeMap<String, String>) -> Option<Fault> {
+    let after_ms = failover_after_ms(settings)?;
+    let why = if after_ms < FAILOVER_AFTER_MIN_MS {
+        format!("it must be at least {FAILOVER_AFTER_MIN_MS} milliseconds, or 0 to turn it off")
+    } else if !forwards_writes(settings) {
+        "without mirror.writes=forward, an automatic failover would lose acknowledged records; \
+         turn forwarding on (standby create --forward), or this off (--failover-after off)"
+            .to_owned()
+    } else {
+        return None;
+    };
+    Some(Fault::invalid(keys::FAILOVER_AFTER, &after_ms.to_string(), why))
 }
 
 /// The keys and values in `standby.properties`.
@@ -352,6 +380,17 @@ mod tests {
         MirrorConfig::from_settings(&all).unwrap_err();
         all.insert(keys::AFTER_RECORDS.to_owned(), "true".to_owned());
         assert_eq!(MirrorConfig::from_settings(&all).unwrap().offset_topics, ["offsets"]);
+    }
+
+    #[test]
+    fn automatic_failover_needs_forwarding_and_a_minimum_time() {
+        let is_valid = |writes, after| {
+            let source = ("bootstrap.servers", "a:1");
+            let all = [source, (keys::MIRROR_WRITES, writes), (keys::FAILOVER_AFTER, after)];
+            MirrorConfig::from_settings(&settings(&all)).is_ok()
+        };
+        assert!(is_valid("forward", "2000") && is_valid("refuse", "0"));
+        assert!(!is_valid("forward", "30") && !is_valid("refuse", "2000"));
     }
 
     #[test]

@@ -63,9 +63,14 @@ pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<A
     {
         return None;
     }
+    Some(Box::new(line_of(&session.principal, context, request)))
+}
+
+/// Begins the line for a request that is made in the name of `principal`.
+pub(super) fn line_of(principal: &str, context: &RequestContext, request: &Request) -> AuditLine {
     let mut text = String::new();
     describe(&mut text, "", request, &[], Extent::Shortened);
-    Some(Box::new(AuditLine::new(&session.principal, session.address, key.name(), text)))
+    AuditLine::new(principal, context.session.address, request.api_key().name(), text)
 }
 
 /// Records the part of the request that its caller has the rights for. That part is never

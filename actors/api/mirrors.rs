@@ -4,6 +4,7 @@
 //!
 //! Codes 134 to 145 appear only in these responses: elsewhere they mean something else to Kafka.
 
+pub(crate) mod automatic_failover;
 pub(crate) mod bootstrap_ports;
 pub(crate) mod copies;
 pub(crate) mod describe;

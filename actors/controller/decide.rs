@@ -171,6 +171,9 @@ fn decide_request(
         Decidable::RecordMirrorStatus(request) => {
             to_response(whole, image.decide_record_mirror_status(request))
         }
+        Decidable::FailOverMirror(request) => {
+            to_response(whole, image.decide_fail_over_mirror(request))
+        }
         Decidable::RecordMirrorEvents(request) => {
             image.decide_record_mirror_events(request).map(Response::from)
         }

@@ -49,6 +49,7 @@ decidable! {
     DeleteMirror(DeleteMirrorRequest),
     DeleteTopics(DeleteTopicsRequest),
     ElectLeaders(ElectLeadersRequest),
+    FailOverMirror(FailOverMirrorRequest),
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
     ListPartitionReassignments(ListPartitionReassignmentsRequest),
     PauseMirrorTopics(PauseMirrorTopicsRequest),

@@ -192,6 +192,8 @@ pub struct MirrorState {
     sync: Option<AbortHandle>,
     /// The periodic copy of the groups' offsets, and then the wait for the next one.
     offset_copy: Option<AbortHandle>,
+    /// The task for automatic failover, if that is configured.
+    failover: Option<AbortHandle>,
     /// How often topics were started.
     starts: u64,
 }
@@ -227,11 +229,13 @@ impl Supervisor for MirrorState {
             recorded_cluster_id: None,
             sync: None,
             offset_copy: None,
+            failover: None,
             starts: 0,
         };
         state.refresh();
         state.schedule_refresh();
         state.schedule_offset_copy();
+        state.restart_automatic_failover();
         state.spawn(super::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
         Ok(state)
     }
@@ -301,7 +305,10 @@ fn hidden(settings: &ExplicitSettings) -> HiddenSettings {
 
 fn new_client(host: &Host, shared: &MirrorShared) -> Result<Client, raft::Error> {
     let config = host.image().mirror_config(&shared.name)?;
-    Ok(source::client(host, &config, &shared.name))
+    let owner = net::Owner::Mirror(shared.name.as_str().into());
+    let mut options = source::client_options(host, &config, &shared.name, owner);
+    options.connection.responses.has_response = Some(Arc::clone(&shared.has_response));
+    Ok(Client::new(options))
 }
 
 impl MirrorState {

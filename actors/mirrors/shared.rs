@@ -1,9 +1,11 @@
 //! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use config::MirrorFetchConfig;
+use mirror::automatic_failover::Monitor;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
@@ -43,6 +45,10 @@ pub struct MirrorShared {
     pub(super) changed: Notify,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
+    /// Whether the source has responded on any connection since the last tick of `failover`.
+    pub(super) has_response: Arc<AtomicBool>,
+    /// What this broker knows for an automatic failover.
+    pub(crate) failover: Mutex<Monitor>,
 }
 
 impl MirrorShared {
@@ -61,12 +67,22 @@ impl MirrorShared {
             comparisons: Semaphore::new(1),
             changed: Notify::new(),
             refusal: ArcSwapOption::empty(),
+            has_response: Arc::default(),
+            failover: Mutex::default(),
         }
     }
 
     /// How the mirror fetches on this node now.
     pub(crate) fn fetch_config(&self, host: &Host) -> MirrorFetchConfig {
         host.config.mirror_fetch(host.image().configs.mirror(&self.name).map(Arc::as_ref))
+    }
+
+    /// How much of the source's silence counts towards an automatic failover.
+    pub(crate) fn silent_ms(&self) -> i64 {
+        match self.has_response.load(Ordering::Relaxed) {
+            true => 0,
+            false => self.failover.lock().silent_ms(self.clock.now()),
+        }
     }
 
     pub(super) fn set_inventory(&self, inventory: Option<TopicListing>) {

@@ -111,7 +111,8 @@ pub(crate) fn client_of_creator(
     Client::new(options)
 }
 
-fn client_options(
+/// The options of a client for the source, whose responses are charged to `owner`.
+pub(super) fn client_options(
     host: &Host,
     config: &config::MirrorConfig,
     mirror: &str,
@@ -130,6 +131,7 @@ fn client_options(
         parts_bytes_max: host.memory.size(sizes::SOURCE_PARTS_BYTES),
         account: host.mirror_permits.source_responses.account(owner),
         run_slow: |work| run_slow(work),
+        has_response: None,
     };
     options.secured_with(&config.security, secret_access(host))
 }

@@ -3,6 +3,7 @@
 //! Offsets and groups are never taken from an earlier response.
 
 mod groups;
+mod members;
 mod min_isr;
 mod pending_offsets;
 

@@ -173,6 +173,7 @@ mod tests {
             log_incarnation: MirrorIncarnation(1),
             keeps_local_records: false,
             is_drained: false,
+            is_automatic: false,
         })
     }
 
@@ -264,6 +265,7 @@ mod tests {
                 log_incarnation: MirrorIncarnation(2),
                 keeps_local_records: false,
                 is_drained: false,
+                is_automatic: false,
             }),
         ];
         records.iter().for_each(|record| image.replay(record).unwrap());

@@ -119,14 +119,7 @@ impl Watcher {
 
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
-        let request = DescribeMirrorDetailsRequest {
-            mirror_names: vec![self.shared.name.to_string()],
-            only_protection: true,
-            ..DescribeMirrorDetailsRequest::default()
-        };
-        let mut response: DescribeMirrorDetailsResponse = self.call(request.into()).await?;
-        let described = response.mirrors.pop()?;
-        let protection = Protection::from_wire(described.protection?)?;
+        let protection = protection(&self.host, &self.shared.name).await?;
         let ends = std::mem::take(&mut self.source_ends);
         let earlier_push_updates = self.push_updates;
         self.push_updates = self.count_push_updates();
@@ -139,7 +132,7 @@ impl Watcher {
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {
             let status = RecordMirrorStatusRequest {
-                mirror: described.mirror_name,
+                mirror: self.shared.name.to_string(),
                 protected_ms: after.protected_ms.unwrap_or(-1),
                 lapsed_ms: after.lapsed_ms.unwrap_or(-1),
                 source_written_ms: after.source_written_ms.unwrap_or(-1),
@@ -153,7 +146,7 @@ impl Watcher {
     async fn check(&self) -> Option<Readiness> {
         let mirror_name = self.shared.name.to_string();
         let request = CheckMirrorRequest { mirror_name, timeout_ms: SOURCE_TIMEOUT_MS };
-        Readiness::from_wire(self.call(request.into()).await?)
+        Readiness::from_wire(call(&self.host, request.into()).await?)
     }
 
     async fn query_ends(&self) -> Option<BTreeMap<(String, i32), i64>> {
@@ -165,7 +158,7 @@ impl Watcher {
         };
         let mirror_name = self.shared.name.to_string();
         let request = CheckMirrorSourceRequest { mirror_name, is_relayed: false, source_check };
-        let response: CheckMirrorSourceResponse = self.call(request.into()).await?;
+        let response: CheckMirrorSourceResponse = call(&self.host, request.into()).await?;
         let mut ends = BTreeMap::new();
         for status in response.source.partitions {
             if status.high_watermark >= 0 {
@@ -174,12 +167,21 @@ impl Watcher {
         }
         Some(ends)
     }
+}
 
-    /// Sends this broker the request that a tool would.
-    async fn call<R: TryFrom<Response>>(&self, request: Request) -> Option<R> {
-        let host = &self.host;
-        let response =
-            leader_client::call(host, host.node_id(), request, DEADLINE, |_| true).await;
-        R::try_from(response.ok()?).ok()
-    }
+/// The state of a mirror as a tool would see it now.
+pub(super) async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
+    let request = DescribeMirrorDetailsRequest {
+        mirror_names: vec![mirror.to_owned()],
+        only_protection: true,
+        ..DescribeMirrorDetailsRequest::default()
+    };
+    let mut response: DescribeMirrorDetailsResponse = call(host, request.into()).await?;
+    Protection::from_wire(response.mirrors.pop()?.protection?)
+}
+
+/// Sends this broker the request that a tool would.
+async fn call<R: TryFrom<Response>>(host: &Host, request: Request) -> Option<R> {
+    let response = leader_client::call(host, host.node_id(), request, DEADLINE, |_| true).await;
+    R::try_from(response.ok()?).ok()
 }

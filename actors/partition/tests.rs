@@ -206,6 +206,7 @@ fn mirror(nodes: &mut TestNodes, topic_id: TopicId) {
         log_incarnation: MirrorIncarnation(1),
         keeps_local_records: false,
         is_drained: false,
+        is_automatic: false,
     })]);
 }
 

@@ -66,6 +66,7 @@ async fn a_follower_starts_over_with_its_leader_before_there_is_another_record()
         log_incarnation: protocol::ids::MirrorIncarnation::NONE,
         keeps_local_records: false,
         is_drained: false,
+        is_automatic: false,
     })]);
     let leader = nodes.node(1).partitions.get(&id).unwrap();
     let lease =

@@ -22,6 +22,12 @@ pub const MIRROR_WRITES: &str = "mirror.writes";
 /// The setting with the transactional ids whose transactions are forwarded.
 pub const TRANSACTIONAL_IDS: &str = "mirror.transactional.ids";
 
+/// The setting that lets a mirror fail over by itself.
+pub const FAILOVER_AFTER: &str = "mirror.failover.after.ms";
+
+/// The setting that suspends automatic failover.
+pub const FAILOVER_DISARMED: &str = "mirror.failover.disarmed";
+
 pub(crate) const AFTER_RECORDS: &str = "mirror.groups.sync.after.records";
 
 /// The setting with the topics in which applications keep their positions.
@@ -84,6 +90,21 @@ pub(crate) const MIRROR: &[Key] = &[
          and settings that keep less. A pause or a stop within that time keeps the records.",
     )
     .valid(Valid::Between(0, i64::MAX)),
+    Key::new(
+        FAILOVER_AFTER,
+        Int,
+        Some("0"),
+        "Stops all topics once the source has not responded to any broker for this long, if no \
+         client is known to use the source directly. At least 2000, or 0 for never. It needs \
+         mirror.writes=forward.",
+    )
+    .at_least(0),
+    Key::new(
+        FAILOVER_DISARMED,
+        Boolean,
+        Some("false"),
+        "Suspends mirror.failover.after.ms, for maintenance of the source.",
+    ),
     Key::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
     Key::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
     Key::new("mirror.fetch.min.bytes", Int, None, OVERRIDE).at_least(0),

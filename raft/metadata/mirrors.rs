@@ -3,6 +3,7 @@
 //! to a source.
 
 mod attach;
+mod automatic_failover;
 mod bootstrap;
 mod history;
 mod hold;

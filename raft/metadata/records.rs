@@ -440,6 +440,8 @@ pub struct MirrorTopicState {
     pub keeps_local_records: bool,
     /// Whether the topic was stopped at the end of a drain.
     pub is_drained: bool,
+    /// Whether the topic was stopped by an automatic failover.
+    pub is_automatic: bool,
 }
 
 /// What must outlive deleted mirror topics, because they may be recreated under the same id.

@@ -1,4 +1,4 @@
-//! `heliograph standby`: its six subcommands, and the help that leads a newcomer to the right one.
+//! `heliograph standby`: its subcommands, and the help that leads a newcomer to the right one.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use anyhow::Result;
 use config::StartPosition;
 use tools::cluster::block_on;
 use tools::standby::machine::LocalMachine;
-use tools::standby::{connection, create, failback, failover, status, switchover};
+use tools::standby::{arming, connection, create, failback, failover, status, switchover};
 
 use crate::drill;
 
@@ -66,6 +66,10 @@ enum Command {
     Failover(failover::Arguments),
     Switchover(switchover::Arguments),
     Failback(failback::Arguments),
+    /// Suspend automatic failover, for Kafka's maintenance
+    Disarm(arming::Arguments),
+    /// Allow automatic failover again
+    Arm(arming::Arguments),
 }
 
 /// Rehearse a failover on a temporary copy, and write a report
@@ -101,6 +105,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Failover(arguments) => finish(failover::run(machine, arguments)),
         Command::Switchover(arguments) => finish(switchover::run(machine, arguments)),
         Command::Failback(arguments) => finish(failback::run(machine, arguments)),
+        Command::Disarm(arguments) => finish(arming::disarm(machine, arguments)),
+        Command::Arm(arguments) => finish(arming::arm(machine, arguments)),
     }
 }
 

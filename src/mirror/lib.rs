@@ -101,6 +101,7 @@
 //! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
 //! is what the source had at the stop and the copy had not.
 
+pub mod automatic_failover;
 pub mod bootstrap;
 pub mod deletion;
 pub mod describe;

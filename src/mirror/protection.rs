@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use serde::{Deserialize, Serialize};
 
+use crate::automatic_failover;
 use crate::push_back::PushPhase;
 use crate::readiness::{Verdict, abbreviated};
 use crate::recovery_point::Forwarding;
@@ -90,6 +91,9 @@ pub struct Protection {
     /// Only with `mirror.writes=forward`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarding: Option<Forwarding>,
+    /// Only with `mirror.failover.after.ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub automatic_failover: Option<automatic_failover::Status>,
 }
 
 impl Protection {
@@ -109,6 +113,7 @@ impl Protection {
             lag: None,
             topics: topics.len(),
             forwarding: None,
+            automatic_failover: None,
         }
     }
 

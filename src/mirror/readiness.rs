@@ -552,6 +552,7 @@ mod tests {
                 lag: Some(1),
                 topics: 1,
                 forwarding: None,
+                automatic_failover: None,
             };
             let findings = severity.map(|severity| vec![Subject::Acls.finding(severity, "")]);
             let comparison = findings.map(|findings| Comparison {

@@ -3,9 +3,11 @@
 use protocol::messages::CheckMirrorResponse;
 use protocol::messages::check_mirror_response::CheckFinding;
 use protocol::messages::describe_mirror_details_response::{
-    DirectProducer, MirrorProtection, RecoveryPoint,
+    AutomaticFailover, DirectProducer, MirrorProtection, RecoveryPoint,
 };
+use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
+use crate::automatic_failover::{Evidence, State, Status};
 use crate::protection::{Cause, Protection};
 use crate::readiness::{Finding, Readiness, Severity, Subject, Verdict};
 use crate::recovery_point::{DirectWriter, Forwarding};
@@ -37,6 +39,14 @@ codes!(Verdict {
     Ready = 1,
     FailedOver = 2,
     FailingBack = 3,
+});
+
+codes!(State {
+    NotArmed = 0,
+    Armed = 1,
+    Disarmed = 2,
+    Refused = 3,
+    FailedOver = 4,
 });
 
 codes!(Cause {
@@ -114,6 +124,7 @@ impl Protection {
             lag: self.lag.unwrap_or(-1),
             topic_count: self.topics.try_into().unwrap_or(i32::MAX),
             recovery_point: self.forwarding.map(Forwarding::into_wire),
+            automatic_failover: self.automatic_failover.map(Status::into_wire),
         }
     }
 
@@ -129,7 +140,43 @@ impl Protection {
             lag: if_known(wire.lag),
             topics: wire.topic_count.try_into().unwrap_or(0),
             forwarding: wire.recovery_point.map(Forwarding::from_wire),
+            automatic_failover: wire.automatic_failover.and_then(Status::from_wire),
         })
+    }
+}
+
+impl Status {
+    /// Its form in a message.
+    #[must_use]
+    pub fn into_wire(self) -> AutomaticFailover {
+        AutomaticFailover {
+            state: self.state.code(),
+            after_ms: self.after_ms,
+            reason: self.reason,
+        }
+    }
+
+    /// `None` if this version does not know the state.
+    #[must_use]
+    pub fn from_wire(wire: AutomaticFailover) -> Option<Status> {
+        let AutomaticFailover { state, after_ms, reason } = wire;
+        Some(Status { state: State::from_code(state)?, after_ms, reason })
+    }
+}
+
+impl Evidence {
+    /// Its form in a poll.
+    #[must_use]
+    pub fn into_wire(self) -> FailoverEvidence {
+        let Evidence { age_ms, doubt_ms, is_source_failing, problem } = self;
+        FailoverEvidence { age_ms: age_ms.unwrap_or(-1), doubt_ms, is_source_failing, problem }
+    }
+
+    /// The evidence in a poll.
+    #[must_use]
+    pub fn from_wire(wire: FailoverEvidence) -> Evidence {
+        let FailoverEvidence { age_ms, doubt_ms, is_source_failing, problem } = wire;
+        Evidence { age_ms: if_known(age_ms), doubt_ms, is_source_failing, problem }
     }
 }
 
@@ -270,6 +317,11 @@ mod tests {
             lag: None,
             topics: 7,
             forwarding: Some(forwarding),
+            automatic_failover: Some(Status {
+                state: State::Refused,
+                after_ms: 9,
+                reason: Some("why".to_owned()),
+            }),
         };
         let plain = Subject::Topics.finding(Severity::Blocker, "text");
         let with_remedy = plain.clone().with_remedy(Remedy::AllowReading);

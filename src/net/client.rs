@@ -326,6 +326,12 @@ impl Client {
         self.inner.view.lock().clone()
     }
 
+    /// The addresses of the known brokers, followed by the bootstrap list.
+    pub fn addresses(&self) -> Vec<String> {
+        let known = self.view().brokers.into_values().map(|it| address(&it.host, it.port));
+        known.chain(self.inner.options.bootstrap.iter().cloned()).collect()
+    }
+
     /// The connection to a broker for one lane, opened on first use. Lanes keep long polls from
     /// delaying other requests.
     pub fn reconnecting(&self, node_id: i32, lane: u16) -> Arc<Reconnecting> {

@@ -1,5 +1,8 @@
 //! Decodes responses within limits on memory, for peers that cannot be trusted.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use protocol::Reader;
 use protocol::api::{ApiKey, Response};
@@ -27,6 +30,8 @@ pub struct ResponseLimits {
     /// Runs a slow function exactly once. An async runtime can use this hook to move its other
     /// tasks off the thread first.
     pub run_slow: fn(&mut dyn FnMut()),
+    /// Is set at each response, including those of the handshake and of a refused login.
+    pub has_response: Option<Arc<AtomicBool>>,
 }
 
 impl Default for ResponseLimits {
@@ -36,6 +41,7 @@ impl Default for ResponseLimits {
             parts_bytes_max: usize::MAX,
             account: Account::unlimited(),
             run_slow: |work| work(),
+            has_response: None,
         }
     }
 }
@@ -48,6 +54,9 @@ impl ResponseLimits {
         key: ApiKey,
         version: i16,
     ) -> Result<Response, protocol::Error> {
+        if let Some(flag) = &self.has_response {
+            flag.store(true, Ordering::Relaxed);
+        }
         let legal_bytes_max = Reader::new(frame.bytes.clone()).legal_budget();
         let bytes_max = legal_bytes_max.min(self.parts_bytes_max);
         let attempt = |budget| decode(frame.bytes.clone(), budget, key, version);

@@ -3,6 +3,7 @@
 //!
 //! The decisions are in `client::standby`. `drill` needs a broker's code, and so is in `cli`.
 
+pub mod arming;
 pub mod create;
 pub mod failback;
 pub mod failover;

@@ -2,6 +2,7 @@
 //! console and the library say the same. It sends no request and prints nothing.
 
 pub mod applications;
+pub mod automatic_failover;
 pub mod bootstrap;
 pub mod check;
 pub mod drain;

@@ -300,6 +300,12 @@ impl Change<'_> {
         {
             return Some(OPENS_SOURCE.to_owned());
         }
+        let failover_keys = [config::FAILOVER_AFTER, config::FAILOVER_DISARMED];
+        if let Some(key) = failover_keys.into_iter().find(|key| self.named.contains(key)) {
+            return Some(format!(
+                "'{key}' decides whether brokers stop all topics by themselves."
+            ));
+        }
         if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {
             return Some(format!("'{CHECK_EXCLUDE}' could be used to guess the source's users."));
         }

@@ -99,7 +99,8 @@ async fn describe_cluster(
     let DescribeMirrorDetailsRequest { only_protection, include_bootstrap_ports, .. } = request;
     let mut response = describe::describe(&context.broker, request).await;
     for mirror in response.mirrors.iter_mut().filter(|mirror| mirror.error_code == 0) {
-        mirror.protection = Some(readiness::readiness(host, mirror, None).protection.into_wire());
+        mirror.protection =
+            Some(readiness::readiness(&context.broker, mirror, None).protection.into_wire());
         if only_protection {
             mirror.topics.clear();
         }

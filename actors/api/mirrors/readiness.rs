@@ -36,6 +36,7 @@ use crate::mirrors::sync_status::Step;
 use crate::mirrors::{source, watch};
 use crate::partition::min_isr::is_under_min_isr;
 use crate::request::access::Access;
+use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
 /// A check lists at most this many problems of topics. A description lists all of them.
@@ -77,7 +78,7 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
     } else {
         Some(Box::pin(compare(context, mirror, timeout.min(TIMEOUT_MAX))).await)
     };
-    let mut readiness = readiness(&context.broker.host, &described, fresh);
+    let mut readiness = readiness(&context.broker, &described, fresh);
     let access = context.access();
     let image = context.broker.host.image();
     for finding in &mut readiness.findings {
@@ -136,10 +137,11 @@ fn assess_copy(host: &Host, described: &DescribedMirror) -> (Protection, Vec<Fin
 
 /// The result of a check. Without a `fresh` comparison, it uses the stored one.
 pub fn readiness(
-    host: &Host,
+    broker: &Broker,
     described: &DescribedMirror,
     fresh: Option<Result<Comparison, ComparisonError>>,
 ) -> Readiness {
+    let host = &broker.host;
     let image = host.image();
     let mirror = &described.mirror_name;
     let now_ms = host.clock.wall_time().0;
@@ -149,7 +151,8 @@ pub fn readiness(
         security::remove_created_users(host, &image, &mut compared.findings);
     }
     let of_source = compared.as_ref().map_or(&[][..], |compared| &compared.findings[..]);
-    let (protection, mut findings) = assess_copy(host, described);
+    let (mut protection, mut findings) = assess_copy(host, described);
+    protection.automatic_failover = super::automatic_failover::status(broker, mirror);
     findings.extend(security::local_findings(host, &image, mirror, of_source));
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));

@@ -15,6 +15,7 @@ use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::coordinators::locate;
 use crate::host::Host;
 use crate::host::controller_client;
+use crate::mirrors::automatic_failover;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
@@ -51,6 +52,8 @@ impl MirrorState {
             return;
         }
         let reconnect = changes_versions || needs_reconnect(&self.settings, &settings);
+        let changes_failover =
+            self.settings.get(config::FAILOVER_AFTER) != settings.get(config::FAILOVER_AFTER);
         self.requires_topic_names = requires_topic_names;
         self.settings = settings;
         self.schedule_offset_copy();
@@ -61,7 +64,22 @@ impl MirrorState {
         if reconnect {
             self.reconnect();
         }
+        if reconnect || changes_failover {
+            self.restart_automatic_failover();
+        }
         self.refresh();
+    }
+
+    /// The new task begins without evidence, so a mistyped address cannot cause a failover.
+    pub(super) fn restart_automatic_failover(&mut self) {
+        if let Some(task) = self.failover.take() {
+            task.abort();
+        }
+        if let Some(after_ms) = self.host.image().failover_after_ms(&self.shared.name) {
+            let (host, shared) = (Arc::clone(&self.host), Arc::clone(&self.shared));
+            let task = automatic_failover::run(host, shared, self.client.clone(), after_ms);
+            self.failover = Some(self.spawn(task));
+        }
     }
 
     fn reconnect(&mut self) {

@@ -62,7 +62,8 @@ impl SourceChecker<'_> {
         Ok(groups.map_err(|_| Error::GroupsTimedOut)??.concat())
     }
 
-    async fn groups_of(
+    /// The same for the groups that one broker coordinates.
+    pub(super) async fn groups_of(
         &self,
         broker: i32,
         included: &TopicPatterns,

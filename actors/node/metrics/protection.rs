@@ -45,6 +45,13 @@ const ZERO_RECOVERY_POINT: Definition = Definition {
     labels: &["mirror"],
 };
 
+const AUTOMATIC_FAILOVER: Definition = Definition {
+    name: "heliograph_mirror_automatic_failover",
+    help: "1 for the state of automatic failover: armed, not-armed, disarmed, refused or \
+           failed-over.",
+    labels: &["mirror", "state"],
+};
+
 const BLOCKERS: Definition = Definition {
     name: "heliograph_mirror_check_blockers",
     help: "Blockers that the last check found, apart from the state and the lag.",
@@ -73,7 +80,7 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
     let mirrors = Box::pin(describe(broker, request)).await.mirrors;
     mirrors
         .iter()
-        .map(|mirror| (mirror.mirror_name.clone(), readiness(host, mirror, None)))
+        .map(|mirror| (mirror.mirror_name.clone(), readiness(broker, mirror, None)))
         .collect()
 }
 
@@ -93,6 +100,9 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
         && !verdict.is_stopped()
     {
         families.add(&ZERO_RECOVERY_POINT, &[mirror], f64::from(forwarding.zero_recovery_point));
+    }
+    if let Some(status) = &protection.automatic_failover {
+        families.add(&AUTOMATIC_FAILOVER, &[mirror, status.state.name()], 1.0);
     }
     let others = findings.iter().filter(|finding| finding.subject != Subject::Copy);
     let blockers = others.filter(|finding| finding.severity == Severity::Blocker).count();

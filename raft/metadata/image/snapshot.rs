@@ -144,6 +144,7 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             log_incarnation: topic.log_incarnation,
             keeps_local_records: mirror.keeps_local_records,
             is_drained: mirror.is_drained,
+            is_automatic: mirror.is_automatic,
         }));
     } else if topic.log_incarnation != MirrorIncarnation::NONE {
         let log_incarnation = topic.log_incarnation;

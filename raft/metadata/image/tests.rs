@@ -144,6 +144,7 @@ fn a_topic_that_came_back_under_its_id_is_another_one() {
                 },
                 keeps_local_records: false,
                 is_drained: false,
+                is_automatic: false,
             })
         }));
         applied(&records)

@@ -66,6 +66,8 @@ pub struct MirrorTopic {
     pub keeps_local_records: bool,
     /// Whether the topic was stopped at the end of a drain.
     pub is_drained: bool,
+    /// Whether the topic was stopped by an automatic failover.
+    pub is_automatic: bool,
 }
 
 impl MirrorTopic {
@@ -327,6 +329,7 @@ impl TopicImage {
             incarnation: MirrorIncarnation::NONE,
             keeps_local_records: true,
             is_drained: false,
+            is_automatic: false,
         };
         let stop = match &partition.stop {
             StopState::Stopped(stop) => StopState::Restarted(Arc::clone(stop)),
@@ -483,6 +486,7 @@ impl MetadataImage {
             incarnation: record.incarnation,
             keeps_local_records: record.keeps_local_records,
             is_drained: record.is_drained,
+            is_automatic: record.is_automatic,
         });
         topic.log_incarnation = record.log_incarnation;
         self.mirrors.note_incarnation(record.incarnation);

@@ -106,6 +106,7 @@ impl MetadataImage {
             log_incarnation: topic.log_incarnation,
             keeps_local_records: true,
             is_drained: false,
+            is_automatic: false,
         });
         let stops = topic.partitions.keys().map(|&partition| {
             MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {

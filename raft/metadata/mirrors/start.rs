@@ -230,6 +230,7 @@ impl MetadataImage {
             log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
             is_drained: false,
+            is_automatic: false,
         }));
         records.extend(source_id.is_zero().then(|| no_source_id(topic_id)));
         let offsets = start.copy_starts.get(&*requested.topic_name).copied().unwrap_or_default();
@@ -323,6 +324,7 @@ impl MetadataImage {
             log_incarnation: topic.log_incarnation,
             keeps_local_records: start.keeps_local_records,
             is_drained: false,
+            is_automatic: false,
         }));
         for (partition, image) in &topic.partitions {
             if matches!(image.stop, StopState::Stopped(_)) {

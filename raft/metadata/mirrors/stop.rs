@@ -212,5 +212,6 @@ pub(super) fn desired_record(
         log_incarnation: topic.log_incarnation,
         keeps_local_records: member.keeps_local_records,
         is_drained: false,
+        is_automatic: false,
     })
 }

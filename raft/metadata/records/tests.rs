@@ -133,6 +133,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             log_incarnation: MirrorIncarnation(3),
             keeps_local_records: true,
             is_drained: false,
+            is_automatic: false,
         }),
         MetadataRecord::MirrorTopicRemoved(MirrorTopicRemoved {
             topic_id,

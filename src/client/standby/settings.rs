@@ -7,6 +7,7 @@ use config::schema::split_list;
 
 use crate::Result;
 use crate::admin::configs::{DEFAULT_SOURCE, MIRROR, Resource};
+use crate::error::only;
 use crate::mirrors::admin::MirrorAdmin;
 
 /// The setting with the patterns of the topics that a mirror leaves out.
@@ -84,6 +85,13 @@ impl StoredSettings {
         }
         differences
     }
+}
+
+/// Suspends a mirror's automatic failover, or allows it again.
+pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) -> Result<()> {
+    let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let change = (config::FAILOVER_DISARMED.to_owned(), is_disarmed.then(|| "true".to_owned()));
+    only(mirror, admin.admin.alter_configs(&[(resource, vec![change])]).await?)?
 }
 
 /// The pattern that matches only this topic. A dot in a name would otherwise match any character.

@@ -1,5 +1,5 @@
 //! Distinguishes the copied batches that this leader has forwarded from those that producers wrote
-//! directly to the source. Only reports depend on it.
+//! directly to the source. Only reports and automatic failover depend on it.
 
 use std::collections::BTreeMap;
 

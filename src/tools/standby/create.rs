@@ -36,6 +36,7 @@ Examples:
   heliograph standby create --topics 'orders.*,customers' --since 1h \\
       --from kafka:9092 --on standby:9092
   heliograph standby create --forward
+  heliograph standby create --forward --failover-after 30s
 
 A properties file is that of a Java client, with bootstrap.servers. The standby
 stores the settings in the file for Kafka, and its brokers log in with them. Any
@@ -90,6 +91,10 @@ pub struct Arguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", hide_possible_values = true)]
     forward: Option<bool>,
+    /// Fail over without a person once Kafka has been silent for this long: a duration such as
+    /// 30s, or off. It needs --forward
+    #[arg(long, value_name = "TIME", value_parser = parse_failover_after)]
+    failover_after: Option<Duration>,
     /// Open a port for clients on the standby, which leads to Kafka until a failover
     #[arg(long, value_name = "PORT")]
     bootstrap_port: Option<u16>,
@@ -107,6 +112,14 @@ pub struct Arguments {
     connection: connection::Options,
     #[command(flatten)]
     dialog: dialog::Options,
+}
+
+fn parse_failover_after(text: &str) -> Result<Duration, &'static str> {
+    if text == "off" {
+        return Ok(Duration::ZERO);
+    }
+    let duration = humantime::parse_duration(text).ok().filter(|time| time.as_millis() > 0);
+    duration.ok_or("write a duration such as 30s, or off")
 }
 
 /// Runs the command.
@@ -189,6 +202,7 @@ fn request(
         ("mirror.start.position", arguments.since.map(|position| position.to_string())),
         (config::MIRROR_WRITES, arguments.forward.map(|is_on| choose(is_on, "forward", "refuse"))),
         (config::BOOTSTRAP_PORT, arguments.bootstrap_port.map(|port| port.to_string())),
+        (config::FAILOVER_AFTER, arguments.failover_after.map(|it| it.as_millis().to_string())),
         (ACL_INCLUDE, arguments.copy_acls.map(|is_on| choose(is_on, "*", ""))),
     ];
     settings.extend(chosen.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
@@ -264,6 +278,13 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         let mut changes = plan.differences.iter().filter(|difference| difference.key == key);
         changes.any(|difference| difference.new.as_deref().is_some_and(is_on))
     };
+    if turns_on(config::FAILOVER_AFTER, |value| value != "0") {
+        dialog.say(
+            "The standby will fail over by itself, even if only its link to Kafka breaks. You \
+             then have to fail back, which stops your applications for a while. See `heliograph \
+             guide forward`.",
+        );
+    }
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
         dialog.say(
             "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant rights on \

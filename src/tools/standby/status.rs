@@ -10,6 +10,7 @@ use client::mirrors::check::{Cause, Finding, Readiness, Severity, Subject, Verdi
 use client::standby::settings::StoredSettings;
 use client::text::plural;
 use config::SecurityProtocol;
+use mirror::automatic_failover::State;
 use wording::remedy;
 use wording::timestamp::utc;
 
@@ -144,6 +145,12 @@ impl Status<'_> {
         summary.extend(wording::check::headline(&self.readiness.protection));
         let recovery_point = wording::check::recovery_point(&self.readiness.protection);
         summary.extend(recovery_point.as_deref().map(sentence));
+        let automatic = &self.readiness.protection.automatic_failover;
+        dialog.set("automaticFailover", serde_json::to_value(automatic)?);
+        summary.extend(automatic.as_ref().map(wording::automatic_failover::status));
+        if self.is_automatic_failover(State::Disarmed) {
+            summary.push(format!("To arm it, run:\n{}", self.paste.connection.command("arm")));
+        }
         let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
         let findings = if shows_all {
             let all = self.problems().chain(self.warnings()).zip(1..);
@@ -222,6 +229,10 @@ impl Status<'_> {
         lines.join("\n")
     }
 
+    fn is_automatic_failover(&self, state: State) -> bool {
+        self.readiness.protection.automatic_failover.as_ref().is_some_and(|it| it.state == state)
+    }
+
     fn heading(&self) -> String {
         let protection = &self.readiness.protection;
         let connection = self.paste.connection;
@@ -243,6 +254,8 @@ impl Status<'_> {
     fn next_step(&self) -> Option<String> {
         let command = |arguments| self.paste.connection.command(arguments);
         let cause = self.readiness.protection.cause;
+        let is_down = matches!(cause, Some(Cause::SourceDown | Cause::SourceSilent))
+            || self.is_automatic_failover(State::Refused);
         match self.verdict() {
             // The brokers need a few seconds to decide that Kafka is down.
             Verdict::Ready => {
@@ -260,13 +273,9 @@ impl Status<'_> {
                     command("failover")
                 ))
             }
-            Verdict::NotReady => matches!(cause, Some(Cause::SourceDown | Cause::SourceSilent))
-                .then(|| {
-                    format!(
-                        "If Kafka is lost, make the standby writable:\n{}",
-                        command("failover")
-                    )
-                }),
+            Verdict::NotReady => is_down.then(|| {
+                format!("If Kafka is lost, make the standby writable:\n{}", command("failover"))
+            }),
             Verdict::FailedOver => {
                 let warning = match cause == Some(Cause::SourceInUse) {
                     true => "Warning: applications have written to Kafka since then. Stop them.\n",

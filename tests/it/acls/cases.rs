@@ -540,11 +540,12 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         LocateOffsetsRequest PreviewTruncationsRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
         ProbeRequest ApplyDrainLeaseRequest ScanMirrorLogsRequest DescribeBootstrapPortRequest
+        PollSourceSilenceRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
         BrokerRegistrationRequest RecordMirrorAclsRequest JoinQuorumRequest
-        RecordMirrorQuotasRequest RecordMirrorStatusRequest
+        RecordMirrorQuotasRequest RecordMirrorStatusRequest FailOverMirrorRequest
         RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
     };
     let (broker_id, topics) = (1, vec![Default::default()]);

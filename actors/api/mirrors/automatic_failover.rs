@@ -1,0 +1,82 @@
+//! The requests between nodes that lead to an automatic failover, and its status for clients.
+
+use std::sync::Arc;
+
+use mirror::automatic_failover::{Evidence, Status};
+use mirror::recovery_point::Forwarding;
+use protocol::api::Response;
+use protocol::error_code::ErrorCode;
+use protocol::ids::NodeId;
+use protocol::messages::{
+    FailOverMirrorRequest, PollSourceSilenceRequest, PollSourceSilenceResponse,
+};
+
+use super::describe;
+use crate::api::audit;
+use crate::api::cluster::quorum;
+use crate::coordinators::locate::mirror_coordinator;
+use crate::request::broker::Broker;
+use crate::request::context::RequestContext;
+
+/// Stands for the operator in the audit log. No login has a principal of this type.
+const PRINCIPAL: &str = "System:automatic-failover";
+
+/// `None` if the mirror has no `mirror.failover.after.ms`.
+pub fn status(broker: &Broker, mirror: &str) -> Option<Status> {
+    let image = broker.host.image();
+    let after_ms = image.failover_after_ms(mirror)?;
+    let now = broker.host.clock.now();
+    Some(image.suspended_failover(mirror).unwrap_or_else(|| match broker.mirrors.get(mirror) {
+        Some(handle) => handle.shared().failover.lock().status(after_ms, now),
+        None => mirror::automatic_failover::Monitor::default().status(after_ms, now),
+    }))
+}
+
+/// Handles a PollSourceSilence request.
+pub async fn poll(
+    broker: &Arc<Broker>,
+    request: PollSourceSilenceRequest,
+) -> PollSourceSilenceResponse {
+    let PollSourceSilenceRequest { mirror, coordinator_id, evidence, status } = request;
+    let (host, image) = (&broker.host, broker.host.image());
+    let is_coordinator = mirror_coordinator(&image, &mirror) == Some(NodeId(coordinator_id));
+    let Some(handle) = broker.mirrors.get(mirror.as_str()).filter(|_| is_coordinator) else {
+        let error_code = ErrorCode::NotCoordinator.code();
+        return PollSourceSilenceResponse { error_code, ..Default::default() };
+    };
+    let shared = handle.shared();
+    let mut response =
+        PollSourceSilenceResponse { silent_ms: shared.silent_ms(), ..Default::default() };
+    let is_due = response.silent_ms >= status.after_ms;
+    if let Some(status) = Status::from_wire(status).filter(|_| coordinator_id != host.node_id().0)
+    {
+        let mut monitor = shared.failover.lock();
+        monitor.evidence = Evidence::from_wire(evidence);
+        monitor.set_status(status, host.clock.now());
+    }
+    if is_due {
+        let rows = describe::led_here(broker, &image, &[mirror]).await;
+        let seen = Forwarding::of(&Vec::from_iter(rows.values()), false);
+        response.has_direct_writers = seen.direct_writer_count > 0;
+    }
+    response
+}
+
+/// Handles a FailOverMirror request. The audit log shows it as the stop that it makes.
+pub async fn fail_over(context: &RequestContext, request: FailOverMirrorRequest) -> Response {
+    let (mirror, silent_ms) = (request.mirror.clone(), request.silent_ms);
+    let stop = context.broker.host.image().failover_stop(&mirror).into();
+    let mut line = audit::line_of(PRINCIPAL, context, &stop);
+    line.on_authorized();
+    let response = quorum::submit(context, request).await;
+    audit::finish(&context.broker, line, &response);
+    if response.error_code() == 0 {
+        tracing::warn!(
+            mirror,
+            silent_ms,
+            "failed over automatically, because the source is silent. Keep applications away from \
+             the source, and see 'heliograph standby status'"
+        );
+    }
+    response
+}

@@ -1,0 +1,294 @@
+//! Decides whether a mirror fails over without a person (`mirror.failover.after.ms`).
+//!
+//! It does so when the source has been silent towards every broker for that long, and there is
+//! [`Evidence`] that no application is left behind. Each broker keeps a [`Monitor`], and counts
+//! its own silence. The mirror's coordinator also collects the evidence, passes it to the others
+//! while it polls them, and calls [`Monitor::decide`].
+//!
+//! All of this is only in memory. So it outlasts the loss of a coordinator or a controller, but a
+//! cluster that has restarted as a whole must see its source working before it can fail over.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::{NodeId, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use crate::protection::Protection;
+use crate::readiness::Verdict;
+
+/// How long before the source began to fail a failover must have been seen to be safe.
+const LOOK_BACK_MS: i64 = 60_000;
+
+/// How long a source may take to fail completely. Its clients cannot all be seen meanwhile, and an
+/// operator may have moved some there.
+const DECLINE_MAX_MS: i64 = 3_600_000;
+
+/// A source that has been silent for this long counts as failing, and all its brokers are probed.
+const SUSPICION_MS: i64 = 700;
+
+/// A longer time between two ticks means that this process did not run.
+const STALL_MS: i64 = 1_000;
+
+/// After an interruption, the source gets at least this long to respond again.
+const GRACE_MS: i64 = 2_000;
+
+/// How long all leaders must have watched before direct writers count as absent.
+const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
+
+/// How long the status from a coordinator is shown.
+const STATUS_VALID_MS: i64 = 10_000;
+
+const DIRECT_WRITERS: &str = "producers have written to Kafka directly in the last ten minutes";
+const UNCHECKED: &str =
+    "Kafka has not been seen working since the standby was started, resumed or changed";
+
+/// Whether a mirror would fail over by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum State {
+    Armed,
+    /// A condition is not met. The mirror arms itself once it is.
+    NotArmed,
+    /// An operator has set `mirror.failover.disarmed`.
+    Disarmed,
+    /// The source has been silent for long enough, but a person must decide.
+    Refused,
+    /// The topics were stopped automatically, and have not been started again.
+    FailedOver,
+}
+
+impl State {
+    /// Its name in metrics and in JSON.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            State::Armed => "armed",
+            State::NotArmed => "not-armed",
+            State::Disarmed => "disarmed",
+            State::Refused => "refused",
+            State::FailedOver => "failed-over",
+        }
+    }
+}
+
+/// What users see of automatic failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    pub state: State,
+    /// `mirror.failover.after.ms`.
+    pub after_ms: i64,
+    /// Why it is not armed or was refused. It names no topic or group, because not every caller
+    /// may see those.
+    pub reason: Option<String>,
+}
+
+/// What a query of the source's groups has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Members {
+    Absent,
+    /// A mirrored group has members at the source.
+    Present,
+    /// None were found, but brokers or partitions of the source are down.
+    SourceFailing,
+    /// The source works, but does not show its groups.
+    Hidden,
+}
+
+/// What is known about the last time when a failover was safe: the verdict was READY, and no
+/// client used the source directly. It has ages instead of times, so that clocks need not agree.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// `None` if there was no such time, or a client has been seen at the source since.
+    pub(crate) age_ms: Option<i64>,
+    /// The part of that age during which the source was not failing.
+    pub(crate) doubt_ms: i64,
+    pub(crate) is_source_failing: bool,
+    /// The latest reason against a failover, other than the source's failure itself.
+    pub(crate) problem: Option<String>,
+}
+
+impl Evidence {
+    /// Adds an observation of the mirror and of the source's groups.
+    pub fn observe(&mut self, protection: &Protection, members: &Members) {
+        self.is_source_failing = *members == Members::SourceFailing;
+        if protection.forwarding.as_ref().is_some_and(|seen| seen.direct_writer_count > 0) {
+            return self.revoke(DIRECT_WRITERS);
+        }
+        let doubt = match members {
+            Members::Present => return self.revoke("mirrored groups have members on Kafka"),
+            Members::SourceFailing => return,
+            Members::Hidden => {
+                doubt_of(protection).or(Some("Kafka does not show the members of its groups"))
+            }
+            Members::Absent => doubt_of(protection),
+        };
+        match doubt {
+            Some(doubt) => self.problem = Some(doubt.to_owned()),
+            None => *self = Evidence { age_ms: Some(0), ..Evidence::default() },
+        }
+    }
+
+    fn revoke(&mut self, problem: &str) {
+        self.age_ms = None;
+        self.problem = Some(problem.to_owned());
+    }
+
+    /// Why it does not allow a failover, if it does not.
+    fn objection(&self, after_ms: i64) -> Option<&str> {
+        match self.age_ms {
+            None => self.problem.as_deref().or(Some(UNCHECKED)),
+            Some(_) if self.doubt_ms > LOOK_BACK_MS => {
+                self.problem.as_deref().or(Some("the last check of the standby is too old"))
+            }
+            Some(age_ms) => (age_ms - after_ms > DECLINE_MAX_MS)
+                .then_some("Kafka has been failing for more than an hour"),
+        }
+    }
+}
+
+/// Why a mirror without known direct writers is still not known to be safe.
+fn doubt_of(protection: &Protection) -> Option<&'static str> {
+    let current = protection.forwarding.as_ref().filter(|seen| seen.zero_recovery_point);
+    match current {
+        _ if protection.state != Verdict::Ready => Some("the last verdict was NOT READY"),
+        None => Some("the copy is too far behind to show who writes to Kafka"),
+        Some(seen) => (seen.observed_ms < WRITERS_WATCHED_MIN_MS)
+            .then_some("the standby needs a few seconds to see who writes to Kafka"),
+    }
+}
+
+/// What a broker has noticed since its previous tick.
+#[derive(Clone, Debug)]
+pub struct Tick {
+    pub has_source_responded: bool,
+    /// Whether the broker is unfenced, and knows of an active controller.
+    pub has_quorum: bool,
+    /// The unfenced brokers.
+    pub brokers: BTreeSet<NodeId>,
+    pub after_ms: i64,
+}
+
+/// A broker's response to a poll.
+#[derive(Clone, Copy, Debug)]
+pub struct Report {
+    pub silent_ms: i64,
+    /// Whether its partitions have copied records of direct writers. These may have arrived after
+    /// the coordinator's last observation.
+    pub has_direct_writers: bool,
+}
+
+/// The outcome of a poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    pub status: Status,
+    /// For how long none of the brokers that reported has had a response.
+    pub silent_ms: i64,
+}
+
+impl Decision {
+    /// Whether the mirror's topics are to be stopped now.
+    #[must_use]
+    pub fn fails_over(&self) -> bool {
+        self.status.state == State::Armed && self.silent_ms >= self.status.after_ms
+    }
+}
+
+/// What one broker knows. It is replaced whenever the mirror stops running or is disarmed.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    pub evidence: Evidence,
+    /// The time since the source's last response.
+    outage_ms: i64,
+    /// The part of that time which counts towards a failover.
+    silent_ms: i64,
+    brokers: BTreeSet<NodeId>,
+    ticked_at: Option<TimestampMs>,
+    status: Option<(Status, TimestampMs)>,
+}
+
+impl Monitor {
+    /// Advances the time. It must be called several times a second.
+    pub fn tick(&mut self, tick: Tick, now: TimestampMs) {
+        let elapsed_ms = self.ticked_at.replace(now).map_or(0, |before| now.0 - before.0);
+        debug_assert!(elapsed_ms >= 0, "the clock is monotonic");
+        let evidence = &mut self.evidence;
+        evidence.age_ms = evidence.age_ms.map(|age_ms| age_ms.saturating_add(elapsed_ms));
+        if !evidence.is_source_failing && self.outage_ms < SUSPICION_MS {
+            evidence.doubt_ms = evidence.doubt_ms.saturating_add(elapsed_ms);
+        }
+        self.outage_ms = if tick.has_source_responded { 0 } else { self.outage_ms + elapsed_ms };
+        // A broker that has just been fenced may have had responses until now.
+        self.silent_ms = if tick.has_source_responded || !self.brokers.is_subset(&tick.brokers) {
+            0
+        } else if tick.has_quorum && elapsed_ms <= STALL_MS {
+            self.silent_ms + elapsed_ms
+        } else {
+            self.silent_ms.min(tick.after_ms - GRACE_MS).max(0)
+        };
+        self.brokers = tick.brokers;
+        debug_assert!(self.silent_ms <= self.outage_ms);
+    }
+
+    /// For how long the source has been silent, as far as that counts towards a failover.
+    #[must_use]
+    pub fn silent_ms(&self, now: TimestampMs) -> i64 {
+        let is_current = self.ticked_at.is_some_and(|at| now.0 - at.0 <= STALL_MS);
+        if is_current { self.silent_ms } else { 0 }
+    }
+
+    /// Whether all brokers of the source should be probed.
+    #[must_use]
+    pub fn suspects_outage(&self) -> bool {
+        self.outage_ms >= SUSPICION_MS
+    }
+
+    /// Decides on the `reports` of all unfenced brokers, with `None` for one that did not respond.
+    /// An `obstacle` is a reason why this cluster cannot take over just now.
+    pub fn decide(
+        &mut self,
+        reports: &BTreeMap<NodeId, Option<Report>>,
+        obstacle: Option<&str>,
+        after_ms: i64,
+    ) -> Decision {
+        if reports.values().flatten().any(|report| report.has_direct_writers) {
+            self.evidence.revoke(DIRECT_WRITERS);
+        }
+        let silent_ms = reports.values().flatten().map(|report| report.silent_ms).min();
+        let silent_ms = silent_ms.unwrap_or(0);
+        let missing = reports.iter().find(|(_, report)| report.is_none()).map(|(broker, _)| {
+            format!("broker {broker} of the standby cannot be asked whether it reaches Kafka")
+        });
+        let reason = self.evidence.objection(after_ms).or(obstacle).map(str::to_owned).or(missing);
+        let (state, reason) = match reason {
+            None => (State::Armed, None),
+            Some(reason) if silent_ms >= after_ms => (State::Refused, Some(reason)),
+            Some(reason) if self.evidence.is_source_failing => {
+                (State::NotArmed, Some(format!("{reason}, and Kafka is not fully available now")))
+            }
+            Some(reason) => (State::NotArmed, Some(reason)),
+        };
+        Decision { status: Status { state, after_ms, reason }, silent_ms }
+    }
+
+    /// Keeps the status that the coordinator has sent.
+    pub fn set_status(&mut self, status: Status, now: TimestampMs) {
+        self.status = Some((status, now));
+    }
+
+    /// The status to show to users.
+    #[must_use]
+    pub fn status(&self, after_ms: i64, now: TimestampMs) -> Status {
+        let reason = match &self.status {
+            Some((status, at)) if now.0 - at.0 < STATUS_VALID_MS => {
+                return Status { after_ms, ..status.clone() };
+            }
+            Some(_) => "no broker of the standby coordinates the mirror",
+            None => "the standby is still checking whether a failover would be safe",
+        };
+        Status { state: State::NotArmed, after_ms, reason: Some(reason.to_owned()) }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! `standby disarm` and `standby arm`: suspend automatic failover, and allow it again.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use client::standby::settings::{StoredSettings, set_disarmed};
+
+use super::connection;
+use super::dialog::{self, Dialog, Halt, Step};
+use super::machine::Machine;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby disarm
+  heliograph standby arm
+
+Disarm the standby before maintenance that stops all of Kafka, or the link to
+it. A rolling restart does not need that. The standby stays disarmed through
+restarts and deployments, and you can still fail over by hand.
+
+After arm, the standby must see Kafka working before it can fail over by itself.
+
+Exit codes:
+  0  it is done, or there was nothing to do; also a dry run
+  1  it failed; it is safe to run the command again
+  3  it was refused or not confirmed, and nothing was changed";
+
+/// The options of both commands.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+/// Runs `standby disarm`.
+pub async fn disarm(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| suspend(dialog, arguments).await).await
+}
+
+/// Runs `standby arm`.
+pub async fn arm(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    Dialog::run(machine, arguments.dialog, async |dialog| allow(dialog, arguments).await).await
+}
+
+async fn suspend(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let connection = arguments.connection.connect(dialog.machine()).await?;
+    let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
+    if config::failover_after_ms(&settings).is_none() {
+        return Err(Halt::Skipped("This standby never fails over by itself.".to_owned()));
+    }
+    dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
+    set_disarmed(&connection.admin, &connection.mirror, true).await?;
+    dialog.say(&format!(
+        "Automatic failover is disarmed. While Kafka is down, writes through the standby wait. \
+         After the maintenance, run:\n{}",
+        connection.command("arm")
+    ));
+    Ok(())
+}
+
+async fn allow(dialog: &Dialog, arguments: &Arguments) -> Step {
+    let connection = arguments.connection.connect(dialog.machine()).await?;
+    let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
+    if config::failover_after_ms(&settings).is_none() {
+        return Err(Halt::Refused(format!(
+            "This standby has no automatic failover, so nothing was changed. Read `heliograph \
+             guide forward`, and then run:\n{}",
+            connection.command("create --forward --failover-after 30s")
+        )));
+    }
+    let servers = &connection.servers;
+    dialog.confirm(&format!("Let the standby at {servers} fail over by itself?")).await?;
+    set_disarmed(&connection.admin, &connection.mirror, false).await?;
+    dialog.say(&format!(
+        "The standby arms itself within seconds if a failover would be safe. To check that, \
+         run:\n{}",
+        connection.command("status")
+    ));
+    Ok(())
+}

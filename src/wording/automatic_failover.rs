@@ -1,0 +1,25 @@
+//! Says whether a standby would fail over by itself.
+
+use std::time::Duration;
+
+use mirror::automatic_failover::{State, Status};
+
+/// The status as whole sentences.
+pub fn status(status: &Status) -> String {
+    let after = humantime::format_duration(Duration::from_millis(status.after_ms.unsigned_abs()));
+    let reason = status.reason.as_deref().unwrap_or_default();
+    match status.state {
+        State::Armed => {
+            format!("Automatic failover is armed, and begins once Kafka is silent for {after}.")
+        }
+        State::NotArmed => format!("Automatic failover is not armed, because {reason}."),
+        State::Disarmed => "Automatic failover is disarmed.".to_owned(),
+        State::Refused => format!(
+            "Kafka has been silent for more than {after}, but the standby has not failed over by \
+             itself, because {reason}."
+        ),
+        State::FailedOver => {
+            "This failover was automatic, because Kafka had stopped responding.".to_owned()
+        }
+    }
+}
