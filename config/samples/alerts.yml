@@ -18,6 +18,31 @@ groups:
           summary: "Mirror {{ $labels.mirror }} is NOT READY for a failover"
           description: "'heliograph standby status' says why, and what to do."
 
+      - alert: MirrorFailedOverAutomatically
+        expr: max by (job, mirror) (heliograph_mirror_automatic_failover{state="failed-over"})
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has failed over by itself"
+          description: "Keep applications away from Kafka, and see 'heliograph standby status'."
+
+      - alert: MirrorAutomaticFailoverRefused
+        expr: max by (job, mirror) (heliograph_mirror_automatic_failover{state="refused"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has lost its source, and needs your decision"
+          description: "Writes are waiting. If Kafka is lost, run 'heliograph standby failover'."
+
+      - alert: MirrorAutomaticFailoverNotArmed
+        expr: >-
+          max by (job, mirror) (heliograph_mirror_automatic_failover{state=~"not-armed|disarmed"})
+          unless on (job, mirror) heliograph_mirror_state{state=~"failed-over|failing-back"}
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} would not fail over by itself"
+          description: "'heliograph standby status' says why."
+
       - alert: MirrorSourceStillInUse
         expr: max by (job, mirror) (heliograph_mirror_source_in_use) > 0
         for: 15m

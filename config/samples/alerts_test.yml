@@ -34,6 +34,44 @@ tests:
               summary: "Mirror m is NOT READY for a failover"
               description: "'heliograph standby status' says why, and what to do."
 
+  - name: each state of automatic failover but armed has its alert
+    interval: 1m
+    input_series:
+      - series: >-
+          heliograph_mirror_automatic_failover{state="armed", job="dr", mirror="armed"}
+        values: 1x70
+      - series: >-
+          heliograph_mirror_automatic_failover{state="disarmed", job="dr", mirror="disarmed"}
+        values: 1x70
+      - series: >-
+          heliograph_mirror_automatic_failover{state="refused", job="dr", mirror="refused"}
+        values: 1x70
+      - series: >-
+          heliograph_mirror_automatic_failover{state="failed-over", job="dr", mirror="failed-over"}
+        values: 1x70
+    alert_rule_test:
+      - alertname: MirrorFailedOverAutomatically
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: failed-over}
+            exp_annotations:
+              summary: "Mirror failed-over has failed over by itself"
+              description: "Keep applications away from Kafka, and see 'heliograph standby status'."
+      - alertname: MirrorAutomaticFailoverRefused
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: refused}
+            exp_annotations:
+              summary: "Mirror refused has lost its source, and needs your decision"
+              description: "Writes are waiting. If Kafka is lost, run 'heliograph standby failover'."
+      - alertname: MirrorAutomaticFailoverNotArmed
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: disarmed}
+            exp_annotations:
+              summary: "Mirror disarmed would not fail over by itself"
+              description: "'heliograph standby status' says why."
+
   - name: a few late writes to the source are no alert
     interval: 1m
     input_series:

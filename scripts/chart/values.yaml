@@ -65,6 +65,9 @@ standby:
   # true lets applications write through the standby, also in transactions, and false ends that.
   # Without a value, the standby stays as it is. See `heliograph guide forward`.
   forward: null
+  # With `forward`, the standby fails over by itself once Kafka has been silent for this long, such
+  # as 30s. "off", in quotes, ends that. Without a value, the standby stays as it is.
+  failoverAfter: ""
   # More settings of the mirror or its connection, such as `mirror.start.position: 24h`. A setting
   # that begins with `mirror.` keeps its last value if you remove it here. For a secret, write
   # ${dir:/etc/heliograph/kafka:KEY}, which stands for a key of `secrets`.

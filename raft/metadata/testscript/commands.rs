@@ -109,6 +109,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "source-id" => source_id(script, &args),
         "start" => start(script, &args),
         "stop" => stop(script, &args),
+        "fail-over" => fail_over(script, &args),
         "attach" => attach(script, &args),
         "push-back" => push_back(script, &args),
         "pause" => pause(script, &args),
@@ -572,6 +573,21 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     };
     let decision = script.image.decide_record_source_cluster_id(&request);
     finish(script, decision, |_| vec!["= known".to_owned()])
+}
+
+/// `fail-over MIRROR SILENT_MS BROKERS LAST_STOP_MS` also shows the status afterwards.
+fn fail_over(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let request = FailOverMirrorRequest {
+        mirror: args.word(0).to_owned(),
+        silent_ms: args.number(1),
+        brokers: numbers(args.word(2)),
+        last_stop_ms: args.number(3),
+    };
+    let decision = script.image.decide_fail_over_mirror(&request);
+    let mut lines = finish(script, decision, |_| Vec::new());
+    let status = script.image.suspended_failover(&request.mirror);
+    lines.extend(status.map(|status| format!("= {} {:?}", status.state.name(), status.reason)));
+    lines
 }
 
 /// `source-id MIRROR TOPIC ID`.

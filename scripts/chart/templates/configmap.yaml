@@ -30,6 +30,9 @@ data:
     {{- if kindIs "bool" .Values.standby.forward }}
     --forward={{ .Values.standby.forward }}
     {{- end }}
+    {{- with .Values.standby.failoverAfter }}
+    --failover-after={{ . }}
+    {{- end }}
     {{- if .Values.standby.force }}
     --force
     {{- end }}

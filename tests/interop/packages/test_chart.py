@@ -118,6 +118,13 @@ def test_forwarding_is_changed_only_if_the_values_say_so():
         assert [line for line in data["standby.options"].split() if "forward" in line] == expected
 
 
+def test_automatic_failover_is_changed_only_if_the_values_say_so():
+    for value in "", "30s", "off":
+        objects = render(standby={"from": "a:1", "failoverAfter": value})
+        options = objects["ConfigMap/standby"]["data"]["standby.options"].split()
+        assert options[3:] == ([f"--failover-after={value}"] if value else [])
+
+
 def test_network_policy_opens_only_the_ports_for_clients_to_everybody():
     rules = render(networkPolicy={"enabled": True})["NetworkPolicy/standby"]["spec"]["ingress"]
     assert [rule["ports"] for rule in rules if "from" not in rule] == [

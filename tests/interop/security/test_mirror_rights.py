@@ -102,6 +102,9 @@ def test_only_an_admin_decides_where_writes_are_forwarded_to(users):
     admin.set("m", forward)
     operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, "mirror.writes")
     operator.set("m", "mirror.writes", CLUSTER, option="--delete-config")
+    operator.set("m", "mirror.failover.after.ms=30000", CLUSTER)
+    admin.set("m", "mirror.failover.after.ms=30000,mirror.failover.disarmed=true")
+    operator.set("m", "mirror.failover.disarmed", CLUSTER, option="--delete-config")
 
 
 def test_only_an_admin_adds_topics_to_a_mirror_that_forwards(users, single, unique):

@@ -70,6 +70,7 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         commit(cluster, "readers", topic, [0])
         harness.eventually(lambda: scrape().lags("readers", topic), what="a consumer lag")
         seen.add("share_deliveries_total")  # It takes a Java client: see test_queues.py.
+        seen.add("mirror_automatic_failover")  # See test_automatic_failover.py.
         seen |= {"mirror_zero_recovery_point", "mirror_forwarded_records_total",
                  "mirror_direct_records_total"}  # See test_forwarding.py.
         assert seen == documented(), seen ^ documented()

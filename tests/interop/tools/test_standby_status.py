@@ -26,7 +26,7 @@ def words(text):
 
 
 def test_help_fits_80_columns(run):
-    for command in "", "create", "status", "drill", "failover", "switchover", "failback":
+    for command in "", "create", "status", "drill", "failover", "switchover", "failback", "arm":
         text = run(*command.split(), "--help").finish()
         assert "Exit codes:" in text and not too_wide(text), text
 

@@ -83,7 +83,7 @@ impl Straggler {
 }
 
 /// Returns the id of the new member.
-async fn join_group(site: &Site, group: &str, protocol_type: &str) -> String {
+pub async fn join_group(site: &Site, group: &str, protocol_type: &str) -> String {
     let protocol = JoinGroupRequestProtocol { name: "any".to_owned(), ..Default::default() };
     let mut request = JoinGroupRequest {
         group_id: group.to_owned(),
@@ -103,7 +103,7 @@ async fn join_group(site: &Site, group: &str, protocol_type: &str) -> String {
     request.member_id
 }
 
-async fn leave_group(site: &Site, group: &str, member_id: String) {
+pub async fn leave_group(site: &Site, group: &str, member_id: String) {
     let members = vec![MemberIdentity { member_id, ..Default::default() }];
     let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
     let coordinator = site.coordinator_of(group).await.unwrap();

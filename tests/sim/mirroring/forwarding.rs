@@ -2,6 +2,7 @@
 //! over, and does the same in the other direction.
 
 mod administration;
+mod automatic_failover;
 mod cases;
 mod producers;
 

@@ -143,6 +143,12 @@ impl Producers {
         *self.target.lock().unwrap() = Target::new(site);
     }
 
+    /// Keeps them from writing until they are moved, and lets the writes in flight arrive.
+    pub async fn hold(&self) {
+        self.target().route.cut();
+        sleep(Duration::from_secs(1)).await;
+    }
+
     /// Closes their connections, which loses the responses on the way.
     pub fn disconnect(&self) {
         self.target().route.cut();

@@ -1,0 +1,240 @@
+//! A standby fails over by itself when its source is gone, and in no other situation.
+
+use std::time::Duration;
+
+use chaos::{Command, Endpoint};
+use client::mirrors::admin::MirrorAdmin;
+use mirror::automatic_failover::State;
+use protocol::ids::NodeId;
+use tokio::time::sleep;
+
+use super::producers::{Producers, check};
+use super::{amid_writes, forward_writes, start};
+use crate::harness::simulation::{Crash, check_seeds, seeds};
+use crate::mirroring::clients::GROUP;
+use crate::mirroring::drain::{join_group, leave_group};
+use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::mirroring::pair::{self, Pair, restart};
+use crate::mirroring::site::{Site, retry};
+
+const AFTER: Duration = Duration::from_secs(4);
+
+/// Seeds for two single nodes, for a standby of three, and for a source of three.
+const SINGLE_NODES: u64 = 4;
+const LARGE_STANDBY: u64 = 3;
+const LARGE_SOURCE: u64 = 5;
+
+/// Runs a story that begins with an armed standby.
+fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
+    pair::run_unstarted(seed, async |pair| {
+        forward_writes(pair).await;
+        for site in [&pair.source, &pair.standby] {
+            set(site, "mirror.failover.after.ms", &AFTER.as_millis().to_string()).await;
+        }
+        start(&pair.standby).await;
+        await_state(&pair.standby, State::Armed, "").await;
+        Box::pin(story(pair)).await;
+    });
+}
+
+async fn set(site: &Site, key: &str, value: &str) {
+    site.set(MIRROR_RESOURCE, MIRROR, key, value).await;
+}
+
+async fn await_state(site: &Site, state: State, reason: &str) {
+    let admin = MirrorAdmin::new(site.client.with_own_connections());
+    retry(state.name(), async || {
+        let checked = admin.check(MIRROR, Duration::ZERO).await.map_err(|it| it.to_string())?;
+        let is_reached = checked.protection.automatic_failover.as_ref().is_some_and(|status| {
+            status.state == state && status.reason.as_deref().unwrap_or("").contains(reason)
+        });
+        if is_reached { Ok(()) } else { Err(format!("{checked:?}")) }
+    })
+    .await;
+}
+
+async fn assert_no_failover_within(site: &Site, time: Duration) {
+    sleep(time).await;
+    for broker in site.brokers() {
+        assert_eq!(broker.host.image().active_topic_count(MIRROR), 1, "it has failed over");
+    }
+}
+
+async fn assert_refused(site: &Site, reason: &str) {
+    await_state(site, State::Refused, reason).await;
+    assert_no_failover_within(site, AFTER).await;
+}
+
+fn coordinator(site: &Site) -> NodeId {
+    let image = site.brokers()[0].host.image();
+    let states = image.topics.by_name(raft::MIRROR_STATE).unwrap();
+    states.partitions.values().find_map(|partition| partition.leader).unwrap()
+}
+
+/// Kills the source, refuses connections to it, or drops all that is sent to it.
+async fn lose_source(pair: &mut Pair, how: u64) {
+    match how % 3 {
+        0 => pair.source.cluster.crash(&pair.source.cluster.nodes(), Crash::Kill).await,
+        1 => pair.standby.cluster.to_source.cut(),
+        _ => {
+            let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
+            let cut = Command::Cut { from, to, one_way: false, reset: false, dial: false };
+            pair.standby.cluster.chaos().execute(cut).await.unwrap();
+        }
+    }
+}
+
+async fn restore_source(pair: &mut Pair) {
+    pair.standby.cluster.chaos().execute(Command::UndoAll { timeout_ms: None }).await.unwrap();
+    pair.standby.cluster.to_source.heal();
+    pair.source.cluster.heal().await;
+}
+
+/// The clusters change places after each disaster, so the first standby fails over twice.
+async fn three_disasters(seed: u64, pair: &mut Pair) {
+    let producers = Producers::new(seed, &pair.standby);
+    let operator = async {
+        for round in 0..3 {
+            producers.progress().await;
+            await_state(&pair.standby, State::Armed, "").await;
+            amid_writes(pair, &producers).await;
+            lose_source(pair, seed / 3 + round).await;
+            assert_no_failover_within(&pair.standby, AFTER - Duration::from_secs(1)).await;
+            let before = producers.acknowledged().len();
+            for _ in 0..30 {
+                producers.wake.notify_waiters();
+                sleep(Duration::from_millis(100)).await;
+            }
+            assert!(producers.acknowledged().len() > before, "writes still wait 2 s later");
+            await_state(&pair.standby, State::FailedOver, "").await;
+            producers.progress().await;
+            check(&pair.standby.records(0).await, &producers.acknowledged());
+            restore_source(pair).await;
+            std::mem::swap(&mut pair.source, &mut pair.standby);
+            // The producers move first, or they would count as direct writers.
+            producers.hold().await;
+            start(&pair.standby).await;
+            producers.move_to(&pair.standby);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = Box::pin(operator) => {}
+        () = Box::pin(producers.run()) => {}
+    }
+}
+
+#[test]
+fn writes_resume_in_time_after_each_disaster_and_none_is_lost() {
+    // The first seed would have six nodes.
+    check_seeds(seeds(3).map(|seed| seed + 1), |seed| {
+        run(seed, async |pair| Box::pin(three_disasters(seed, pair)).await);
+    });
+}
+
+#[test]
+fn failover_outlasts_the_loss_of_the_controller_or_the_coordinator_during_the_silence() {
+    check_seeds(seeds(4), |seed| {
+        run(LARGE_STANDBY + 15 * seed, async |pair| {
+            lose_source(pair, seed).await;
+            pair.standby.sleep_up_to(4_000).await;
+            let node = match seed % 2 {
+                0 => coordinator(&pair.standby),
+                _ => pair.standby.brokers()[0].host.quorum_leader().unwrap(),
+            };
+            pair.standby.cluster.crash(&[node], Crash::Kill).await;
+            await_state(&pair.standby, State::FailedOver, "").await;
+            pair.row("STOPPED", |row| row.state == "STOPPED").await;
+        });
+    });
+}
+
+#[test]
+#[ignore = "long: a minute of virtual time with four nodes"]
+fn idle_standby_stays_through_its_own_faults_and_while_it_has_no_quorum() {
+    check_seeds(seeds(3), |seed| {
+        run(LARGE_STANDBY + 15 * seed, async |pair| {
+            let nodes = pair.standby.cluster.nodes();
+            for node in &nodes {
+                pair.standby.cluster.isolate(*node);
+                assert_no_failover_within(&pair.standby, 2 * AFTER).await;
+                pair.standby.cluster.heal().await;
+                pair.standby.wait_for_full_isrs().await;
+            }
+            await_state(&pair.standby, State::Armed, "").await;
+            nodes.iter().for_each(|node| pair.standby.cluster.isolate(*node));
+            pair.standby.cluster.to_source.cut();
+            sleep(3 * AFTER).await;
+            pair.standby.cluster.heal().await;
+            sleep(Duration::from_secs(1)).await;
+            pair.standby.cluster.to_source.heal();
+            assert_no_failover_within(&pair.standby, 2 * AFTER).await;
+        });
+    });
+}
+
+#[test]
+#[ignore = "long: minutes of virtual time with four nodes"]
+fn source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last() {
+    check_seeds(seeds(3), |seed| {
+        run(LARGE_SOURCE + 15 * seed, async |pair| {
+            let mut nodes = pair.source.cluster.nodes();
+            nodes.rotate_left(usize::try_from(seed % 3).unwrap());
+            for node in &nodes[..2] {
+                pair.source.cluster.crash(&[*node], Crash::Kill).await;
+                assert_no_failover_within(&pair.standby, Duration::from_secs(70)).await;
+            }
+            pair.source.cluster.crash(&nodes[2..], Crash::Kill).await;
+            await_state(&pair.standby, State::FailedOver, "").await;
+        });
+    });
+}
+
+#[test]
+fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again() {
+    run(SINGLE_NODES, async |pair| {
+        for interruption in ["restart", "pause", "disarm", "address"] {
+            pair.standby.cluster.to_source.cut();
+            let standby = &mut pair.standby;
+            match interruption {
+                "restart" => restart(standby, Crash::Kill).await,
+                "pause" => {
+                    standby.pause().await;
+                    sleep(2 * AFTER).await;
+                    await_state(standby, State::NotArmed, "paused").await;
+                    standby.resume().await;
+                }
+                "disarm" => {
+                    set(standby, "mirror.failover.disarmed", "true").await;
+                    sleep(2 * AFTER).await;
+                    await_state(standby, State::Disarmed, "").await;
+                    set(standby, "mirror.failover.disarmed", "false").await;
+                }
+                _ => set(standby, "bootstrap.servers", "mistyped:1").await,
+            }
+            assert_refused(standby, "has not been seen working").await;
+            standby.cluster.to_source.heal();
+            set(standby, "bootstrap.servers", &pair.source.bootstrap.join(",")).await;
+            await_state(standby, State::Armed, "").await;
+        }
+    });
+}
+
+#[test]
+fn clients_at_the_source_leave_the_decision_to_a_person() {
+    run(SINGLE_NODES, async |pair| {
+        let member = join_group(&pair.source, GROUP, "consumer").await;
+        await_state(&pair.standby, State::NotArmed, "have members").await;
+        pair.standby.cluster.to_source.cut();
+        assert_refused(&pair.standby, "have members").await;
+        leave_group(&pair.source, GROUP, member).await;
+        pair.standby.cluster.to_source.heal();
+        await_state(&pair.standby, State::Armed, "").await;
+        pair.write(1).await;
+        pair.converge().await;
+        pair.standby.cluster.to_source.cut();
+        assert_refused(&pair.standby, "directly").await;
+        pair.standby.stop().await;
+        await_state(&pair.standby, State::NotArmed, "no topic").await;
+    });
+}
