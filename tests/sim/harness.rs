@@ -2,6 +2,7 @@
 
 pub mod check;
 pub mod client;
+pub mod holds;
 pub mod kill_plan;
 pub mod mover;
 pub mod nemesis;

@@ -8,6 +8,7 @@ mod any_topic;
 mod clients;
 mod delayed_deletion;
 mod drain;
+mod exactly_once;
 mod forwarding;
 mod gaps;
 mod group_offsets;

@@ -19,6 +19,7 @@ use tokio::io::{
 use tokio::sync::{Notify, RwLock};
 use tokio::time::sleep;
 
+use crate::harness::holds::{Holds, Message};
 use crate::harness::kill_plan::{KillPlan, Moment};
 use crate::harness::trace::Trace;
 
@@ -67,6 +68,7 @@ impl Writes {
 
 /// Chooses the faults on all connections of one client, and the moments at which it is killed.
 pub struct RequestFaults {
+    pub holds: Holds,
     random: Entropy,
     trace: Trace,
     remaining: Mutex<u64>,
@@ -82,6 +84,7 @@ impl RequestFaults {
     /// Causes no fault until [`RequestFaults::allow`] is called.
     pub fn new(random: Entropy, trace: &Trace) -> RequestFaults {
         RequestFaults {
+            holds: Holds::default(),
             random,
             trace: trace.clone(),
             remaining: Mutex::default(),
@@ -244,13 +247,29 @@ impl Proxy {
                     return None;
                 }
             }
+            if let Some(holds) = self.active_holds()
+                && let Err(disconnect) = holds.pass(Message::Request(&call.request())).await
+            {
+                drop(client);
+                if disconnect.arrives_late().await {
+                    call.send(&mut server).await;
+                }
+                return None;
+            }
             let mut response = call.send(&mut server).await?;
+            if let Some(holds) = self.active_holds() {
+                holds.pass(Message::Response(&call.decode_response(&response))).await.ok()?;
+            }
             if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
                 response = versions_of_kafka(&response, call.header.api_version);
             }
             sleep(response_delay).await;
             client.write_all(&response).await.ok()?;
         }
+    }
+
+    fn active_holds(&self) -> Option<&Holds> {
+        self.faults.as_ref().map(|faults| &faults.holds).filter(|holds| holds.is_active())
     }
 }
 
@@ -276,6 +295,11 @@ impl Call {
         let mut input = Reader::new(self.frame.slice(PREFIX_BYTES..));
         RequestHeader::decode(&mut input).unwrap();
         Request::decode(self.key, self.header.api_version, &mut input).unwrap()
+    }
+
+    fn decode_response(&self, frame: &Bytes) -> Response {
+        let body = frame.slice(PREFIX_BYTES..);
+        read_response(body, self.key, self.header.api_version, usize::MAX).unwrap().1
     }
 
     fn refusal(&self) -> Bytes {

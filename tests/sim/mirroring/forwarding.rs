@@ -7,6 +7,7 @@ mod cases;
 mod producers;
 
 use chaos::Command;
+use protocol::ids::NodeId;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{LeaseMirrorDrainRequest, LeaseMirrorDrainResponse};
 
@@ -55,9 +56,13 @@ async fn amid_writes(pair: &Pair, producers: &Producers) {
     pair.standby.sleep_up_to(70).await;
 }
 
-/// Kills the partition's leader or some of its actors, shuts it down, or cuts it off for a while.
 async fn break_leader(site: &mut Site) {
     let leader = site.leader(0).await.0;
+    break_node(site, leader).await;
+}
+
+/// Kills a leader or some of its actors, shuts it down, or cuts it off for a while.
+pub async fn break_node(site: &mut Site, leader: NodeId) {
     let cluster = &mut site.cluster;
     match cluster.random.next_u64() % 5 {
         0 | 1 => cluster.crash(&[leader], Crash::Kill).await,

@@ -76,6 +76,11 @@ pub async fn start_site(seed: u64, is_large: bool, trace: &Trace) -> Site {
 }
 
 impl Pair {
+    /// The caller creates the topic with this many partitions, and the mirror.
+    pub fn new(seed: u64, source: Site, standby: Site, partition_count: i32) -> Pair {
+        Pair { source, standby, random: Entropy::seeded(seed), partition_count, next_value: 0 }
+    }
+
     async fn start(seed: u64, trace: &Trace) -> Pair {
         let source = start_site(2 * seed, seed.is_multiple_of(5), trace).await;
         let standby = start_site(2 * seed + 1, seed.is_multiple_of(3), trace).await;
@@ -87,7 +92,7 @@ impl Pair {
         retry("the offsets topic", async || standby.coordinator().await).await;
         source.create_mirror(&standby).await;
         standby.create_mirror(&source).await;
-        Pair { source, standby, random: Entropy::seeded(seed), partition_count: 1, next_value: 0 }
+        Pair::new(seed, source, standby, 1)
     }
 
     async fn start_with_kafka(seed: u64, trace: &Trace) -> Pair {
@@ -102,7 +107,7 @@ impl Pair {
         }
         retry("the offsets topic", async || standby.coordinator().await).await;
         standby.cluster.to_source.pass_through(Proxy { poses_as_kafka: true, faults: None });
-        Pair { source, standby, random: Entropy::seeded(seed), partition_count, next_value: 0 }
+        Pair::new(seed, source, standby, partition_count)
     }
 
     async fn create_mirror_of_kafka(&self, seed: u64) {
@@ -118,7 +123,8 @@ impl Pair {
         }
     }
 
-    async fn end(&mut self, trace: &Trace) {
+    /// Ends the trace and both clusters.
+    pub async fn end(&mut self, trace: &Trace) {
         trace.end();
         self.source.cluster.end().await;
         self.standby.cluster.end().await;

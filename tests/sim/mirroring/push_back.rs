@@ -2,7 +2,7 @@
 //! chooses how the two logs differ, kills the tool, and loses and delays its requests. `promises`
 //! then checks the records, the offsets and the groups.
 
-mod command;
+pub mod command;
 mod pipeline;
 mod promises;
 mod stranded;

@@ -1,7 +1,7 @@
 //! The commands of `heliograph standby` are killed before and after each request that changes
 //! something, and repeated on a machine that knows nothing of the earlier run. `drill` only reads.
 
-mod laptop;
+pub mod laptop;
 mod new_topic;
 mod promises;
 mod round_trip;

@@ -1,0 +1,158 @@
+//! The way back to the source, which may have aborted what the standby committed at its stop.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::mirrors::push_back::{Drain, Ending};
+use protocol::ids::TopicPartition;
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, PreviewMirrorStartResponse, StartMirroringRequest,
+};
+use tokio::time::sleep;
+
+use super::clusters::{COPIES, Clusters, partitions, reader};
+use super::connection::group_coordinator;
+use super::history::Contents;
+use super::story::{Event, Story};
+use crate::harness::simulation::PATIENCE;
+use crate::mirroring::operator::MIRROR;
+use crate::mirroring::push_back::command::Command;
+use crate::mirroring::site::{Records, Site, accepted, batches, retry};
+use crate::mirroring::standby::laptop::{Laptop, STANDBY};
+use crate::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, Tool};
+
+/// Returns once the source has everything, and the standby follows it again.
+pub async fn run(story: &Story<'_>) {
+    let Story { clusters, application, .. } = story;
+    let pair = &clusters.pair;
+    // The requests that the link has held arrive.
+    sleep(Duration::from_millis(100)).await;
+    let on_standby = application.check(&pair.standby).await;
+    let at_source = Box::pin(Contents::of(&pair.source)).await;
+    at_source.check_outputs();
+    let (mut groups, mut unsaved) = (Vec::new(), 0);
+    for target in partitions(&[COPIES]) {
+        let records = &on_standby.records[&target];
+        let common_end = common_end(clusters, &target).await;
+        let mut missing = records.clone();
+        missing.retain(|_, value| !at_source.has(&target, *value));
+        unsaved += missing.len();
+        if missing.range(..common_end).next().is_some() {
+            story.record(Event::CommittedOnlyOnStandby);
+            groups.extend(Group::place_around(clusters, &target, records, common_end).await);
+        }
+    }
+    let counted = count_local_records(&pair.standby).await;
+    assert!(counted >= unsaved, "a start would discard {unsaved} records, but counts {counted}");
+
+    if story.happens(4) {
+        let laptop = Laptop::new(pair, &Arc::new(Tool::new(pair)));
+        let result = Box::pin(laptop.run(&format!("failback --yes --on {STANDBY}"))).await;
+        assert_eq!(result["result"], "done", "{result}");
+        clusters.wait_for_copy().await;
+    } else {
+        let mut command = Command::new(pair);
+        command.options.shifts_offsets = story.happens(4);
+        command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
+        let report = Box::pin(command.repeat(pair.below(2) * pair.below(FAULTS_MAX))).await;
+        assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
+        clusters.start_mirror().await;
+    }
+    clusters.note("story: the standby follows the source again");
+    let at_source = application.check(&pair.source).await;
+    for (target, records) in &on_standby.records {
+        let pushed = &at_source.records[target];
+        assert_eq!(values_from(pushed, 0), values_from(records, 0), "the records of {target}");
+    }
+    for group in groups {
+        group.check(&pair.source, &at_source).await;
+    }
+}
+
+/// The offset at which the two logs part.
+async fn common_end(clusters: &Clusters, target: &TopicPartition) -> i64 {
+    let original = reader(&clusters.pair.source).log(target).await;
+    let copy = reader(&clusters.pair.standby).log(target).await;
+    let both = batches(&original).into_iter().zip(batches(&copy));
+    let common = both.take_while(|(original, copy)| original == copy);
+    common.last().map_or(0, |(batch, _)| batch.header.next_offset().0)
+}
+
+/// The number of copies for whose loss a start would need consent.
+async fn count_local_records(standby: &Site) -> usize {
+    let request = StartMirroringRequest {
+        mirror_name: MIRROR.to_owned(),
+        topics: vec![StartMirrorTopic { topic_name: COPIES.to_owned(), ..Default::default() }],
+        ..Default::default()
+    };
+    retry("the dry run of a start", async || {
+        let response: PreviewMirrorStartResponse =
+            standby.call_any(request.clone().into_preview()).await?;
+        let topic = response.topics.first().ok_or_else(|| format!("{response:?}"))?;
+        accepted(topic.error_code).map(|()| topic.records_to_truncate.try_into().unwrap())
+    })
+    .await
+}
+
+fn values_from(records: &Records, offset: i64) -> BTreeSet<u64> {
+    records.range(offset..).map(|(_, value)| *value).collect()
+}
+
+/// Another group, which has read a part of one partition on the standby.
+#[derive(Debug)]
+struct Group {
+    name: String,
+    input: TopicPartition,
+    unread: BTreeSet<u64>,
+    /// Whether it has unread records below the offset at which the logs part.
+    may_repeat: bool,
+}
+
+impl Group {
+    /// Places a group at `common_end`, and one at each of the last few records below it.
+    async fn place_around(
+        clusters: &Clusters,
+        input: &TopicPartition,
+        records: &Records,
+        common_end: i64,
+    ) -> Vec<Group> {
+        let reader = reader(&clusters.pair.standby);
+        let topic_id = reader.topic_id(COPIES).await.0;
+        let below = records.range(..common_end).rev().take(3).map(|(offset, _)| *offset);
+        let mut groups = Vec::new();
+        for offset in below.chain([common_end]) {
+            let name = format!("{input}-at-{offset}-of-{common_end}");
+            let partitions = vec![OffsetCommitRequestPartition {
+                partition_index: input.partition.0,
+                committed_offset: offset,
+                ..Default::default()
+            }];
+            let topics =
+                vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
+            let request =
+                OffsetCommitRequest { group_id: name.clone(), topics, ..Default::default() };
+            let code_of = |it: &OffsetCommitResponse| it.topics[0].partitions[0].error_code;
+            reader.call(&group_coordinator(), request.into(), code_of).await.unwrap();
+            let unread = values_from(records, offset);
+            groups.push(Group {
+                name,
+                input: input.clone(),
+                unread,
+                may_repeat: offset < common_end,
+            });
+        }
+        groups
+    }
+
+    async fn check(&self, source: &Site, contents: &Contents) {
+        let offset = reader(source).stable_offset(&self.name, &self.input).await;
+        let ahead = values_from(&contents.records[&self.input], offset);
+        assert!(ahead.is_superset(&self.unread), "{self:?} skips records, and gets {ahead:?}");
+        assert!(self.may_repeat || ahead == self.unread, "{self:?} repeats records in {ahead:?}");
+    }
+}

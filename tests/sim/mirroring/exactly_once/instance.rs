@@ -1,0 +1,274 @@
+//! One process of the application, which works as Kafka Streams does with `exactly_once_v2`. Each
+//! of its tasks either copies inputs to a repartition topic, or counts the records of that topic
+//! in a changelog. One transaction covers all its tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use actors::runtime::entropy::Entropy;
+use protocol::control::TransactionEnd;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::clusters::{COPIES, COUNTS};
+use super::connection::{Connection, group_coordinator};
+use super::history::{Commit, History, Transaction, Value};
+use super::producer::{Member, Output, Producer};
+use super::story::Event;
+use crate::mirroring::clients::GROUP;
+use crate::mirroring::site::{Records, TOPIC};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the instances share with the story.
+#[derive(Default)]
+pub struct Shared {
+    pub history: History,
+    /// The inputs from this offset on count as not yet written, so that the story sets the pace.
+    pub input_end: i64,
+    /// Whether each transaction is aborted, instead of a few.
+    pub aborts_all: bool,
+    /// For each task, the offset up to which its work is known to be committed.
+    pub progress: BTreeMap<TopicPartition, i64>,
+    /// The instance that has last restored each task.
+    owners: BTreeMap<TopicPartition, String>,
+}
+
+pub struct Task {
+    position: i64,
+    count: u64,
+}
+
+pub struct Instance {
+    pub connection: Connection,
+    pub random: Entropy,
+    pub shared: Arc<Mutex<Shared>>,
+    /// `None` if its tasks are fixed, so that only its transactional id fences it.
+    pub member: Option<Member>,
+    pub assigned: BTreeSet<TopicPartition>,
+    /// The assigned tasks whose state is restored.
+    pub tasks: BTreeMap<TopicPartition, Task>,
+}
+
+impl Instance {
+    pub async fn run(mut self) {
+        let mut producer = Producer::start(self.connection.clone()).await;
+        let mut heartbeat_at = Instant::now();
+        loop {
+            if Instant::now() >= heartbeat_at {
+                self.send_heartbeat().await;
+                heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+            }
+            // A task that waits for another's transaction must not cost the membership.
+            _ = timeout(HEARTBEAT_INTERVAL, Box::pin(self.restore_tasks())).await;
+            let inputs = Box::pin(self.poll()).await;
+            if !inputs.is_empty()
+                && let Err(code) = Box::pin(self.process(&mut producer, inputs)).await
+            {
+                assert!(is_fencing(code), "{code:?} is fatal to {}", self.connection.name);
+                self.record(Event::ProducerFenced);
+                self.tasks.clear();
+                producer = Producer::start(self.connection.clone()).await;
+            }
+            for (input, task) in &self.tasks {
+                let mut shared = self.shared();
+                let progress = shared.progress.entry(input.clone()).or_default();
+                *progress = task.position.max(*progress);
+            }
+            sleep(Duration::from_millis(self.random.next_u64() % 80)).await;
+        }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap()
+    }
+
+    fn record(&self, event: Event) {
+        self.shared().history.events.insert(event);
+    }
+
+    /// No heartbeat is sent during a transaction, so a long one turns this instance into a zombie.
+    async fn send_heartbeat(&mut self) {
+        let Some(member) = &mut self.member else { return };
+        let (mut names, mut owned) = (BTreeMap::new(), Vec::new());
+        for name in [TOPIC, COPIES] {
+            let topic_id = self.connection.topic_id(name).await.0;
+            let inputs = self.assigned.iter().filter(|input| input.topic.as_str() == name);
+            let partitions = inputs.map(|input| input.partition.0).collect();
+            owned.push(TopicPartitions { topic_id, partitions });
+            names.insert(topic_id, name);
+        }
+        owned.retain(|topic| !topic.partitions.is_empty());
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: member.id.clone(),
+            member_epoch: member.epoch,
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec![TOPIC.to_owned(), COPIES.to_owned()]),
+            topic_partitions: Some(owned),
+            ..Default::default()
+        };
+        let code_of = |response: &ConsumerGroupHeartbeatResponse| response.error_code;
+        match self.connection.call(&group_coordinator(), request.into(), code_of).await {
+            Ok(response) => {
+                member.epoch = response.member_epoch;
+                let Some(assignment) = response.assignment else { return };
+                self.assigned.clear();
+                for topic in assignment.topic_partitions {
+                    let input = |index| TopicPartition::new(names[&topic.topic_id], index);
+                    self.assigned.extend(topic.partitions.iter().copied().map(input));
+                }
+            }
+            Err(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
+                member.epoch = 0;
+                self.assigned.clear();
+            }
+            Err(code) => panic!("a heartbeat got {code:?}"),
+        }
+        self.tasks.retain(|input, _| self.assigned.contains(input));
+    }
+
+    async fn restore_tasks(&mut self) {
+        for input in &self.assigned {
+            if self.tasks.contains_key(input) {
+                continue;
+            }
+            let position = self.connection.stable_offset(GROUP, input).await;
+            let mut count = 0;
+            if input.topic.as_str() == COPIES {
+                let changelog = TopicPartition::new(COUNTS, input.partition.0);
+                let last = self.connection.read_all(&changelog).await.pop_last();
+                count = last.map_or(0, |(_, value)| Value::decode(value).count);
+            }
+            self.connection.note(&format!("resumes {input} at {position} with the count {count}"));
+            self.tasks.insert(input.clone(), Task { position, count });
+            let previous =
+                self.shared().owners.insert(input.clone(), self.connection.name.clone());
+            if position > 0 && previous.is_some_and(|name| name != self.connection.name) {
+                self.record(Event::TaskMoved);
+            }
+        }
+    }
+
+    async fn poll(&mut self) -> BTreeMap<TopicPartition, Records> {
+        let input_end = self.shared().input_end;
+        let mut inputs = BTreeMap::new();
+        for (input, task) in &mut self.tasks {
+            let end = match input.topic.as_str() {
+                TOPIC => input_end,
+                _ => self.connection.log(input).await.last_stable_offset().0,
+            };
+            if task.position < end {
+                let (mut records, next) = self.connection.fetch(input, task.position).await;
+                records.retain(|offset, _| *offset < end);
+                task.position = next.min(end);
+                inputs.extend((!records.is_empty()).then(|| (input.clone(), records)));
+            }
+        }
+        inputs
+    }
+
+    /// Adds a transaction to the history, and returns its number and its records.
+    fn transform(&mut self, inputs: &BTreeMap<TopicPartition, Records>) -> (u64, Vec<Output>) {
+        let transaction = u64::try_from(self.shared().history.transactions.len()).unwrap() + 1;
+        let mut outputs = Vec::new();
+        for (origin, records) in inputs {
+            let task = self.tasks.get_mut(origin).unwrap();
+            for input in records.values().map(|value| Value::decode(*value).input) {
+                let (topic, index) = if origin.topic.as_str() == TOPIC {
+                    (COPIES, i32::from(input % 2 == 1))
+                } else {
+                    task.count += 1;
+                    (COUNTS, origin.partition.0)
+                };
+                let value = Value { transaction, count: task.count, input };
+                outputs.push(Output::new(topic, index, value.encode()));
+            }
+        }
+        let entry = Transaction { outputs: outputs.clone(), ..Default::default() };
+        self.shared().history.transactions.insert(transaction, entry);
+        (transaction, outputs)
+    }
+
+    /// Runs one transaction. After an error, the producer is unusable.
+    async fn process(
+        &mut self,
+        producer: &mut Producer,
+        inputs: BTreeMap<TopicPartition, Records>,
+    ) -> Result<(), ErrorCode> {
+        let (number, outputs) = self.transform(&inputs);
+        let with_position = |input: TopicPartition| (input.clone(), self.tasks[&input].position);
+        let offsets = Vec::from_iter(inputs.into_keys().map(with_position));
+        let values = Vec::from_iter(outputs.iter().map(|output| output.value));
+        self.connection.note(&format!("transaction {number} has {values:?} and {offsets:?}"));
+        let mut result = self.write(producer, &outputs, &offsets).await;
+        if self.shared().aborts_all || self.random.next_u64().is_multiple_of(12) {
+            result = result.and(Err(ErrorCode::TransactionAbortable));
+        }
+        if result.is_ok() {
+            result = self.commit(producer, number).await;
+        }
+        match result {
+            Err(
+                ErrorCode::UnknownMemberId
+                | ErrorCode::IllegalGeneration
+                | ErrorCode::StaleMemberEpoch,
+            ) => {
+                self.record(Event::ZombieRefused);
+            }
+            Err(ErrorCode::TransactionAbortable) => {}
+            _ => return result,
+        }
+        self.tasks.clear();
+        producer.end(TransactionEnd::Abort).await
+    }
+
+    async fn write(
+        &self,
+        producer: &mut Producer,
+        outputs: &[Output],
+        offsets: &[(TopicPartition, i64)],
+    ) -> Result<(), ErrorCode> {
+        let request_size =
+            if self.random.next_u64().is_multiple_of(3) { 2 } else { outputs.len() };
+        for chunk in outputs.chunks(request_size) {
+            match timeout(DELIVERY_TIMEOUT, Box::pin(producer.send(chunk))).await {
+                Ok(Err(ErrorCode::InvalidTxnState)) | Err(_) => {
+                    self.connection.disconnect();
+                    return Err(ErrorCode::TransactionAbortable);
+                }
+                Ok(result) => result?,
+            }
+        }
+        producer.send_offsets(self.member.as_ref(), offsets).await
+    }
+
+    async fn commit(&self, producer: &mut Producer, number: u64) -> Result<(), ErrorCode> {
+        let set =
+            |commit| self.shared().history.transactions.get_mut(&number).unwrap().commit = commit;
+        let id = producer.id;
+        set(Commit::Requested);
+        producer.end(TransactionEnd::Commit).await?;
+        set(Commit::Acknowledged);
+        self.connection.note(&format!("transaction {number} is committed"));
+        if producer.id != id {
+            self.record(Event::EpochsExhausted);
+        }
+        Ok(())
+    }
+}
+
+/// Whether Kafka Streams recovers from this error with a new producer.
+pub fn is_fencing(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::ProducerFenced
+            | ErrorCode::InvalidProducerEpoch
+            | ErrorCode::InvalidProducerIdMapping
+    )
+}
