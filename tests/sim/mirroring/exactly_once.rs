@@ -4,14 +4,14 @@
 
 mod application;
 mod cases;
-pub mod clusters;
+mod clusters;
 mod connection;
 mod failback;
 mod history;
 mod instance;
-pub mod producer;
+mod producer;
 mod story;
-pub mod window;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

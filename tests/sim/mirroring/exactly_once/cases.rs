@@ -173,6 +173,26 @@ fn stop_between_two_abort_markers_aborts_a_requested_commit() {
 }
 
 #[test]
+fn transaction_without_records_follows_the_source_and_commits_at_a_stop() {
+    run(async |clusters, mut producer| {
+        let standby = reader(&clusters.pair.standby);
+        producer.send_offsets(None, &[(input(), 1)]).await.unwrap();
+        clusters.fence_at_source(ID).await;
+        assert!(producer.end(Commit).await.is_err_and(is_fencing));
+        assert_eq!(standby.stable_offset(GROUP, &input()).await, 0);
+
+        let producer = clusters.producer(ID).await;
+        producer.send_offsets(None, &[(input(), 2)]).await.unwrap();
+        let hold = clusters.hold(Window::CommitRequest);
+        let ending = begin_end(producer, Commit);
+        hold.reached().await;
+        clusters.fail_over().await;
+        ending.await.unwrap().unwrap();
+        assert_eq!(standby.stable_offset(GROUP, &input()).await, 2);
+    });
+}
+
+#[test]
 fn abort_keeps_its_offsets_pending_until_the_source_has_answered() {
     run(async |clusters, mut producer| {
         write(&mut producer, 1).await.unwrap();

@@ -35,10 +35,11 @@ use crate::mirroring::site::{Site, TOPIC, accepted, batches, retry};
 use crate::mirroring::story;
 
 pub const COPIES: &str = "copies";
-/// It is a compacted topic.
 pub const COUNTS: &str = "counts";
+/// A compacted topic. Transaction `n` sets the key `n` to `2 * n`, and others may set `2 * n + 1`.
+pub const STATUS: &str = "status";
 /// Each has two partitions.
-pub const TOPICS: [&str; 3] = [TOPIC, COPIES, COUNTS];
+pub const TOPICS: [&str; 4] = [TOPIC, COPIES, COUNTS, STATUS];
 
 /// Offset `n` of partition `p` of the input has the value `p * INPUTS + n`.
 pub const INPUTS: u64 = 200;
@@ -134,7 +135,7 @@ async fn create_topics(source: &Site) {
     for topic in TOPICS {
         source.create_topic(topic, 2).await;
     }
-    source.set(TOPIC_RESOURCE, COUNTS, "cleanup.policy", "compact").await;
+    source.set(TOPIC_RESOURCE, STATUS, "cleanup.policy", "compact").await;
     for (input, first) in partitions(&[TOPIC]).iter().zip([0, INPUTS]) {
         let values = Vec::from_iter(first..first + INPUTS);
         source.write(input, BatchBuilder::new(), &values).await.unwrap();

@@ -1,10 +1,11 @@
 //! The way back to the source, which may have aborted what the standby committed at its stop.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::mirrors::push_back::{Drain, Ending};
+use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -15,7 +16,7 @@ use protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::clusters::{COPIES, Clusters, partitions, reader};
+use super::clusters::{COPIES, Clusters, STATUS, partitions, reader};
 use super::connection::group_coordinator;
 use super::history::Contents;
 use super::story::{Event, Story};
@@ -26,6 +27,30 @@ use crate::mirroring::site::{Records, Site, accepted, batches, retry};
 use crate::mirroring::standby::laptop::{Laptop, STANDBY};
 use crate::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, Tool};
 
+/// Another producer overwrites the keys of the latest transactions, which may still be open.
+pub async fn replace_status(story: &Story<'_>) {
+    let source = &story.clusters.pair.source;
+    let (now, mut batch) = (reader(source).now().await, BatchBuilder::new());
+    let last = story.application.shared().history.transactions.keys().last().map_or(0, |it| *it);
+    for key in last.saturating_sub(1)..=last {
+        batch.append(
+            now,
+            Some(&key.to_be_bytes()[..]),
+            Some(&(2 * key + 1).to_be_bytes()[..]),
+            &[],
+        );
+    }
+    source.write(&TopicPartition::new(STATUS, 0), batch, &[]).await.unwrap();
+    source.sleep_up_to(100).await;
+}
+
+/// The keys whose latest value is from [`replace_status`].
+async fn replaced_keys(site: &Site) -> BTreeSet<u64> {
+    let values = reader(site).read_all(&TopicPartition::new(STATUS, 0)).await.into_values();
+    let latest = BTreeMap::from_iter(values.map(|value| (value / 2, value)));
+    latest.into_iter().filter(|(_, value)| value % 2 == 1).map(|(key, _)| key).collect()
+}
+
 /// Returns once the source has everything, and the standby follows it again.
 pub async fn run(story: &Story<'_>) {
     let Story { clusters, application, .. } = story;
@@ -35,6 +60,7 @@ pub async fn run(story: &Story<'_>) {
     let on_standby = application.check(&pair.standby).await;
     let at_source = Box::pin(Contents::of(&pair.source)).await;
     at_source.check_outputs();
+    let replaced = replaced_keys(&pair.standby).await;
     let (mut groups, mut unsaved) = (Vec::new(), 0);
     for target in partitions(&[COPIES]) {
         let records = &on_standby.records[&target];
@@ -69,6 +95,8 @@ pub async fn run(story: &Story<'_>) {
         let pushed = &at_source.records[target];
         assert_eq!(values_from(pushed, 0), values_from(records, 0), "the records of {target}");
     }
+    let kept = replaced_keys(&pair.source).await;
+    assert!(kept.is_superset(&replaced), "old values are back: {replaced:?} became {kept:?}");
     for group in groups {
         group.check(&pair.source, &at_source).await;
     }

@@ -14,7 +14,7 @@ use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::clusters::{COPIES, COUNTS};
+use super::clusters::{COPIES, COUNTS, STATUS};
 use super::connection::{Connection, group_coordinator};
 use super::history::{Commit, History, Transaction, Value};
 use super::producer::{Member, Output, Producer};
@@ -33,6 +33,8 @@ pub struct Shared {
     pub input_end: i64,
     /// Whether each transaction is aborted, instead of a few.
     pub aborts_all: bool,
+    /// Whether each transaction also writes to the compacted topic.
+    pub writes_status: bool,
     /// For each task, the offset up to which its work is known to be committed.
     pub progress: BTreeMap<TopicPartition, i64>,
     /// The instance that has last restored each task.
@@ -192,6 +194,9 @@ impl Instance {
         }
         let entry = Transaction { outputs: outputs.clone(), ..Default::default() };
         self.shared().history.transactions.insert(transaction, entry);
+        if self.shared().writes_status {
+            outputs.push(Output { key: transaction, ..Output::new(STATUS, 0, 2 * transaction) });
+        }
         (transaction, outputs)
     }
 
@@ -256,7 +261,10 @@ impl Instance {
         producer.end(TransactionEnd::Commit).await?;
         set(Commit::Acknowledged);
         self.connection.note(&format!("transaction {number} is committed"));
-        if producer.id != id {
+        // A failover changes the id too.
+        let has_ended =
+            self.shared().history.events.iter().any(|it| matches!(it, Event::Ending(_)));
+        if producer.id != id && !has_ended {
             self.record(Event::EpochsExhausted);
         }
         Ok(())

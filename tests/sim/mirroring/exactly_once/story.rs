@@ -102,6 +102,7 @@ impl Story<'_> {
             let (window, fault) = (story.pick_window(), story.pick(&Fault::ALL));
             Box::pin(story.cause(fault, window)).await;
         }
+        story.application.shared().writes_status = ending == Ending::Failback;
         Box::pin(story.end(ending)).await;
         if ending == Ending::Failback && story.happens(4) {
             story.start_instances();
@@ -289,6 +290,9 @@ impl Story<'_> {
     }
 
     async fn break_link_and_return(&mut self, mut holds: Vec<Hold>) {
+        if self.happens(2) {
+            Box::pin(failback::replace_status(self)).await;
+        }
         match self.clusters.pair.below(5) {
             0 | 1 => self.clusters.pair.standby.cluster.to_source.cut(),
             // The link falls silent, and delivers its messages after the failover.
