@@ -26,7 +26,7 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
-use crate::coordinators::served_states;
+use crate::coordinators::{served_states, unfinished};
 use crate::host::reachability;
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
@@ -47,7 +47,7 @@ use mirrors::summary::Summary;
 use records::{delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce};
 use security::{acls, delegation_tokens, sasl, scram_credentials};
 use special::Split;
-use transactions::{add_partitions, copied_commits, listing};
+use transactions::{add_partitions, copied_commits, listing, resolve};
 use transactions::{describe_producers, init_producer_id, write_txn_markers};
 
 /// Who may call an API, and so which listeners serve it.
@@ -440,6 +440,10 @@ apis! {
             mirrors::bootstrap_ports::here(&context.broker, &request).await;
         FindTransaction, Brokers, Cluster(ClusterAction):
             copied_commits::find_transaction(&context.broker, &request);
+        ResolveTransaction, Brokers, Cluster(ClusterAction):
+            resolve::resolve(&context.broker, request).await;
+        CheckForwardedTransactions, Brokers, Cluster(ClusterAction):
+            unfinished::check_here(&context.broker.shards, request).await;
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewTruncations, Brokers, Cluster(ClusterAction):

@@ -4,6 +4,7 @@
 //! If this node still leads after the leader epoch rose by one, the shard continues: no other node
 //! can have led in between. A larger step may hide another leader, so the shard reloads.
 
+pub(crate) mod forwarding;
 pub(crate) mod handle;
 pub mod locate;
 pub mod mirror_states;
@@ -11,6 +12,7 @@ pub(crate) mod pruning;
 pub(crate) mod sender;
 pub(crate) mod served_states;
 pub mod share_states;
+pub(crate) mod unfinished;
 
 mod coordinator_shard;
 pub(crate) mod shard_machine;
@@ -40,6 +42,7 @@ use crate::supervision::registry::Registry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use appends::InFlight;
 use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
+use forwarding::{Forwarder, SourceCoordinators};
 pub(crate) use handle::ShardHandle;
 use load::LoadSource;
 pub(crate) use locate::Shards;
@@ -105,6 +108,8 @@ pub(crate) struct CoordinatorsArgs {
     pub partitions: Partitions,
     /// The running coordinators, for the rest of the node.
     pub shards: Registry<ShardId, ShardHandle>,
+    /// The coordinators of the mirrors' sources.
+    pub sources: Arc<dyn SourceCoordinators>,
 }
 
 /// The actor; everything mutable is in [`CoordinatorsState`].
@@ -128,6 +133,7 @@ pub(crate) struct CoordinatorsState {
     /// Outlives the shards: a restarted shard waits for its predecessor's appends.
     in_flight: BTreeMap<ShardId, InFlight>,
     markers: MarkerSender,
+    forwarder: Forwarder,
 }
 
 impl Supervisor for CoordinatorsState {
@@ -136,12 +142,13 @@ impl Supervisor for CoordinatorsState {
     type Child = ShardId;
 
     async fn start(myself: ActorRef<CoordinatorsMsg>, args: Self::Args) -> ActorResult<Self> {
-        let CoordinatorsArgs { host, partitions, shards } = args;
+        let CoordinatorsArgs { host, partitions, shards, sources } = args;
         host.subscribe(Part::Coordinators, &myself, CoordinatorsMsg::ImageChanged);
         let name = Part::Coordinators.name();
         let children =
             host.children(name, &myself, CoordinatorsMsg::Child, |_| RestartPolicy::ThenEscalate);
         let mut state = CoordinatorsState {
+            forwarder: Forwarder { host: Arc::clone(&host), sources },
             markers: MarkerSender::new(Arc::clone(&host)),
             host,
             partitions,
@@ -288,7 +295,11 @@ impl CoordinatorsState {
             leader_epoch: led.leader_epoch,
             in_flight,
         };
-        let args = CoordinatorShardArgs { source, markers: self.markers.clone() };
+        let args = CoordinatorShardArgs {
+            source,
+            markers: self.markers.clone(),
+            forwarder: self.forwarder.clone(),
+        };
         // Returns at once: the shard loads after its start.
         let change = match id.kind {
             ShardKind::Group => {

@@ -100,10 +100,10 @@ pub enum Refusal {
         state: &'static str,
         mirror: String,
     },
-    /// A transaction's coordinator here could not end it at the source.
+    /// The transactional id does not match `mirror.transactional.ids`.
     #[error(
-        "topic {topic} forwards writes to its mirror's source, but no transactions; connect \
-         transactional producers to the source until the topic is stopped"
+        "topic {topic} forwards writes to its mirror's source, but no transactions of this id; \
+         add the id to mirror.transactional.ids, or connect the producer to the source"
     )]
     NotForwarded { topic: String },
     /// A forwarded write failed for a reason that may pass.

@@ -10,6 +10,7 @@ pub(crate) mod demotions;
 pub mod directory;
 pub mod drains;
 pub(crate) mod faults;
+pub(crate) mod forwarded_ids;
 pub mod kafka_release;
 pub(crate) mod leader_client;
 pub mod peers;
@@ -125,6 +126,8 @@ pub struct Host {
     pub mirror_permits: MirrorPermits,
     /// The topics that are being drained.
     pub drains: drains::Drains,
+    /// Which transactional ids are forwarded.
+    pub(crate) forwarded_ids: forwarded_ids::ForwardedIds,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -212,6 +215,7 @@ impl Host {
             memory: parts.memory,
             mirror_permits: MirrorPermits::new(parts.memory),
             drains: drains::Drains::default(),
+            forwarded_ids: forwarded_ids::ForwardedIds::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             client_connections: net::AcceptLimits::new(settings.broker().max_connections),
@@ -346,6 +350,12 @@ impl Host {
     /// The Raft index of the last entry in the image.
     pub fn image_version(&self) -> u64 {
         self.image_version.load(Ordering::Acquire)
+    }
+
+    /// The image with its own version. Read separately, the version may be that of the one before.
+    pub(crate) fn versioned_image(&self) -> (Arc<MetadataImage>, u64) {
+        let _turn = self.publishing.lock();
+        (self.image(), self.image_version())
     }
 
     /// The version of the last image in which topics were created or deleted, or ACLs changed.

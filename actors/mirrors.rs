@@ -24,6 +24,7 @@ pub(crate) mod start_parts;
 pub(crate) mod sync;
 pub mod sync_status;
 pub(crate) mod throttled;
+pub(crate) mod transactions;
 pub(crate) mod unmirrored;
 pub(crate) mod watch;
 

@@ -111,8 +111,11 @@ pub struct AppendRequest {
 pub struct OriginalBatch {
     /// One well-formed batch.
     pub records: Bytes,
-    /// Whether it breaks the rules of the topic here, so that only the source may store it.
+    /// Whether only the source may store it: it breaks the rules of the topic here, or belongs to
+    /// a forwarded transaction.
     pub is_only_for_source: bool,
+    /// The id of its transaction, if that is forwarded.
+    pub transactional_id: Option<Arc<str>>,
 }
 
 /// What a follower learned from its leader in one fetch.

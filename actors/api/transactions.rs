@@ -7,6 +7,7 @@ pub(crate) mod copied_commits;
 pub(crate) mod describe_producers;
 pub(crate) mod init_producer_id;
 pub(crate) mod listing;
+pub(crate) mod resolve;
 pub(crate) mod verification;
 pub(crate) mod write_txn_markers;
 
@@ -23,6 +24,8 @@ use protocol::messages::{
 };
 
 use crate::coordinators::{ShardKind, locate};
+use crate::host::Host;
+use crate::limits::log_limit::Shortened;
 use crate::request::context::RequestContext;
 
 /// Deadline for a call to a coordinator.
@@ -53,8 +56,25 @@ async fn call_coordinator(
         .map_err(|error| error.code())?
     {
         TransactionResponse::Refused(code) => Err(code),
+        TransactionResponse::OldProtocol => {
+            report_old_protocol(&context.broker.host, transactional_id);
+            Err(ErrorCode::PolicyViolation)
+        }
         response => Ok(response),
     }
+}
+
+/// The responses have no place for a message, so the log and the mirror's check give the reason.
+fn report_old_protocol(host: &Host, transactional_id: &str) {
+    host.forwarded_ids.refused.add(transactional_id);
+    host.log_limits.forwarded_transactions.admit(transactional_id, host.clock.now(), || {
+        tracing::warn!(
+            transactional_id = ?Shortened(transactional_id),
+            "a transaction cannot be forwarded, because its client does not use the transaction \
+             protocol of Kafka 4 (transaction.version=2): upgrade the client, or connect it to the \
+             source"
+        );
+    });
 }
 
 /// Has the coordinator carry out a producer's request, which `request` builds with a fresh

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator::forwarding_call::{ForwardingCall, ForwardingResult};
 use coordinator::{Effect, Machine, Markers, RequestId, Token};
 use net::Grant;
 use protocol::ids::{LeaderEpoch, TimestampMs};
@@ -18,6 +19,7 @@ use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
 use super::appends::{self, Outcome, Reports};
+use super::forwarding::Forwarder;
 use super::load::{self, LoadSource};
 use super::markers::MarkerSender;
 use super::sender::Sender;
@@ -54,6 +56,8 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
     },
     /// Reply whether the log has been loaded.
     IsLoaded { reply: RpcReplyPort<bool> },
+    /// Reply with the leader epoch that the shard knows of.
+    LeaderEpoch { reply: RpcReplyPort<LeaderEpoch> },
     /// The log has been loaded.
     Loaded {
         /// The generation of the load.
@@ -75,6 +79,13 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         generation: u64,
         /// Which markers.
         token: Token,
+    },
+    /// A step of a forwarded transaction has ended.
+    Forwarded {
+        /// The generation in which it began.
+        generation: u64,
+        token: Token,
+        result: ForwardingResult,
     },
     /// The earliest timer is due.
     TimerTimeout {
@@ -103,6 +114,7 @@ pub struct CoordinatorShardArgs {
     pub source: LoadSource,
     /// Sends transaction markers.
     pub markers: MarkerSender,
+    pub forwarder: Forwarder,
 }
 
 /// The actor; everything mutable is in [`CoordinatorShardState`].
@@ -113,6 +125,7 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     host: Arc<Host>,
     source: LoadSource,
     markers: MarkerSender,
+    forwarder: Forwarder,
     myself: ActorRef<CoordinatorShardMsg<M>>,
     phase: Phase<M>,
     /// Load generation; events from earlier loads are ignored.
@@ -137,8 +150,8 @@ struct Serving<M: ShardMachine> {
     machine: M,
     timers: Timers<M::Timer>,
     reports: Reports,
-    /// The tasks that write markers. They end with the state machine that waits for them.
-    marker_tasks: BTreeMap<Token, AbortOnDrop>,
+    /// The tasks for markers and forwarding. They end with the state machine that waits for them.
+    tasks: BTreeMap<Token, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
 }
@@ -159,6 +172,7 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
             host: Arc::clone(&args.source.host),
             source: args.source.clone(),
             markers: args.markers,
+            forwarder: args.forwarder,
             phase: start_load(args.source, myself.clone(), generation),
             myself,
             generation,
@@ -183,6 +197,7 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
             CoordinatorShardMsg::IsLoaded { reply } => {
                 respond(reply, matches!(self.phase, Phase::Serving(_)));
             }
+            CoordinatorShardMsg::LeaderEpoch { reply } => respond(reply, self.source.leader_epoch),
             CoordinatorShardMsg::Loaded { generation, machine } => {
                 self.on_loaded(generation, *machine);
             }
@@ -191,6 +206,9 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
             }
             CoordinatorShardMsg::MarkersWritten { generation, token } => {
                 self.on_markers_written(generation, token);
+            }
+            CoordinatorShardMsg::Forwarded { generation, token, result } => {
+                self.on_forwarded(generation, token, result);
             }
             CoordinatorShardMsg::TimerTimeout { generation } => self.on_timer_timeout(generation),
             CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued } => {
@@ -259,7 +277,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             machine,
             timers: Timers::new(),
             reports: Reports::default(),
-            marker_tasks: BTreeMap::new(),
+            tasks: BTreeMap::new(),
             wake: None,
         });
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
@@ -335,8 +353,18 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         if generation == self.generation
             && let Phase::Serving(serving) = &mut self.phase
         {
-            serving.marker_tasks.remove(&token);
+            serving.tasks.remove(&token);
             let effects = serving.machine.on_markers_written(self.host.clock.wall_time(), token);
+            self.execute(effects);
+        }
+    }
+
+    fn on_forwarded(&mut self, generation: u64, token: Token, result: ForwardingResult) {
+        if generation == self.generation
+            && let Phase::Serving(serving) = &mut self.phase
+        {
+            serving.tasks.remove(&token);
+            let effects = serving.machine.on_forwarded(self.host.clock.wall_time(), token, result);
             self.execute(effects);
         }
     }
@@ -405,6 +433,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 }
                 Effect::Reply { to, response } => self.reply(to, response),
                 Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
+                Effect::Forward { call, token } => self.forward(*call, token),
                 Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
@@ -467,7 +496,22 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 tracing::trace!("the coordinator ended before its markers were written");
             }
         });
-        serving.marker_tasks.insert(token, AbortOnDrop::new(task));
+        serving.tasks.insert(token, AbortOnDrop::new(task));
+    }
+
+    fn forward(&mut self, call: ForwardingCall, token: Token) {
+        let Phase::Serving(serving) = &mut self.phase else {
+            return;
+        };
+        let running = self.forwarder.start(call);
+        let (myself, generation) = (self.myself.clone(), self.generation);
+        let task = self.host.runtimes.spawn_data(async move {
+            let result = running.await;
+            if myself.cast(CoordinatorShardMsg::Forwarded { generation, token, result }).is_err() {
+                tracing::trace!("the coordinator ended before a step of a forwarded transaction");
+            }
+        });
+        serving.tasks.insert(token, AbortOnDrop::new(task));
     }
 
     fn reply(&mut self, to: RequestId, response: M::Response) {

@@ -94,6 +94,23 @@ impl TransactionMetadata for CurrentImage {
         let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
         partition.map_or(0, |found| found.history.last_truncation())
     }
+
+    fn forwarding_mirror(&self, transactional_id: &str) -> Option<String> {
+        let mirror = self.0.forwarded_ids.mirror_of(&self.0.image(), transactional_id);
+        mirror.map(|mirror| mirror.to_string())
+    }
+
+    fn is_mirror_running(&self, mirror: &str) -> bool {
+        self.0.forwarded_ids.is_running(&self.0.image(), mirror)
+    }
+
+    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
+        self.0.image().is_forwarded_by(mirror, &at.topic)
+    }
+
+    fn is_draining(&self, mirror: &str) -> bool {
+        self.0.drains.holds_transactions(&self.0.image(), mirror)
+    }
 }
 
 impl ClusterMetadata for CurrentImage {

@@ -89,6 +89,12 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         }
     }
 
+    /// The leader epoch that the shard knows of. Later calls see all that earlier leaders wrote.
+    pub(crate) async fn leader_epoch(&self, deadline: Duration) -> Option<LeaderEpoch> {
+        let message = |reply| CoordinatorShardMsg::LeaderEpoch { reply };
+        mailbox::call(&self.actor, Some(deadline), message).await.ok()
+    }
+
     fn send(&self, message: CoordinatorShardMsg<M>) {
         if self.actor.cast(message).is_err() {
             tracing::trace!(kind = ?M::KIND, "the coordinator is gone already");

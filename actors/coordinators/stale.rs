@@ -52,7 +52,7 @@ impl StaleTopics {
         match kind {
             ShardKind::Group | ShardKind::Share => !self.deleted.is_empty(),
             ShardKind::MirrorState => !self.deleted.is_empty() || !self.mirrored.is_empty(),
-            // Open transactions on topics that have failed back.
+            // Open transactions on topics that have failed over or back.
             ShardKind::Transaction => !self.mirrored.is_empty(),
         }
     }

@@ -64,6 +64,15 @@ impl Drains {
         self.find(topic, |lease| lease.terms.holds_writes.then_some(())).is_some()
     }
 
+    /// Whether the mirror's new transactions wait for its stop.
+    pub(crate) fn holds_transactions(&self, image: &MetadataImage, mirror: &str) -> bool {
+        self.leases.lock().iter().any(|(topic, runs)| {
+            let member = || image.topics.by_id(*topic)?.mirror.as_ref();
+            runs.iter().any(|lease| lease.terms.holds_writes && lease.until > Instant::now())
+                && member().is_some_and(|member| *member.mirror == *mirror)
+        })
+    }
+
     /// The first result of `select` among the topic's leases that have not expired.
     fn find<T>(&self, topic: TopicId, select: impl Fn(&DrainLease) -> Option<T>) -> Option<T> {
         let leases = self.leases.lock();

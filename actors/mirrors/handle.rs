@@ -182,6 +182,12 @@ impl MirrorHandle {
         mailbox::call(&self.actor, Some(deadline), message).await.ok()
     }
 
+    /// The mirror's own client, whose connections stay open.
+    pub(super) async fn own_client(&self, deadline: Duration) -> Option<net::Client> {
+        let message = |reply| MirrorMsg::OwnClient { reply };
+        mailbox::call(&self.actor, Some(deadline), message).await.ok()
+    }
+
     /// Whether the source responds right now, if only to refuse the login. Fetches would notice
     /// a frozen source late, and a paused mirror sends none.
     pub(crate) async fn source_responds(&self, host: &Host) -> bool {

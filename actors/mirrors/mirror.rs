@@ -85,6 +85,8 @@ pub enum MirrorMsg {
     },
     /// See [`super::handle::MirrorHandle::source_client`].
     SourceClient { reply: RpcReplyPort<Client> },
+    /// See [`super::handle::MirrorHandle::own_client`].
+    OwnClient { reply: RpcReplyPort<Client> },
     /// See [`super::handle::MirrorHandle::list_topics`].
     ListTopics {
         /// Which topics; all if `None`.
@@ -255,6 +257,7 @@ impl Supervisor for MirrorState {
                 self.on_stop_fetching(partition, reply);
             }
             MirrorMsg::SourceClient { reply } => respond(reply, self.client_without_backoff()),
+            MirrorMsg::OwnClient { reply } => respond(reply, self.client.clone()),
             MirrorMsg::ListTopics { names, reply } => self.on_list_topics(names, reply),
             MirrorMsg::TopicConfigs { topics, reply } => self.on_topic_configs(topics, reply),
             MirrorMsg::RefreshEnds { partitions, reply } => {

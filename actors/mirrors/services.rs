@@ -9,7 +9,7 @@ use mirror::truncation::CommonPrefix;
 use mirror::{MirroringState, SourceError, SourceFacts, StoredState};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicIdPartition, TopicPartition};
 use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::record_mirror_stops_request::{StoppedPartition, StoppedTopic};
@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::mirror::MirrorMsg;
 use super::{MirrorHandle, RunningMirrors};
-use crate::coordinators::{Shards, mirror_states};
+use crate::coordinators::{Shards, mirror_states, unfinished};
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
@@ -57,6 +57,7 @@ pub struct NodeMirrorServices {
     truncations: Batcher<(), PartitionEvent, Result<(), Error>>,
     epoch_bumps: Batcher<(), BumpPartition, Result<(), Error>>,
     stops: Batcher<MirrorName, StoppedPartition, Result<(), Error>>,
+    transaction_checks: Batcher<(), (), i32, TopicPartition>,
 }
 
 impl NodeMirrorServices {
@@ -69,6 +70,7 @@ impl NodeMirrorServices {
             truncations: Batcher::default(),
             epoch_bumps: Batcher::default(),
             stops: Batcher::default(),
+            transaction_checks: Batcher::default(),
         }
     }
 
@@ -189,6 +191,19 @@ impl MirrorServices for NodeMirrorServices {
         })
     }
 
+    fn awaited_coordinator(
+        &self,
+        partition: TopicPartition,
+    ) -> BoxFuture<'static, Option<PartitionIndex>> {
+        let (host, checks) = (Arc::clone(&self.host), self.transaction_checks.clone());
+        Box::pin(async move {
+            let send = move |(), batch| check_transactions(Arc::clone(&host), batch);
+            // Without a result, not even the first coordinator is known to have finished.
+            let awaited = checks.submit((), partition, (), send).await.unwrap_or(0);
+            (awaited >= 0).then_some(PartitionIndex(awaited))
+        })
+    }
+
     fn bump_leader_epoch(
         &self,
         partition: TopicIdPartition,
@@ -227,6 +242,14 @@ impl MirrorServices for NodeMirrorServices {
             let send = move |mirror, batch| send_stops(Arc::clone(&host), mirror, batch);
             stops.submit(mirror, partition, stopped, send).await.ok_or(Error::ControllerSilent)?
         })
+    }
+}
+
+async fn check_transactions(host: Arc<Host>, mut batch: Batch<(), i32, TopicPartition>) {
+    let stopping = Vec::from_iter(batch.items().into_iter().map(|(at, ())| at));
+    let awaited = unfinished::check_everywhere(&host, &stopping).await.awaited_coordinators;
+    for (at, coordinator) in stopping.into_iter().zip(awaited) {
+        batch.reply(at, coordinator);
     }
 }
 

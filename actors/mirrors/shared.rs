@@ -1,5 +1,6 @@
 //! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -43,6 +44,8 @@ pub struct MirrorShared {
     pub(crate) comparisons: Semaphore,
     /// Tells the watcher that the mirror's state may have changed.
     pub(super) changed: Notify,
+    /// The source's brokers that coordinate groups and transactional ids, by key type and key.
+    pub(super) coordinators: Mutex<BTreeMap<(i8, String), i32>>,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
     /// Whether the source has responded on any connection since the last tick of `failover`.
@@ -69,6 +72,7 @@ impl MirrorShared {
             refusal: ArcSwapOption::empty(),
             has_response: Arc::default(),
             failover: Mutex::default(),
+            coordinators: Mutex::default(),
         }
     }
 

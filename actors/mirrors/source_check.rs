@@ -31,6 +31,7 @@ use super::source::{check_cluster, loops};
 use super::sync::expect;
 use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
+use crate::coordinators::unfinished::check_everywhere;
 use crate::host::Host;
 
 /// The kind of caller of ListOffsets, which decides where a log seems to end.
@@ -104,8 +105,18 @@ impl SourceChecker<'_> {
         self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
         if check.include_groups {
             status.groups = self.groups(&metadata, &topics).await?;
+            Box::pin(self.remove_forwarded_groups(status)).await;
         }
         Ok(())
+    }
+
+    /// The offsets of forwarded transactions do not mean that a group is in use at the source.
+    async fn remove_forwarded_groups(&self, status: &mut SourceStatus) {
+        if self.host.image().has_transactional_ids(&self.shared.name) {
+            let forwarded = check_everywhere(self.host, &[]).await.forwarded_groups;
+            let is_forwarded = |group: &String| forwarded.binary_search(group).is_ok();
+            status.groups.retain(|group| group.has_members || !is_forwarded(&group.group_id));
+        }
     }
 
     /// The metadata of some topics and of the groups' coordinators, or of everything.

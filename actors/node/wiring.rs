@@ -15,6 +15,7 @@ use crate::coordinators::{Coordinators, CoordinatorsArgs, ShardHandle, ShardId, 
 use crate::host::Host;
 use crate::host::directory::{self, NodeDirectory, PROGRESS_FILE};
 use crate::mirrors::services::NodeMirrorServices;
+use crate::mirrors::transactions::SourceTransactions;
 use crate::mirrors::{MirrorHandle, Mirrors, MirrorsArgs};
 use crate::node::edge::sockets::SocketSlot;
 use crate::node::edge::{Edge, EdgeArgs};
@@ -120,7 +121,8 @@ pub(super) async fn spawn(
         }
         Part::Replicas => spawner.spawn(Replicas::default(), wiring.replicas()).await,
         Part::Coordinators => {
-            let args = CoordinatorsArgs { host, partitions, shards: wiring.shards };
+            let sources = Arc::new(SourceTransactions::new(&host, &broker.mirrors));
+            let args = CoordinatorsArgs { host, partitions, shards: wiring.shards, sources };
             spawner.spawn(Coordinators::default(), args).await
         }
         Part::Shares => {

@@ -202,6 +202,8 @@ impl PartitionState {
 
     fn send_to_source(&self, id: WriteId, batch: &Arc<RecordBatch>, acks: events::Acks) {
         let Some(runner) = &self.forwarding else { return };
+        let Some(request) = runner.machine.request(id) else { return };
+        let original = request.append.original.as_ref();
         let myself = self.myself.clone();
         let forwarded = ForwardedBatch {
             partition: SourcePartition {
@@ -210,7 +212,7 @@ impl PartitionState {
                 partition: self.shared.partition,
             },
             header: batch.header,
-            transactional_id: None,
+            transactional_id: original.and_then(|it| it.transactional_id.clone()),
             records: Arc::downgrade(batch),
             acks,
             reply: Some(Box::new(move |outcome| {

@@ -54,6 +54,8 @@ pub struct PartitionShared {
     /// Whether deletions of its source are waiting, so that its leader needs every log start that
     /// the source reports, also one that has moved back.
     pub delays_deletion: AtomicBool,
+    /// Whether its stop has fixed the end of the copy, and has yet to abort open transactions.
+    pub has_copy_ended: AtomicBool,
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
     /// [`mirror::forwarding::Forwarding::blocked_bytes`] when batches were last copied.
@@ -81,6 +83,7 @@ impl PartitionShared {
             waiters,
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
+            has_copy_ended: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
             blocked_bytes: AtomicUsize::new(0),
             follower_ranges: FollowerRanges::default(),

@@ -8,6 +8,7 @@ pub(crate) mod preview;
 pub(crate) mod removal;
 pub(crate) mod services;
 pub(crate) mod totals;
+pub(crate) mod transactions;
 
 mod demands;
 mod effects;
@@ -21,6 +22,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::transactions::Producer;
 use mirror::forwarding::events::CopyEvent;
 use mirror::producer_order::ProducerOrder;
 use mirror::push_back::PushPhase;
@@ -31,7 +33,9 @@ use mirror::{
     MirroringState, PartitionMirror, StopEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
-use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
+use protocol::ids::{
+    LeaderEpoch, MirrorIncarnation, Offset, PartitionIndex, ProducerId, TimestampMs,
+};
 use protocol::messages::describe_mirror_details_response::{DelayedDeletion, ForwardingStatus};
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorName, MirrorRole};
@@ -94,6 +98,16 @@ pub enum MirrorInput {
         /// The leadership.
         generation: u64,
     },
+    /// A stop has checked the coordinators of forwarded transactions.
+    CoordinatorsChecked {
+        /// The leadership.
+        generation: u64,
+        leader_epoch: LeaderEpoch,
+        /// One that has not finished, as its partition of `__transaction_state`.
+        awaited: Option<PartitionIndex>,
+    },
+    /// The coordinator has committed a forwarded transaction whose marker was not copied.
+    CommitForwarded(Producer),
     /// The mirror's actor was restarted and fetches nothing yet.
     MirrorRestarted,
     /// An operator requested the current desired state again: a FAILED partition retries at once.
@@ -334,6 +348,7 @@ impl MirrorRunner {
                     if self.machine.truncation_epoch().is_none() {
                         self.truncation = None;
                     }
+                    self.publish_copy_end();
                     self.suspend_deletions();
                     self.time_failover();
                     self.note_failure();
@@ -437,6 +452,12 @@ impl MirrorRunner {
                     self.on_deletion_timeout();
                 }
             }
+            MirrorInput::CoordinatorsChecked { generation, leader_epoch, awaited } => {
+                if (generation, leader_epoch) == (self.generation, self.leader_epoch) {
+                    self.on_coordinators_checked(partition, awaited);
+                }
+            }
+            MirrorInput::CommitForwarded(producer) => self.append_commit(partition, producer),
             MirrorInput::MirrorRestarted => {
                 if self.machine.state() == MirroringState::Mirroring
                     && !self.machine.is_repairing()

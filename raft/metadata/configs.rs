@@ -203,6 +203,7 @@ impl MetadataImage {
                 config::MirrorConfig::from_settings(&after)
                     .map_err(|error| invalid(error.to_string()))?;
                 self.check_bootstrap_port(name, &after)?;
+                self.check_transactional_ids(name, &after)?;
             }
             ResourceKind::Topic => {
                 config::check_topic_settings(&after)

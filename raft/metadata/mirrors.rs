@@ -14,6 +14,7 @@ mod start;
 mod status;
 mod stop;
 mod stopped;
+mod transactions;
 
 use mirror::names::name_fault;
 use protocol::ids::{TopicId, TopicName};
@@ -56,6 +57,7 @@ impl MetadataImage {
         }
         let settings = mirror_settings(request)?;
         self.check_bootstrap_port(&mirror, &settings)?;
+        self.check_transactional_ids(&mirror, &settings)?;
         let mut records =
             config_changes(ResourceKind::Mirror, &mirror, &ExplicitSettings::new(), &settings);
         if let Some(cluster_id) = request.source_cluster_id.as_deref().filter(|id| !id.is_empty())

@@ -23,6 +23,7 @@
 //!    does no harm.
 //! 5. sends the markers of an [`Effect::WriteMarkers`] to the leaders of their partitions until
 //!    each is written or no longer needed, and then calls [`Machine::on_markers_written`].
+//!    Likewise, it reports the result of an [`Effect::Forward`] to [`Machine::on_forwarded`].
 //! 6. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!
@@ -33,11 +34,13 @@
 
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
+pub mod forwarding_call;
 pub mod groups;
 pub mod internal_topics;
 pub mod machine;
 pub mod mirror_state;
 pub mod partition_for;
+mod producer;
 pub mod record_form;
 pub mod shares;
 pub mod transactions;

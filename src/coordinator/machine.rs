@@ -9,11 +9,13 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
+use crate::forwarding_call::{ForwardingCall, ForwardingResult};
+
 /// Identifies a request until its response. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Identifies an append or a write of markers. Assigned by the machine, counting from 1.
+/// Identifies an append, a write of markers or a call. Assigned by the machine, counting from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -88,6 +90,13 @@ pub enum Effect<Response, Timer> {
         /// What to write, and where.
         markers: Markers,
         /// Identifies them in the report.
+        token: Token,
+    },
+    /// Carry out a step of a forwarded transaction, and report its result under this token.
+    Forward {
+        /// What to do.
+        call: Box<ForwardingCall>,
+        /// Identifies the call in the report.
         token: Token,
     },
 }
@@ -186,6 +195,16 @@ pub trait Machine: Sized {
 
     /// Called when the markers of an [`Effect::WriteMarkers`] are written.
     fn on_markers_written(&mut self, _now: TimestampMs, _token: Token) -> Effects<Self> {
+        Vec::new()
+    }
+
+    /// Called with the result of an [`Effect::Forward`].
+    fn on_forwarded(
+        &mut self,
+        _now: TimestampMs,
+        _token: Token,
+        _result: ForwardingResult,
+    ) -> Effects<Self> {
         Vec::new()
     }
 

@@ -10,7 +10,9 @@
 //! markers are sent, and the next transaction begins with a record that replaces it. If it is
 //! lost, the next coordinator repeats the markers, which then end nothing.
 
+mod calls;
 mod command;
+mod forwarding;
 mod listing;
 mod records;
 #[cfg(test)]
@@ -24,19 +26,19 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 
+use crate::forwarding_call::{ForwardingResult, ForwardingStep};
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 
-pub use command::{
-    Producer, ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse,
-};
+pub use crate::producer::Producer;
+pub use command::{ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse};
 pub use listing::{TransactionFilter, unknown_states};
 use transaction::{Phase, Step, Transaction};
 
 /// How long requests are held before they get CONCURRENT_TRANSACTIONS.
 const HOLD_MS: i32 = 500;
 
-/// Pause before another attempt to abort a transaction.
+/// Pause before another attempt to abort or decide a transaction.
 const ABORT_RETRY_MS: i32 = 100;
 
 /// What the cluster's metadata says about transactions.
@@ -49,6 +51,18 @@ pub trait TransactionMetadata: Debug + Send {
 
     /// How often mirrors have truncated the partition. A stop counts as a truncation.
     fn truncations(&self, partition: &TopicPartition) -> i32;
+
+    /// The running mirror whose `mirror.transactional.ids` matches the id.
+    fn forwarding_mirror(&self, transactional_id: &str) -> Option<String>;
+
+    /// False once a stop of all of the mirror's topics has been requested.
+    fn is_mirror_running(&self, mirror: &str) -> bool;
+
+    /// Whether the mirror forwards writes to the partition.
+    fn is_forwarded(&self, mirror: &str, partition: &TopicPartition) -> bool;
+
+    /// Whether a drain holds the mirror's new transactions.
+    fn is_draining(&self, mirror: &str) -> bool;
 }
 
 /// The broker's settings for transactions.
@@ -67,6 +81,8 @@ pub struct TransactionLimits {
 pub enum TransactionTimer {
     /// The open transaction of this id is to be aborted.
     Abort(String),
+    /// The forwarded transaction of this id is to be decided again.
+    Decision(String),
     /// The requests of this id have been held long enough.
     Hold(String),
     /// Unused ids are to be removed.
@@ -82,6 +98,21 @@ struct Transition {
     to: Option<RequestId>,
 }
 
+/// A step of a forwarded transaction that is in progress.
+#[derive(Debug)]
+struct PendingCall {
+    token: Token,
+    init: Option<PendingInit>,
+}
+
+/// An InitProducerId request that waits for the source.
+#[derive(Debug)]
+struct PendingInit {
+    to: RequestId,
+    timeout_ms: i32,
+    current: Option<Producer>,
+}
+
 /// The machine behind one partition of `__transaction_state`.
 #[derive(Debug)]
 pub struct TransactionMachine {
@@ -92,8 +123,9 @@ pub struct TransactionMachine {
     transitions: BTreeMap<String, Transition>,
     /// The ids in each awaited append.
     appends: BTreeMap<Token, Vec<String>>,
-    /// The ids whose markers are being written.
-    markers: BTreeMap<Token, String>,
+    /// The ids whose markers are being written, or that have a call.
+    tasks: BTreeMap<Token, String>,
+    calls: BTreeMap<String, PendingCall>,
     held: BTreeMap<String, VecDeque<(RequestId, ProducerRequest)>>,
     last_token: u64,
     /// The effects of the current event.
@@ -110,7 +142,8 @@ impl TransactionMachine {
             transactions: BTreeMap::new(),
             transitions: BTreeMap::new(),
             appends: BTreeMap::new(),
-            markers: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            calls: BTreeMap::new(),
             held: BTreeMap::new(),
             last_token: 0,
             effects: Vec::new(),
@@ -150,13 +183,12 @@ impl TransactionMachine {
         to: RequestId,
         request: &ProducerRequest,
     ) -> bool {
-        if self.transitions.contains_key(id) {
+        if self.is_busy(id) {
             return false;
         }
         let step = match self.transactions.get(id) {
             Some(open) if self.is_overtaken_by_mirror(open) => Step::Abort,
-            Some(known) => known.decide(now, request),
-            None => Transaction::decide_unknown(now, request),
+            known => forwarding::decide(&*self.metadata, now, id, known, request),
         };
         match step {
             Step::Reply(response) => self.reply(to, response),
@@ -169,8 +201,24 @@ impl TransactionMachine {
                 self.abort(now, id);
                 return false;
             }
+            Step::WriteFirst(next) => {
+                self.write(id, next, None);
+                return false;
+            }
+            Step::Forward(mirror, step @ ForwardingStep::Init { timeout_ms, current }) => {
+                self.call(id, mirror, step, Some(PendingInit { to, timeout_ms, current }));
+            }
+            Step::Forward(mirror, step) => {
+                self.call(id, mirror, step, None);
+                return false;
+            }
         }
         true
+    }
+
+    /// Whether the id waits for an append or a call.
+    fn is_busy(&self, id: &str) -> bool {
+        self.transitions.contains_key(id) || self.calls.contains_key(id)
     }
 
     /// Runs the held requests of an id, up to the first that has to wait again.
@@ -195,11 +243,15 @@ impl TransactionMachine {
     }
 
     /// Whether the transaction is open, and a mirror has taken over one of its partitions. That
-    /// mirror may have stopped again before any coordinator saw it.
+    /// mirror may have stopped again before any coordinator saw it. A forwarded transaction is
+    /// overtaken by its mirror's stop instead. A truncation may have cost either kind its records.
     fn is_overtaken_by_mirror(&self, transaction: &Transaction) -> bool {
+        let has_moved = || match &transaction.forwarding {
+            Some(forwarding) => !forwarding.covers(&*self.metadata, &transaction.partitions),
+            None => transaction.partitions.iter().any(|at| self.metadata.is_read_only(at)),
+        };
         transaction.phase == Phase::Ongoing
-            && (transaction.partitions.iter().any(|at| self.metadata.is_read_only(at))
-                || self.truncations(transaction) > transaction.mirror_truncations)
+            && (has_moved() || self.truncations(transaction) > transaction.mirror_truncations)
     }
 
     fn truncations(&self, transaction: &Transaction) -> i64 {
@@ -217,10 +269,15 @@ impl TransactionMachine {
         // Under version 2 a producer may recover from such an abort. After a failback it must
         // not: the application now runs in the other cluster.
         let protocol = match self.is_overtaken_by_mirror(open) {
+            _ if open.forwarding.is_some() => TransactionProtocol::EpochPerTransaction,
             true => TransactionProtocol::Classic,
             false => TransactionProtocol::of_level(self.metadata.transaction_version()),
         };
         let next = open.fenced(now, protocol);
+        // A commit may be locating it. The source has not been asked yet.
+        if let Some(call) = self.calls.remove(id) {
+            self.tasks.remove(&call.token);
+        }
         self.write(id, next, None);
     }
 
@@ -250,7 +307,7 @@ impl TransactionMachine {
             return self.run_held(now, id);
         };
         if let Some(to) = transition.to {
-            self.reply(to, TransactionResponse::Done(next.successor()));
+            self.reply(to, next.response());
         }
         let (phase, timeout_ms) = (next.phase, next.timeout_ms);
         let is_overtaken = self.is_overtaken_by_mirror(&next);
@@ -261,9 +318,9 @@ impl TransactionMachine {
             Phase::Ongoing if !was_open => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), timeout_ms);
             }
-            Phase::Prepare(_) => {
+            Phase::Asking | Phase::Prepare(_) => {
                 self.cancel_timer(TransactionTimer::Abort(id.to_owned()));
-                self.write_markers(id);
+                self.proceed(id);
             }
             Phase::Empty | Phase::Ongoing | Phase::Complete(_) => {}
         }
@@ -271,13 +328,18 @@ impl TransactionMachine {
     }
 
     fn on_failed(&mut self, id: &str, transition: &Transition, code: ErrorCode) {
-        match transition.to {
-            Some(to) => self.reply(to, TransactionResponse::Refused(code)),
-            None if transition.next.is_some() => {
+        let from = self.transactions.get(id).map(|it| it.phase);
+        let next = transition.next.as_ref().map(|it| it.phase);
+        match (transition.to, from, next) {
+            (Some(to), _, _) => self.reply(to, TransactionResponse::Refused(code)),
+            (None, Some(Phase::Asking), _) => {
+                self.set_timer(TransactionTimer::Decision(id.to_owned()), ABORT_RETRY_MS);
+            }
+            (None, Some(Phase::Ongoing), Some(Phase::Prepare(_))) => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), ABORT_RETRY_MS);
             }
-            // The next check removes the expired id.
-            None => {}
+            // The client repeats its request, and the next check removes an expired id.
+            (None, _, _) => {}
         }
         self.refuse_held(id, code);
     }
@@ -285,7 +347,7 @@ impl TransactionMachine {
     fn write_markers(&mut self, id: &str) {
         if let Some(markers) = self.transactions.get(id).and_then(Transaction::markers) {
             let token = self.next_token();
-            self.markers.insert(token, id.to_owned());
+            self.tasks.insert(token, id.to_owned());
             self.effects.push(Effect::WriteMarkers { markers, token });
         }
     }
@@ -294,7 +356,7 @@ impl TransactionMachine {
         self.set_timer(TransactionTimer::ExpiryCheck, self.limits.expiry_check_interval_ms);
         let unused_since = TimestampMs(now.0 - i64::from(self.limits.id_expiration_ms));
         let expired = self.transactions.iter().filter(|(id, it)| {
-            it.phase.is_idle() && it.updated <= unused_since && !self.transitions.contains_key(*id)
+            it.phase.is_idle() && it.updated <= unused_since && !self.is_busy(id)
         });
         let ids: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         if ids.is_empty() {
@@ -346,7 +408,7 @@ impl Machine for TransactionMachine {
         for (id, phase, time_left_ms) in unfinished.collect::<Vec<_>>() {
             match phase {
                 Phase::Ongoing => self.set_timer(TransactionTimer::Abort(id), time_left_ms),
-                Phase::Prepare(_) => self.write_markers(&id),
+                Phase::Asking | Phase::Prepare(_) => self.proceed(&id),
                 Phase::Empty | Phase::Complete(_) => {}
             }
         }
@@ -365,6 +427,7 @@ impl Machine for TransactionMachine {
             }
             TransactionCommand::Verify { transactional_id, producer, partitions } => {
                 let response = match self.transactions.get(&transactional_id) {
+                    Some(known) if known.forwarding.is_some() => TransactionResponse::OldProtocol,
                     Some(known) => known.verify(producer, partitions),
                     None => TransactionResponse::Refused(ErrorCode::InvalidProducerIdMapping),
                 };
@@ -383,7 +446,16 @@ impl Machine for TransactionMachine {
             }
             TransactionCommand::AbortMirrored => {
                 self.abort_mirrored(now);
+                self.release_identities();
+                // A stop ends the hold of its drain.
+                for id in Vec::from_iter(self.held.keys().cloned()) {
+                    self.run_held(now, &id);
+                }
                 self.reply(to, TransactionResponse::Aborting);
+            }
+            TransactionCommand::CheckForwarded(stopping) => {
+                let response = self.check_forwarded(now, &stopping);
+                self.reply(to, response);
             }
         }
         std::mem::take(&mut self.effects)
@@ -406,7 +478,7 @@ impl Machine for TransactionMachine {
     }
 
     fn on_markers_written(&mut self, now: TimestampMs, token: Token) -> Effects<Self> {
-        if let Some(id) = self.markers.remove(&token)
+        if let Some(id) = self.tasks.remove(&token)
             && let Some(next) = self.transactions.get(&id).and_then(|it| it.completed(now))
         {
             self.append(&id, &next);
@@ -416,9 +488,20 @@ impl Machine for TransactionMachine {
         std::mem::take(&mut self.effects)
     }
 
+    fn on_forwarded(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: ForwardingResult,
+    ) -> Effects<Self> {
+        self.on_result(now, token, result);
+        std::mem::take(&mut self.effects)
+    }
+
     fn on_timer(&mut self, now: TimestampMs, timer: TransactionTimer) -> Effects<Self> {
         match timer {
             TransactionTimer::Abort(id) => self.abort(now, &id),
+            TransactionTimer::Decision(id) => self.on_decision_timeout(&id),
             TransactionTimer::Hold(id) => self.refuse_held(&id, ErrorCode::ConcurrentTransactions),
             TransactionTimer::ExpiryCheck => self.remove_expired(now),
         }
@@ -429,6 +512,8 @@ impl Machine for TransactionMachine {
         let writing = std::mem::take(&mut self.transitions).into_values().filter_map(|it| it.to);
         let held = std::mem::take(&mut self.held).into_values().flatten().map(|(to, _)| to);
         let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
-        writing.chain(held).map(|to| Effect::Reply { to, response: response() }).collect()
+        let calling = std::mem::take(&mut self.calls).into_values().filter_map(|it| it.init);
+        let waiting = writing.chain(held).chain(calling.map(|init| init.to));
+        waiting.map(|to| Effect::Reply { to, response: response() }).collect()
     }
 }

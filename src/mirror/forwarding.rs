@@ -13,7 +13,8 @@
 //! | committed locally | succeeds | succeeds | succeeds | succeeds |
 //!
 //! With acks=1, a write succeeds as soon as it is in the source's log. A write that waits fails at
-//! its deadline. `forwarding/testscripts/` has examples.
+//! its deadline. A drain does not hold the writes of transactions, so that those can end.
+//! `forwarding/testscripts/` has examples.
 
 pub mod effects;
 pub mod events;
@@ -62,6 +63,8 @@ pub struct Forwarding<R> {
     /// empty, and the leader's append permits bound them all.
     queues: BTreeMap<ProducerId, Queue<R>>,
     route: Route,
+    /// The route of transactional batches.
+    unheld_route: Route,
     /// The high watermark when `min.insync.replicas` were last known to have all records below it.
     committed: Offset,
     overdue: Option<OverdueCopy>,
@@ -121,6 +124,7 @@ impl<R> Forwarding<R> {
             is_active: false,
             queues: BTreeMap::new(),
             route: Route::Held,
+            unheld_route: Route::Held,
             committed: Offset::ZERO,
             overdue: None,
             last_write_number: seed,
@@ -169,6 +173,13 @@ impl<R> Forwarding<R> {
     /// Takes the oldest effect that has not been executed.
     pub fn next_effect(&mut self) -> Option<Effect<R>> {
         self.effects.pop_front()
+    }
+
+    /// The request of a write that has not ended.
+    #[must_use]
+    pub fn request(&self, id: WriteId) -> Option<&R> {
+        let pending = self.queues.get(&id.producer)?.iter().rfind(|pending| pending.id == id)?;
+        Some(&pending.write.request)
     }
 
     /// Notes the progress of the copy. This has no effects.
@@ -237,9 +248,10 @@ impl<R> Forwarding<R> {
     /// Updates the route and the committed offset, and continues all writes if either has changed.
     fn apply_facts(&mut self, context: &mut Context<'_>) {
         let LeaderFacts { high_watermark, isr, .. } = context.facts;
-        let previous_route = self.route;
+        let previous_routes = (self.route, self.unheld_route);
         let previous_committed = self.committed;
         self.route = self.route_for(&context.facts);
+        self.unheld_route = self.route_for(&LeaderFacts { holds_writes: false, ..context.facts });
         let was_truncated = high_watermark < self.committed;
         if was_truncated || self.is_active && isr.is_sufficient() {
             self.committed = high_watermark;
@@ -253,9 +265,14 @@ impl<R> Forwarding<R> {
                 self.overdue = None;
             }
         }
-        if self.route != previous_route || self.committed != previous_committed {
+        let routes = (self.route, self.unheld_route);
+        if routes != previous_routes || self.committed != previous_committed {
             self.advance_all(context);
         }
+    }
+
+    fn route_of(&self, pending: &PendingWrite<R>) -> Route {
+        if pending.header().is_transactional() { self.unheld_route } else { self.route }
     }
 
     fn route_for(&self, facts: &LeaderFacts) -> Route {
@@ -328,9 +345,7 @@ impl<R> Forwarding<R> {
         } else {
             self.finish_in_order(&mut queue, context);
         }
-        if self.route == Route::Source {
-            self.send_queued(&mut queue, context);
-        }
+        self.send_queued(&mut queue, context);
         if !queue.is_empty() {
             self.queues.insert(producer, queue);
         }
@@ -377,7 +392,7 @@ impl<R> Forwarding<R> {
     fn judge(&mut self, pending: &PendingWrite<R>, context: &Context<'_>) -> Option<Verdict> {
         let Context { facts, log, now, .. } = *context;
         let needs_copy = pending.write.acks == Acks::All;
-        let verdict = match (&pending.stage, self.route) {
+        let verdict = match (&pending.stage, self.route_of(pending)) {
             (Stage::Responded(Ok(appended)), _) if !needs_copy => Verdict::Acknowledge(*appended),
             (Stage::Responded(Ok(appended)), _) if appended.last_offset < self.committed => {
                 pending.judge_committed(*appended, log)
@@ -435,7 +450,8 @@ impl<R> Forwarding<R> {
         for (index, pending) in queue.iter_mut().enumerate().skip(sent) {
             let acks = pending.write.acks;
             let awaits_predecessor = index > 0 && !may_pipeline(pending.header(), context);
-            if awaits_predecessor || acks == Acks::All && !can_commit {
+            let is_held = self.route_of(pending) != Route::Source;
+            if is_held || awaits_predecessor || acks == Acks::All && !can_commit {
                 return;
             }
             pending.stage = Stage::Sent;

@@ -296,6 +296,12 @@ impl PartitionMirror {
         }
     }
 
+    /// Whether a stop has fixed the end of the copy, and is now ending its open transactions.
+    #[must_use]
+    pub fn is_ending_transactions(&self) -> bool {
+        matches!(self, PartitionMirror::Stopping { step: StoppingStep::Aborting, .. })
+    }
+
     /// The leadership, unless another node leads.
     #[must_use]
     pub fn lead(&self) -> Option<&Lead> {

@@ -134,7 +134,7 @@ impl ProducerOrder {
         if batch.producer_epoch == progress.epoch {
             return progress.last_sent.is_some_and(|last| !last.precedes(batch.base_sequence));
         }
-        // A producer that was only refused, as transactional ones are, has not been forwarded.
+        // A producer that was only refused has not been forwarded.
         batch.producer_epoch < progress.epoch && progress.last_refused.is_none()
     }
 

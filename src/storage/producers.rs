@@ -74,6 +74,8 @@ pub struct CompletedTransaction {
 pub struct LastTransaction {
     /// The epoch of its marker, or else of its batches.
     pub producer_epoch: ProducerEpoch,
+    /// Whether it has no marker yet.
+    pub is_open: bool,
     /// False if it is open or aborted.
     pub is_committed: bool,
     /// The timestamp of its marker, if it has one.
@@ -209,6 +211,7 @@ impl ProducerStates {
         let is_open = entry.transaction_start.is_some();
         (is_open || entry.coordinator_epoch >= 0).then(|| LastTransaction {
             producer_epoch: entry.epoch,
+            is_open,
             is_committed: !is_open && !self.aborted_last.contains(&producer_id),
             time: entry.last_timestamp,
         })

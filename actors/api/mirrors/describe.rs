@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use mirror::describe::{Lag, LagTracker};
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use self::rows::{row_of, stored_row};
 use super::topic_notes::TopicNotes;
 use super::{source_ends, write_gaps};
+use crate::coordinators::unfinished::check_everywhere;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
 use crate::host::leader_client;
@@ -71,6 +72,29 @@ impl Overview {
 
 /// Describes the mirrors that a request names. It checks no rights.
 pub async fn describe(
+    broker: &Arc<Broker>,
+    request: DescribeMirrorDetailsRequest,
+) -> DescribeMirrorDetailsResponse {
+    let host = &broker.host;
+    let scope = host.forwarded_ids.scope(&host.image()).filter(|scope| {
+        let is_named = request.mirror_names.iter().any(|name| **name == *scope.mirror);
+        is_named && scope.is_running && !request.led_here
+    });
+    let describing = Box::pin(describe_partitions(broker, request));
+    let Some(scope) = scope else { return describing.await };
+    let (mut response, transactions) = join(describing, check_everywhere(host, &[])).await;
+    if let Some(mirror) = response.mirrors.iter_mut().find(|it| *it.mirror_name == *scope.mirror) {
+        mirror.refused_ids = transactions.refused_ids;
+        let rows = mirror.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for status in rows.map(|row| &mut row.forwarding).filter(|status| status.is_enabled) {
+            status.has_transactions = true;
+            status.is_held &= transactions.is_drained;
+        }
+    }
+    response
+}
+
+async fn describe_partitions(
     broker: &Arc<Broker>,
     request: DescribeMirrorDetailsRequest,
 ) -> DescribeMirrorDetailsResponse {

@@ -101,6 +101,8 @@ async fn describe_cluster(
     for mirror in response.mirrors.iter_mut().filter(|mirror| mirror.error_code == 0) {
         mirror.protection =
             Some(readiness::readiness(&context.broker, mirror, None).protection.into_wire());
+        let (access, kind) = (context.access(), ResourceType::TransactionalId);
+        mirror.refused_ids.retain(|id| access.allows(Operation::Describe, kind, id));
         if only_protection {
             mirror.topics.clear();
         }

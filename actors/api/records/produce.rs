@@ -8,7 +8,7 @@ pub(crate) mod validation;
 use std::pin::Pin;
 use std::time::Duration;
 
-use protocol::batch::{BatchHeader, ProduceRules, RecordBatch, RefusedBatch};
+use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, ProducerId, TopicId, TopicIdPartition, TopicName};
@@ -206,9 +206,7 @@ async fn begin_partition(
     };
     let records = data.records.unwrap_or_default();
     let mut checked = validation.check(records.clone(), rules).await;
-    let is_only_for_source = matches!(checked, Some(Err(_)))
-        && image.forwards_writes(id.topic_id)
-        && BatchHeader::parse(&records).is_ok_and(|header| !header.is_transactional());
+    let is_only_for_source = matches!(checked, Some(Err(_))) && image.forwards_writes(id.topic_id);
     if is_only_for_source {
         checked = Box::pin(validation.check(records.clone(), without_topic_rules(rules))).await;
     }
@@ -218,10 +216,11 @@ async fn begin_partition(
         None => return refused(id.partition, &Error::from_code(ErrorCode::UnknownServerError)),
     };
     if produced.batch.header.is_transactional() {
-        let batch = TransactionalBatch { partition: handle, batch: produced.batch };
+        let original = image.forwards_writes(id.topic_id).then_some(records);
+        let batch = TransactionalBatch { partition: handle, batch: produced.batch, original };
         return Pending::Unverified(Box::new(batch));
     }
-    let original = Some(OriginalBatch { records, is_only_for_source });
+    let original = Some(OriginalBatch { records, is_only_for_source, transactional_id: None });
     append(context, &handle, produced.batch, original, acks, TransactionGuard::None).await
 }
 
@@ -261,7 +260,15 @@ async fn append_transactional(
             {
                 *pending = match guard {
                     Ok(guard) => {
-                        append(context, &it.partition, it.batch.clone(), None, acks, guard).await
+                        let original = it.original.take().map(|records| OriginalBatch {
+                            records,
+                            is_only_for_source: true,
+                            transactional_id: Some(transactional_id.into()),
+                        });
+                        // No commit may be requested for records that are not copied yet.
+                        let acks = if original.is_some() { Acks::All } else { acks };
+                        append(context, &it.partition, it.batch.clone(), original, acks, guard)
+                            .await
                     }
                     Err(error) => Pending::Failed(it.batch.header.producer_id, Box::new(error)),
                 };

@@ -18,7 +18,7 @@ use protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use raft::MirrorRole;
 use raft::acl::{Operation, ResourceType};
 
-use super::{FENCED_FROM, call_coordinator, change, versioned};
+use super::{FENCED_FROM, call_coordinator, versioned};
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::request::context::RequestContext;
 
@@ -68,11 +68,19 @@ async fn add(
     context: &RequestContext,
     transaction: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
-    let topic_results = match joining(context, &topics_of(&transaction)) {
+    let mut forwarding_mirror = String::new();
+    let id = &transaction.transactional_id;
+    let topic_results = match joining(context, id, &topics_of(&transaction)) {
         Ok(partitions) => {
             let outcome = add_or_verify(context, &transaction, partitions).await;
+            if let Ok(TransactionResponse::Forwarded { mirror }) = &outcome {
+                forwarding_mirror.clone_from(mirror);
+                context.broker.host.forwarded_ids.refused.remove(id);
+            }
             let code_of = |topic: &str, index| match &outcome {
-                Ok(missing) if missing.contains(&TopicPartition::new(topic, index)) => {
+                Ok(TransactionResponse::Verified { missing })
+                    if missing.contains(&TopicPartition::new(topic, index)) =>
+                {
                     ErrorCode::TransactionAbortable
                 }
                 Ok(_) => ErrorCode::None,
@@ -82,15 +90,20 @@ async fn add(
         }
         Err(refusals) => Box::pin(allow_retries(context, refusals)).await,
     };
-    AddPartitionsToTxnResult { transactional_id: transaction.transactional_id, topic_results }
+    let transactional_id = transaction.transactional_id;
+    AddPartitionsToTxnResult { transactional_id, topic_results, forwarding_mirror }
 }
 
 /// The partitions if all can join a transaction, or else the results that say why not.
 fn joining(
     context: &RequestContext,
+    transactional_id: &str,
     topics: &Topics<'_>,
 ) -> Result<BTreeSet<TopicPartition>, Vec<AddPartitionsToTxnTopicResult>> {
     let (access, image) = (context.access(), context.broker.host.image());
+    let forwarded_ids = &context.broker.host.forwarded_ids;
+    // The coordinator decides which partitions a forwarded transaction may have.
+    let is_local = forwarded_ids.mirror_of(&image, transactional_id).is_none();
     let not_attempted = ErrorCode::OperationNotAttempted;
     let refusals = results(topics, |name| {
         let may_write = match context.version >= BROKERS_FROM {
@@ -105,7 +118,7 @@ fn joining(
             let code = match id.and_then(|id| image.mirror_of(id, PartitionIndex(index))) {
                 _ if !may_write => ErrorCode::TopicAuthorizationFailed,
                 None => ErrorCode::UnknownTopicOrPartition,
-                Some(MirrorRole::Mirroring { .. }) => ErrorCode::PolicyViolation,
+                Some(MirrorRole::Mirroring { .. }) if is_local => ErrorCode::PolicyViolation,
                 Some(_) => not_attempted,
             };
             code.code()
@@ -144,30 +157,25 @@ async fn allow_retries(
     refusals
 }
 
-/// Returns the partitions that are not in the transaction afterwards.
 async fn add_or_verify(
     context: &RequestContext,
     transaction: &AddPartitionsToTxnTransaction,
     partitions: BTreeSet<TopicPartition>,
-) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
+) -> Result<TransactionResponse, ErrorCode> {
     let id = &transaction.transactional_id;
     let producer = Producer::new(transaction.producer_id, transaction.producer_epoch);
+    let transactional_id = id.clone();
     if transaction.verify_only {
-        let transactional_id = id.clone();
         let command = TransactionCommand::Verify { transactional_id, producer, partitions };
-        return match call_coordinator(context, id, command).await? {
-            TransactionResponse::Verified { missing } => Ok(missing),
-            _ => Err(ErrorCode::UnknownServerError),
-        };
+        return call_coordinator(context, id, command).await;
     }
     // Brokers add partitions only for producers of version 2; the others do it themselves.
     let protocol = match context.version >= BROKERS_FROM {
         true => TransactionProtocol::EpochPerTransaction,
         false => TransactionProtocol::Classic,
     };
-    let add =
-        |_| ProducerRequest::AddPartitions { producer, partitions: partitions.clone(), protocol };
-    change(context, id, add).await.map(|_| BTreeSet::new())
+    let request = ProducerRequest::AddPartitions { producer, partitions, protocol };
+    call_coordinator(context, id, TransactionCommand::Change { transactional_id, request }).await
 }
 
 /// A result for each partition. `codes_of` is called once for each topic.

@@ -81,11 +81,13 @@ pub(crate) struct Verdicts {
     by_topic: BTreeMap<String, BTreeMap<PartitionIndex, ErrorCode>>,
     /// For a partition without a code of its own.
     otherwise: ErrorCode,
+    /// The mirror that forwards the transaction, if one does.
+    pub(crate) mirror: Option<String>,
 }
 
 impl Verdicts {
     fn all(code: ErrorCode) -> Verdicts {
-        Verdicts { by_topic: BTreeMap::new(), otherwise: code }
+        Verdicts { by_topic: BTreeMap::new(), otherwise: code, mirror: None }
     }
 
     /// The code for a partition; COORDINATOR_NOT_AVAILABLE stands for all temporary failures.
@@ -113,6 +115,8 @@ impl Transaction<'_> {
         }
         let needs_coordinator = !known.is_some_and(|known| known.is_in_transaction(epoch));
         Ok(if self.protocol == TransactionProtocol::ImplicitAdd {
+            // Only the coordinator knows whether a source's producer is in a forwarded transaction.
+            let needs_coordinator = needs_coordinator || !host.image().has_issued(producer_id);
             // The marker of the previous transaction may still arrive; that of this one fences.
             Verification { guard: TransactionGuard::OwnEpoch, needs_coordinator }
         } else if host.settings().broker().verifies_transactions {
@@ -158,15 +162,16 @@ impl Transaction<'_> {
         if response.error_code != 0 {
             return Verdicts::all(self.client_code(response.error_code));
         }
-        let topics = response.results_by_transaction.into_iter().flat_map(|it| it.topic_results);
-        let by_topic = topics.map(|topic| {
+        let result = response.results_by_transaction.into_iter().next().unwrap_or_default();
+        let mirror = Some(result.forwarding_mirror).filter(|mirror| !mirror.is_empty());
+        let by_topic = result.topic_results.into_iter().map(|topic| {
             let codes = topic.results_by_partition.iter().map(|it| {
                 (PartitionIndex(it.partition_index), self.client_code(it.partition_error_code))
             });
             let codes = codes.collect();
             (topic.name, codes)
         });
-        Verdicts { by_topic: by_topic.collect(), otherwise: unavailable }
+        Verdicts { by_topic: by_topic.collect(), otherwise: unavailable, mirror }
     }
 
     fn coordinator(&self, image: &MetadataImage) -> Option<NodeId> {

@@ -59,7 +59,7 @@ impl MirrorRunner {
                 self.enqueue(MirrorInput::HighWatermarkMoved);
             }
             MirrorEffect::ShrinkIsr => partition.on_tick(),
-            MirrorEffect::AppendAborts => self.append_aborts(partition),
+            MirrorEffect::AppendAborts => self.end_transactions(partition),
             MirrorEffect::FindReset { from } => self.find_reset(from),
             MirrorEffect::AppendReset => self.append_reset(partition),
             MirrorEffect::RecordStop { leader_epoch, last_mirror_epoch, last_mirrored_offset } => {

@@ -236,6 +236,19 @@ pub fn each_batch(
     from: Offset,
     mut visit: impl FnMut(&RecordBatch),
 ) -> Result<(), storage::Error> {
+    let never = |batch: &RecordBatch| {
+        visit(batch);
+        None::<()>
+    };
+    find_batch(view, from, never).map(drop)
+}
+
+/// The first result of `select` among the batches from `from` on. May block.
+pub fn find_batch<T>(
+    view: &ReadView,
+    from: Offset,
+    mut select: impl FnMut(&RecordBatch) -> Option<T>,
+) -> Result<Option<T>, storage::Error> {
     let mut at = from.max(view.log_start());
     while at < view.log_end() {
         let read = view.read(at, SEARCH_BYTES, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
@@ -243,9 +256,11 @@ pub fn each_batch(
             break;
         }
         at = read.next_offset;
-        batch::split(read.bytes).flatten().for_each(|found| visit(&found));
+        if let Some(found) = batch::split(read.bytes).flatten().find_map(|it| select(&it)) {
+            return Ok(Some(found));
+        }
     }
-    Ok(())
+    Ok(None)
 }
 
 #[cfg(test)]

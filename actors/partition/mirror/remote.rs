@@ -31,12 +31,15 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn write_state(&self, row: StoredState) {
+    pub(super) fn write_state(&self, mut row: StoredState) {
         if row.state == MirroringState::Stopping {
             crash_point_of("mirror-stop-write-stopping", &self.shared.topic);
         }
         if row.state == MirroringState::Stopped {
             crash_point_of("mirror-stop-write-stopped", &self.shared.topic);
+            // Forwarded transactions may have been committed since the copy ended.
+            let last = |producer| self.lease.view.last_transaction(producer);
+            row.aborted_producers.retain(|id| last(*id).is_none_or(|last| !last.is_committed));
         }
         let report = self.reporter();
         let transition = row.transition;

@@ -11,7 +11,9 @@ use mirror::forwarding::outcome::{ForwardError, ForwardOutcome, SourceFault};
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::{BatchHeader, RecordBatch};
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
+use protocol::ids::{
+    LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
+};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorName;
 use storage::ReadView;
@@ -158,6 +160,13 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         mirror: &MirrorName,
         partition: SourcePartition,
     ) -> BoxFuture<'static, Result<(), Error>>;
+
+    /// A partition of `__transaction_state` whose coordinator may still have a forwarded
+    /// transaction that the stop of `partition` has to wait for.
+    fn awaited_coordinator(
+        &self,
+        partition: TopicPartition,
+    ) -> BoxFuture<'static, Option<PartitionIndex>>;
 
     /// Makes the controller raise the leader epoch above `min`. The new epoch arrives with the
     /// image.

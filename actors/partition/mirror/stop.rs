@@ -1,32 +1,109 @@
 //! The steps of a failover that write to the log: ABORT markers, the search for an earlier reset,
 //! and MIRROR_PID_RESET. Each waits until the whole ISR has it, which may be the leader alone:
 //! `min.insync.replicas` does not apply until the partition is STOPPED.
+//!
+//! Before the aborts, the coordinators of forwarded transactions have their commits written.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use coordinator::transactions::Producer;
 use mirror::{MirrorEvent, StopEvent};
-use protocol::control::{ControlRecord, end_transaction_marker, mirror_pid_reset};
-use protocol::ids::{LeaderEpoch, Offset};
+use protocol::control::{
+    ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
+};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicPartition};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
 use raft::ResourceKind;
 use storage::{Origin, ReadView};
+use tokio::time::Instant;
 
-use super::{MirrorRunner, own_log};
+use super::{MirrorInput, MirrorRunner, own_log};
 use crate::error::Error;
 use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest, AppendResult, PartitionState};
+use crate::partition::leader::send;
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState};
 use crate::runtime::crash_point::crash_point_of;
+use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
 /// How long the ISR may take to replicate a control batch; after that the machine tries again.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
 
+/// How long one attempt waits for the transaction coordinators.
+const COORDINATORS_PATIENCE: Duration = Duration::from_secs(1);
+
 impl MirrorRunner {
+    /// Lets the coordinators that wait for a marker know once none will be copied any more.
+    pub(super) fn publish_copy_end(&self) {
+        let has_ended = self.machine.is_ending_transactions();
+        if !self.shared.has_copy_ended.swap(has_ended, Ordering::AcqRel) && has_ended {
+            self.shared.waiters.wake_all();
+        }
+    }
+
+    /// Aborts the open transactions, once no coordinator can commit one of them any more.
+    pub(super) fn end_transactions(&mut self, partition: &mut PartitionState) {
+        let is_required = self.host.image().has_transactional_ids(&self.mirror);
+        // Transactions from before the setting was removed get one attempt to finish.
+        let may_have_some =
+            partition.forwarding.is_some() && !self.lease.view.open_transactions().is_empty();
+        if !is_required && !may_have_some {
+            return self.append_aborts(partition);
+        }
+        let at = TopicPartition::new(self.shared.topic.clone(), self.shared.partition.0);
+        let (services, myself) = (Arc::clone(&self.services), self.partition.clone());
+        let (generation, leader_epoch) = (self.generation, self.leader_epoch);
+        self.host.runtimes.spawn_data(async move {
+            let mut retries = Retries::doubling_ms(5, 100);
+            let end = Instant::now() + COORDINATORS_PATIENCE;
+            let awaited = loop {
+                let awaited = services.awaited_coordinator(at.clone()).await;
+                if awaited.is_none() || !retries.wait_before(end).await {
+                    break awaited.filter(|_| is_required);
+                }
+            };
+            let checked = MirrorInput::CoordinatorsChecked { generation, leader_epoch, awaited };
+            send(&myself, PartitionMsg::Mirror(checked));
+        });
+    }
+
+    pub(super) fn on_coordinators_checked(
+        &mut self,
+        partition: &mut PartitionState,
+        awaited: Option<PartitionIndex>,
+    ) {
+        match awaited {
+            _ if !self.machine.is_ending_transactions() => {}
+            None => self.append_aborts(partition),
+            Some(index) => self.fail_step(&format!(
+                "waiting for the transaction coordinator of {}-{index}, which needs a leader, \
+                 enough in-sync replicas, and all partitions of its transactions",
+                raft::TRANSACTION_STATE
+            )),
+        }
+    }
+
+    /// Appends the COMMIT marker of a forwarded transaction that is still open. It has the last
+    /// coordinator epoch of the source, which would fence ours.
+    pub(super) fn append_commit(&self, partition: &mut PartitionState, producer: Producer) {
+        let mut open = self.lease.view.abort_markers(self.host.clock.wall_time()).into_iter();
+        let own =
+            open.find(|it| (it.producer_id, it.producer_epoch) == (producer.id, producer.epoch));
+        if let Some(abort) = own.filter(|_| self.machine.is_ending_transactions()) {
+            let producer_epoch = ProducerEpoch(producer.epoch.0.saturating_add(1));
+            let end = TransactionEnd::Commit;
+            let commit = EndTransactionMarker { end, producer_epoch, ..abort };
+            // The coordinator repeats its request until it finds the marker in the log.
+            drop(append_control(partition, end_transaction_marker(&commit)));
+        }
+    }
+
     /// Appends an ABORT marker for every transaction that is open at the end of the mirrored
     /// records.
-    pub(super) fn append_aborts(&mut self, partition: &mut PartitionState) {
+    fn append_aborts(&mut self, partition: &mut PartitionState) {
         crash_point_of("mirror-stop-aborts", &self.shared.topic);
         let markers = self.lease.view.abort_markers(self.host.clock.wall_time());
         if !markers.is_empty() {

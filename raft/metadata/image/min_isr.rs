@@ -36,11 +36,6 @@ impl MetadataImage {
         })
     }
 
-    /// Whether a mirror has `mirror.transactional.ids`, whatever the state of its topics.
-    pub fn has_transactional_ids(&self, mirror: &str) -> bool {
-        !config::transactional_ids(self.configs.settings(ResourceKind::Mirror, mirror)).is_empty()
-    }
-
     /// The `configured` minimum, capped by the number of replicas as in Kafka. A failover must
     /// work with one replica left, so it is 1 for `__mirror_state`, and for a mirror partition
     /// until it is STOPPED, except while it forwards writes.

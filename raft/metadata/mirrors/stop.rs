@@ -44,7 +44,8 @@ impl MetadataImage {
     /// back. The patterns are removed from `mirror.topics.include`.
     ///
     /// # Errors
-    /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port (42).
+    /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port, or
+    /// only some of the topics of a mirror that forwards transactions (42).
     pub fn decide_stop_mirror_topics(
         &self,
         request: &StopMirroringRequest,
@@ -60,6 +61,7 @@ impl MetadataImage {
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named.chain(matching), |_, _| Ok(MirrorDesired::Stopped));
+        self.check_stopped_together(&mirror, &records)?;
         for record in &mut records {
             if let MetadataRecord::MirrorTopicState(stopped) = record {
                 stopped.is_drained = request.is_drained;

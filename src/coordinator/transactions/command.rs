@@ -6,27 +6,11 @@ use std::sync::Arc;
 
 use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{ProducerEpoch, ProducerId, TopicPartition};
+use protocol::ids::{ProducerId, TopicPartition};
 use protocol::messages::{describe_transactions_response, list_transactions_response};
 
 use super::listing::TransactionFilter;
-
-/// One incarnation of a producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Producer {
-    /// Its id.
-    pub id: ProducerId,
-    /// Its epoch.
-    pub epoch: ProducerEpoch,
-}
-
-impl Producer {
-    /// From the fields of a message.
-    #[must_use]
-    pub const fn new(id: i64, epoch: i16) -> Producer {
-        Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
-    }
-}
+use crate::producer::Producer;
 
 /// How a producer's transactions are distinguished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +62,12 @@ pub enum TransactionCommand {
     },
     /// ListTransactions. The caller applies the pattern.
     List(Arc<TransactionFilter>),
-    /// Abort the open transactions that include a partition which a mirror has taken over.
+    /// Abort the open transactions that include a partition which a mirror has taken over, and
+    /// the forwarded ones whose mirror is stopping.
     AbortMirrored,
+    /// Like `AbortMirrored`, and also abort the open forwarded transactions that include one of
+    /// these stopping partitions. Report what is unfinished.
+    CheckForwarded(Arc<BTreeSet<TopicPartition>>),
     /// Abort an open transaction as if it had timed out.
     Expire {
         /// Its id.
@@ -132,6 +120,20 @@ pub enum TransactionResponse {
     Refused(ErrorCode),
     /// To Change: the id and epoch that the producer continues with.
     Done(Producer),
+    /// To Change: the partitions are in a transaction that this mirror forwards.
+    Forwarded {
+        /// The mirror's name.
+        mirror: String,
+    },
+    /// To Change and Verify: the id is forwarded, which the caller's protocol does not allow.
+    OldProtocol,
+    /// To CheckForwarded.
+    Unfinished {
+        /// Whether any forwarded transaction is unfinished.
+        has_any: bool,
+        /// The stopping partitions that have to wait for one.
+        blocked: BTreeSet<TopicPartition>,
+    },
     /// To Change: repeat the request with a fresh producer id.
     NeedsProducerId,
     /// To Verify.

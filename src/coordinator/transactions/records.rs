@@ -3,19 +3,20 @@
 
 use bytes::Bytes;
 use protocol::control::TransactionEnd::{Abort, Commit};
-use protocol::ids::{ProducerId, TimestampMs, TopicPartition};
+use protocol::ids::{Offset, ProducerId, TimestampMs, TopicPartition};
 use protocol::messages::transaction_log_value::PartitionsSchema;
 use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
-use super::command::{Producer, TransactionProtocol};
-use super::transaction::{Phase, Transaction};
+use super::command::TransactionProtocol;
+use super::transaction::{Forwarding, Issuer, LAST_EPOCH, Phase, Transaction};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
+use crate::producer::Producer;
 use crate::record_form;
 
 const RECORD_TYPE: i16 = 0;
 
 impl Phase {
-    /// All phases, with Kafka's numbers as their positions.
+    /// Kafka's phases, with their numbers as their positions.
     pub(super) const ALL: [Phase; 6] = [
         Phase::Empty,
         Phase::Ongoing,
@@ -26,7 +27,8 @@ impl Phase {
     ];
 
     fn status(self) -> i8 {
-        let found = (0..).zip(Phase::ALL).find(|(_, phase)| *phase == self);
+        let stored = if self == Phase::Asking { Phase::Ongoing } else { self };
+        let found = (0..).zip(Phase::ALL).find(|(_, phase)| *phase == stored);
         found.expect("every phase is listed").0
     }
 
@@ -48,9 +50,15 @@ pub(super) fn record(
 ) -> CoordinatorRecord {
     let topics = state.topics().into_iter();
     let topics = topics.map(|(topic, partition_ids)| PartitionsSchema { topic, partition_ids });
+    let forwarding = state.forwarding.as_ref();
+    let located = forwarding.map(|it| &it.first_offsets).filter(|offsets| !offsets.is_empty());
+    let first_offsets = located.into_iter().flat_map(|offsets| {
+        state.partitions.iter().map(|at| offsets.get(at).map_or(-1, |offset| offset.0))
+    });
     let value = TransactionLogValue {
         producer_id: state.producer.id.0,
-        previous_producer_id: state.previous_id.unwrap_or(ProducerId::NONE).0,
+        previous_producer_id: state.previous.map_or(ProducerId::NONE, |it| it.id).0,
+        previous_producer_epoch: state.previous.map_or(LAST_EPOCH, |it| it.epoch).0,
         next_producer_id: state.next_id.unwrap_or(ProducerId::NONE).0,
         producer_epoch: state.producer.epoch.0,
         transaction_timeout_ms: state.timeout_ms,
@@ -60,9 +68,15 @@ pub(super) fn record(
         transaction_start_timestamp_ms: state.started.0,
         client_transaction_version: state.protocol.level().into(),
         mirror_truncations: state.mirror_truncations,
+        issuer: state.issuer as i8,
+        forwarding_mirror: forwarding.map(|it| it.mirror.clone()).unwrap_or_default(),
+        is_asking: state.phase == Phase::Asking,
+        first_offsets: first_offsets.collect(),
         ..TransactionLogValue::default()
     };
-    let has_tagged_fields = state.previous_id.or(state.next_id).is_some()
+    let has_tagged_fields = state.previous.is_some()
+        || state.next_id.is_some()
+        || state.issuer != Issuer::Here
         || state.protocol != TransactionProtocol::Classic
         || state.mirror_truncations != 0;
     let version = i16::from(level >= 1 || has_tagged_fields);
@@ -93,15 +107,27 @@ fn state_of(value: TransactionLogValue) -> Result<Transaction, UnreadableRecord>
     let partitions = value.transaction_partitions.into_iter().flatten().flat_map(|of| {
         of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
     });
+    let partitions = Vec::from_iter(partitions);
+    let offsets = partitions.iter().cloned().zip(value.first_offsets.into_iter().map(Offset));
+    let first_offsets = offsets.filter(|(_, offset)| *offset != Offset::NONE).collect();
+    let mirror = Some(value.forwarding_mirror).filter(|mirror| !mirror.is_empty());
+    let issuer = Issuer::ALL.into_iter().find(|issuer| *issuer as i8 == value.issuer);
+    let issuer = issuer.ok_or_else(|| UnreadableRecord::Malformed {
+        record_type: RECORD_TYPE,
+        reason: format!("issuer {} is never stored", value.issuer),
+    })?;
     let known = |id| Some(ProducerId(id)).filter(|id| *id != ProducerId::NONE);
     Ok(Transaction {
         producer: Producer::new(value.producer_id, value.producer_epoch),
-        previous_id: known(value.previous_producer_id),
+        issuer,
+        forwarding: mirror.map(|mirror| Forwarding { mirror, first_offsets }),
+        previous: known(value.previous_producer_id)
+            .map(|id| Producer::new(id.0, value.previous_producer_epoch)),
         next_id: known(value.next_producer_id),
         predecessor: None,
         timeout_ms: value.transaction_timeout_ms,
-        phase,
-        partitions: partitions.collect(),
+        phase: if value.is_asking { Phase::Asking } else { phase },
+        partitions: partitions.into_iter().collect(),
         mirror_truncations: value.mirror_truncations,
         protocol: TransactionProtocol::of_level(value.client_transaction_version),
         started: TimestampMs(value.transaction_start_timestamp_ms),

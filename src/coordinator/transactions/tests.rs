@@ -1,6 +1,7 @@
 //! The transaction coordinator with a log, timers and partitions that each test controls.
 
 mod faults;
+mod forwarded;
 mod protocols;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use protocol::ids::ProducerId;
 use super::TransactionProtocol::{Classic, EpochPerTransaction};
 use super::TransactionResponse::{Done, NeedsProducerId, Refused};
 use super::*;
+use crate::forwarding_call::ForwardingCall;
 use crate::machine::{CoordinatorRecord, Markers};
 
 const ID: &str = "app";
@@ -19,6 +21,11 @@ const TIMEOUT_MS: i32 = 60_000;
 const EXPIRATION_MS: i32 = 100_000_000;
 const LAST_EPOCH: i16 = i16::MAX - 1;
 const PROTOCOLS: [TransactionProtocol; 2] = [Classic, EpochPerTransaction];
+
+const MIRROR: &str = "main";
+
+/// The only topic that the mirror does not forward.
+const UNMIRRORED: &str = "unmirrored";
 
 /// The topic that fails back.
 const RETURNING: &str = "returning";
@@ -28,6 +35,8 @@ struct Cluster {
     level: i16,
     has_failed_back: Arc<AtomicBool>,
     stops: Arc<AtomicI32>,
+    forwards: Arc<AtomicBool>,
+    is_draining: Arc<AtomicBool>,
 }
 
 impl TransactionMetadata for Cluster {
@@ -45,6 +54,22 @@ impl TransactionMetadata for Cluster {
             false => 0,
         }
     }
+
+    fn forwarding_mirror(&self, _transactional_id: &str) -> Option<String> {
+        self.is_mirror_running(MIRROR).then(|| MIRROR.to_owned())
+    }
+
+    fn is_mirror_running(&self, _mirror: &str) -> bool {
+        self.forwards.load(Ordering::Relaxed)
+    }
+
+    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
+        self.is_mirror_running(mirror) && at.topic != UNMIRRORED
+    }
+
+    fn is_draining(&self, _mirror: &str) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
 }
 
 struct World {
@@ -57,6 +82,7 @@ struct World {
     appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
     unwritten: VecDeque<(Token, Markers)>,
     written: Vec<Markers>,
+    calls: VecDeque<(Token, ForwardingCall)>,
     timers: BTreeMap<TransactionTimer, TimestampMs>,
     replies: BTreeMap<RequestId, TransactionResponse>,
 }
@@ -97,6 +123,7 @@ impl World {
             appends: VecDeque::new(),
             unwritten: VecDeque::new(),
             written: Vec::new(),
+            calls: VecDeque::new(),
             timers: BTreeMap::new(),
             replies: BTreeMap::new(),
         };
@@ -122,6 +149,7 @@ impl World {
         self.execute(effects);
         self.appends.clear();
         self.unwritten.clear();
+        self.calls.clear();
         self.timers.clear();
         self.machine = machine(&self.cluster);
         for record in &self.log {
@@ -143,6 +171,7 @@ impl World {
                     self.timers.insert(timer, TimestampMs(self.now.0 + i64::from(after_ms)));
                 }
                 Effect::CancelTimer { timer } => drop(self.timers.remove(&timer)),
+                Effect::Forward { call, token } => self.calls.push_back((token, *call)),
                 Effect::WriteMarkers { markers, token } => {
                     self.unwritten.push_back((token, markers));
                 }

@@ -11,6 +11,7 @@
 //! | Prepare | all markers are written | Complete |
 //!
 //! No producer gets the highest epoch, so that each can be fenced. It gets a new id instead.
+//! `forwarding.rs` has the rules for ids whose transactions go to the source of a mirror.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +20,13 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
 use super::command::TransactionProtocol::{self, Classic, EpochPerTransaction};
-use super::command::{Producer, ProducerRequest, TransactionResponse};
+use super::command::{ProducerRequest, TransactionResponse};
+use crate::forwarding_call::{FirstOffsets, ForwardingStep};
 use crate::machine::Markers;
+use crate::producer::Producer;
 
 /// The highest epoch that a producer gets.
-const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+pub(super) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The progress of an id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,8 @@ pub(super) enum Phase {
     Empty,
     /// It is open.
     Ongoing,
+    /// It is forwarded, and the source may have been asked to commit it. Nothing here can abort it.
+    Asking,
     /// Its outcome is decided, and its markers are being written.
     Prepare(TransactionEnd),
     /// All its partitions have their marker.
@@ -45,12 +50,43 @@ impl Phase {
     }
 }
 
+/// Where a producer's id and epoch come from, with the number that is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub(super) enum Issuer {
+    /// This cluster.
+    Here = 0,
+    /// A mirror's source. Only such a producer may begin a forwarded transaction.
+    Source = 1,
+    /// The id is a source's, but epochs are counted here now. It is replaced at the next
+    /// opportunity: after a failback the source continues with its own, lower epochs, which our
+    /// markers in `__consumer_offsets` would fence.
+    FormerSource = 2,
+    /// The source has refused the producer, which has to initialize again.
+    Revoked = 3,
+}
+
+impl Issuer {
+    pub(super) const ALL: [Issuer; 4] =
+        [Issuer::Here, Issuer::Source, Issuer::FormerSource, Issuer::Revoked];
+}
+
+/// What a forwarded transaction has until only the markers of its groups are missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Forwarding {
+    pub(super) mirror: String,
+    /// The partitions that are awaited: while Asking for their state, and then for our COMMIT.
+    pub(super) first_offsets: FirstOffsets,
+}
+
 /// The state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub(super) producer: Producer,
-    /// The id whose epochs were exhausted.
-    pub(super) previous_id: Option<ProducerId>,
+    pub(super) issuer: Issuer,
+    pub(super) forwarding: Option<Forwarding>,
+    /// The id that was replaced, with the epoch of its last transaction.
+    pub(super) previous: Option<Producer>,
     /// The id that takes over when this transaction is complete.
     pub(super) next_id: Option<ProducerId>,
     /// The same producer's id and epoch before its last new epoch, whose response may have been
@@ -77,9 +113,13 @@ pub(super) enum Step {
     Wait,
     /// Abort the open transaction, and then decide again.
     Abort,
+    /// Write this state, and then decide again.
+    WriteFirst(Transaction),
+    /// Carry out a step for this mirror. InitProducerId gets its result; EndTxn is decided again.
+    Forward(String, ForwardingStep),
 }
 
-fn refuse(code: ErrorCode) -> Step {
+pub(super) fn refuse(code: ErrorCode) -> Step {
     Step::Reply(TransactionResponse::Refused(code))
 }
 
@@ -91,15 +131,21 @@ fn first_epoch(id: ProducerId) -> Producer {
     Producer { id, epoch: ProducerEpoch(0) }
 }
 
-fn next_epoch(producer: Producer) -> Producer {
+pub(super) fn previous_epoch(producer: Producer) -> Producer {
+    Producer { epoch: ProducerEpoch(producer.epoch.0.saturating_sub(1)), ..producer }
+}
+
+pub(super) fn next_epoch(producer: Producer) -> Producer {
     Producer { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer }
 }
 
 impl Transaction {
-    fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
+    pub(super) fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
         Transaction {
             producer,
-            previous_id: None,
+            issuer: Issuer::Here,
+            forwarding: None,
+            previous: None,
             next_id: None,
             predecessor: None,
             timeout_ms,
@@ -155,6 +201,7 @@ impl Transaction {
         let is_repeated = current.is_some() && current == self.predecessor;
         let is_owner = current.is_none_or(|current| current == self.successor());
         match self.phase {
+            Phase::Asking => return Step::Wait,
             Phase::Ongoing if is_owner => return Step::Abort,
             Phase::Prepare(_) if is_owner || is_repeated => return Step::Wait,
             Phase::Empty | Phase::Complete(_) if is_owner || is_repeated => {}
@@ -162,16 +209,17 @@ impl Transaction {
                 return refuse(ErrorCode::ProducerFenced);
             }
         }
-        let empty = |producer, previous_id| Transaction {
-            previous_id,
+        let empty = |producer, previous| Transaction {
+            previous,
             predecessor: current,
             ..Transaction::empty(now, producer, timeout_ms)
         };
         let producer = if is_owner { next_epoch(self.producer) } else { self.producer };
-        if producer.epoch > LAST_EPOCH || producer.id < first_id {
-            return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(producer.id)));
+        if producer.epoch > LAST_EPOCH || producer.id < first_id || self.issuer != Issuer::Here {
+            let previous = Producer { epoch: LAST_EPOCH, ..producer };
+            return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(previous)));
         }
-        Step::Write(empty(producer, self.previous_id))
+        Step::Write(empty(producer, self.previous))
     }
 
     fn add(
@@ -185,7 +233,7 @@ impl Transaction {
             return refuse(code);
         }
         let started = match self.phase {
-            Phase::Prepare(_) => return Step::Wait,
+            Phase::Asking | Phase::Prepare(_) => return Step::Wait,
             Phase::Ongoing if partitions.is_subset(&self.partitions) => return self.done(),
             Phase::Ongoing => self.started,
             Phase::Empty | Phase::Complete(_) => now,
@@ -201,6 +249,7 @@ impl Transaction {
             return refuse(code);
         }
         match self.phase {
+            Phase::Asking => Step::Wait,
             Phase::Ongoing => Step::Write(self.prepared(now, end, Classic)),
             Phase::Prepare(decided) | Phase::Complete(decided) if decided == end => self.done(),
             Phase::Empty | Phase::Prepare(_) | Phase::Complete(_) => {
@@ -218,6 +267,13 @@ impl Transaction {
     ) -> Step {
         if let Some(decided) = self.outcome_for(producer) {
             return match self.phase {
+                // Flink would take PRODUCER_FENCED to mean that its commit had succeeded before.
+                _ if decided != end
+                    && end == TransactionEnd::Commit
+                    && self.issuer != Issuer::Here =>
+                {
+                    refuse(ErrorCode::InvalidProducerIdMapping)
+                }
                 // The commit came too late, as after a timeout. Applications recover from being
                 // fenced, but INVALID_TXN_STATE is fatal to them (KAFKA-20785).
                 _ if decided != end && end == TransactionEnd::Commit => {
@@ -228,17 +284,17 @@ impl Transaction {
                 // The coordinator aborted it in the last epoch, and had no new id at hand.
                 Phase::Complete(_) => with_fresh_id(fresh_id, |id| Transaction {
                     producer: first_epoch(id),
-                    previous_id: Some(producer.id),
+                    previous: Some(producer),
                     ..self.clone()
                 }),
-                Phase::Empty | Phase::Ongoing | Phase::Prepare(_) => Step::Wait,
+                Phase::Empty | Phase::Ongoing | Phase::Asking | Phase::Prepare(_) => Step::Wait,
             };
         }
         if let Err(code) = self.check(producer) {
             return refuse(code);
         }
         let started = match (self.phase, end) {
-            (Phase::Prepare(_), _) => return Step::Wait,
+            (Phase::Asking | Phase::Prepare(_), _) => return Step::Wait,
             (Phase::Ongoing, _) => self.started,
             // The producer cannot know whether one of its writes has begun a transaction.
             (Phase::Empty | Phase::Complete(_), TransactionEnd::Abort) => now,
@@ -253,8 +309,9 @@ impl Transaction {
             started,
             ..self.prepared(now, end, EpochPerTransaction)
         };
-        if producer.epoch == LAST_EPOCH {
-            return with_fresh_id(fresh_id, |id| prepared(Some(id)));
+        if producer.epoch == LAST_EPOCH || self.issuer != Issuer::Here {
+            let issuer = Issuer::Here;
+            return with_fresh_id(fresh_id, |id| Transaction { issuer, ..prepared(Some(id)) });
         }
         Step::Write(prepared(None))
     }
@@ -262,9 +319,8 @@ impl Transaction {
     /// The outcome of the latest transaction, if its end raised the epoch of `producer`.
     fn outcome_for(&self, producer: Producer) -> Option<TransactionEnd> {
         let (Phase::Prepare(end) | Phase::Complete(end)) = self.phase else { return None };
-        let got_new_id = self.previous_id == Some(producer.id)
-            && producer.epoch == LAST_EPOCH
-            && self.producer.epoch == ProducerEpoch(0);
+        let got_new_id =
+            self.previous == Some(producer) && self.producer.epoch == ProducerEpoch(0);
         let got_new_epoch = producer.epoch <= LAST_EPOCH && next_epoch(producer) == self.producer;
         (self.protocol == EpochPerTransaction && (got_new_id || got_new_epoch)).then_some(end)
     }
@@ -287,8 +343,10 @@ impl Transaction {
     }
 
     /// Checks that the caller is the current producer.
-    fn check(&self, caller: Producer) -> Result<(), ErrorCode> {
-        if caller == self.successor() && caller.epoch <= LAST_EPOCH {
+    pub(super) fn check(&self, caller: Producer) -> Result<(), ErrorCode> {
+        if self.issuer == Issuer::Revoked {
+            Err(ErrorCode::InvalidProducerIdMapping)
+        } else if caller == self.successor() && caller.epoch <= LAST_EPOCH {
             Ok(())
         } else if caller.id == self.producer.id {
             Err(ErrorCode::ProducerFenced)
@@ -298,7 +356,17 @@ impl Transaction {
     }
 
     fn done(&self) -> Step {
-        Step::Reply(TransactionResponse::Done(self.successor()))
+        Step::Reply(self.response())
+    }
+
+    /// The response to the request that has led to this state.
+    pub(super) fn response(&self) -> TransactionResponse {
+        match self.forwarding.as_ref().filter(|_| self.phase == Phase::Ongoing) {
+            Some(forwarding) => {
+                TransactionResponse::Forwarded { mirror: forwarding.mirror.clone() }
+            }
+            None => TransactionResponse::Done(self.successor()),
+        }
     }
 
     fn prepared(&self, now: TimestampMs, end: TransactionEnd, by: TransactionProtocol) -> Self {
@@ -337,7 +405,8 @@ impl Transaction {
         let Phase::Prepare(end) = self.phase else { return None };
         Some(Transaction {
             producer: self.successor(),
-            previous_id: self.next_id.map_or(self.previous_id, |_| Some(self.producer.id)),
+            forwarding: None,
+            previous: self.next_id.map_or(self.previous, |_| Some(previous_epoch(self.producer))),
             next_id: None,
             phase: Phase::Complete(end),
             partitions: BTreeSet::new(),

@@ -108,6 +108,14 @@ fn error_of(topic: &str, code: ErrorCode, message: &str) -> ForwardError {
             let hint = " (it may require a producer that is new to it to begin with sequence 0)";
             ForwardError::OutOfSequence(refusal(hint))
         }
+        // The source has ended the transaction. Kafka Streams recovers only from being fenced.
+        ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
+            let code = ErrorCode::InvalidProducerEpoch;
+            ForwardError::Refused(SourceRefusal { code, ..refusal("") })
+        }
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            ForwardError::Refused(refusal(" (the mirror's user needs WRITE on the id there)"))
+        }
         // Clients would take either code for a success.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
             ForwardError::InDoubt(SourceFault::NoOffset)

@@ -51,7 +51,8 @@ impl ReadView {
     }
 
     /// Where the batches end that readers can find. The log's end follows a moment later.
-    pub(super) fn written_end(&self) -> Offset {
+    #[must_use]
+    pub fn written_end(&self) -> Offset {
         self.producers.lock().end().max(self.log_end())
     }
 

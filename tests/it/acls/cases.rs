@@ -536,7 +536,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         };
     }
     let of_brokers = empty! {
-        FindTransactionRequest
+        FindTransactionRequest ResolveTransactionRequest CheckForwardedTransactionsRequest
         LocateOffsetsRequest PreviewTruncationsRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
         ProbeRequest ApplyDrainLeaseRequest ScanMirrorLogsRequest DescribeBootstrapPortRequest

@@ -1,6 +1,10 @@
 //! The transactional batches of a Produce request: they go to their partitions once those are
 //! known to be part of the transaction.
+//!
+//! A batch for a partition that forwards writes is verified every time. The copy also has the open
+//! transactions of the source's own clients, so it does not prove that one is known here.
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
@@ -21,6 +25,8 @@ const ABORTABLE_FROM: i16 = 11;
 pub(super) struct TransactionalBatch {
     pub(super) partition: PartitionHandle,
     pub(super) batch: RecordBatch,
+    /// The batch as it was sent, if its partition forwards writes.
+    pub(super) original: Option<Bytes>,
 }
 
 /// Verifies the batches with at most one call to the coordinator. Returns the guard or the error
@@ -60,6 +66,10 @@ pub(super) async fn verify(
             code if begun.needs_coordinator && code != ErrorCode::None => {
                 Err(refusal(code, protocol))
             }
+            // The leader and the coordinator see a start or a stop at different times.
+            _ if batch.original.is_some() != verdicts.mirror.is_some() => {
+                Err(refusal(ErrorCode::CoordinatorNotAvailable, protocol))
+            }
             _ => Ok(begun.guard),
         }
     });
@@ -69,10 +79,18 @@ pub(super) async fn verify(
 async fn begin(
     context: &RequestContext,
     transaction: &Transaction<'_>,
-    TransactionalBatch { partition, batch }: &TransactionalBatch,
+    TransactionalBatch { partition, batch, original }: &TransactionalBatch,
 ) -> Result<Verification, Error> {
     let view = partition.shared().view().ok_or(Refusal::NotLeader)?;
-    let verification = transaction.begin(&context.broker.host, &view)?;
+    let host = &context.broker.host;
+    if original.is_some() {
+        if host.forwarded_ids.mirror_of(&host.image(), transaction.transactional_id).is_none() {
+            // This refuses the batch, unless the partition has been stopped just now.
+            partition.begin_verification(batch.header).await?;
+        }
+        return Ok(Verification { guard: TransactionGuard::OwnEpoch, needs_coordinator: true });
+    }
+    let verification = transaction.begin(host, &view)?;
     if verification.needs_coordinator {
         partition.begin_verification(batch.header).await?;
     }
@@ -88,6 +106,10 @@ fn refusal(code: ErrorCode, protocol: TransactionProtocol) -> Error {
     if is_temporary {
         let why = format!("the transaction cannot be verified at the moment: {}", code.message());
         Error::with_message(ErrorCode::NotEnoughReplicas, why)
+    } else if code == ErrorCode::PolicyViolation {
+        let why = "this id matches mirror.transactional.ids, so its client needs the transaction \
+                   protocol of Kafka 4, and can write only to topics that the mirror forwards";
+        Error::with_message(code, why)
     } else if code == ErrorCode::InvalidTxnState {
         Error::with_message(code, "the partition is not part of an open transaction")
     } else {

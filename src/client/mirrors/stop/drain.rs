@@ -426,7 +426,9 @@ fn forwarding_activity(
     there: &SourcePartitionStatus,
     here: &PartitionRow,
 ) -> Option<PartitionActivity> {
-    if there.last_stable_offset < here.high_watermark {
+    // Forwarded transactions follow each other without a pause until the hold begins.
+    let has_transactions = here.forwarding.as_ref().is_some_and(|status| status.has_transactions);
+    if there.last_stable_offset < here.high_watermark && !has_transactions {
         return Some(PartitionActivity::OpenTransaction);
     }
     (!(0..=HOLD_LAG_MAX_MS).contains(&here.lag_ms)).then_some(PartitionActivity::Behind)

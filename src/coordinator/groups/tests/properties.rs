@@ -180,7 +180,9 @@ impl World {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
-                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
+                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                    unreachable!("groups send no markers")
+                }
                 Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),
             }
         }

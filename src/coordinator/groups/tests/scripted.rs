@@ -255,7 +255,9 @@ impl Script {
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
-                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
+                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                    unreachable!("groups send no markers")
+                }
                 Effect::CancelTimer { timer } => {
                     writeln!(out, "cancel {timer:?}").expect("writing to a String cannot fail");
                 }

@@ -54,7 +54,9 @@ impl World {
                 }
                 Effect::Reply { to, response } => self.replies.push((to, response)),
                 Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
-                Effect::WriteMarkers { .. } => unreachable!("only transactions have markers"),
+                Effect::WriteMarkers { .. } | Effect::Forward { .. } => {
+                    unreachable!("only transactions have markers")
+                }
             }
         }
     }

@@ -18,6 +18,8 @@ pub const ONLY_OURS: &[&str] = &[
     "AwaitTopicsResponse",
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
+    "CheckForwardedTransactionsRequest",
+    "CheckForwardedTransactionsResponse",
     "CheckMirrorRequest",
     "CheckMirrorResponse",
     "CheckMirrorSourceRequest",
@@ -89,6 +91,8 @@ pub const ONLY_OURS: &[&str] = &[
     "RecordMirrorStopsResponse",
     "RecordSourceClusterIdRequest",
     "RecordSourceClusterIdResponse",
+    "ResolveTransactionRequest",
+    "ResolveTransactionResponse",
     "ResumeMirrorTopicsRequest",
     "ResumeMirrorTopicsResponse",
     "RetryMirrorTopicsRequest",
@@ -144,6 +148,12 @@ const OUR_FIELDS: [(&str, &str); 23] = [
     ("ShareSnapshotValue", "Origin"),
     ("ShareSnapshotValue", "Truncation"),
     ("TransactionLogValue", "MirrorTruncations"),
+    ("TransactionLogValue", "PreviousProducerEpoch"),
+    ("TransactionLogValue", "Issuer"),
+    ("TransactionLogValue", "ForwardingMirror"),
+    ("TransactionLogValue", "IsAsking"),
+    ("TransactionLogValue", "FirstOffsets"),
+    ("AddPartitionsToTxnResponse", "ForwardingMirror"),
 ];
 
 /// The key that cluster mirroring shares with Kafka's UnregisterController.

@@ -1,0 +1,180 @@
+//! Carries out the steps of forwarded transactions for their coordinators: calls to the source,
+//! and to the leaders of the transactions' partitions. It decides no outcome.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::forwarding_call::{
+    FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
+};
+use coordinator::transactions::Producer;
+use futures_util::future::{BoxFuture, join_all};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{NodeId, Offset, TopicPartition};
+use protocol::messages::resolve_transaction_request::RequestedPart;
+use protocol::messages::resolve_transaction_response::ResolvedPart;
+use protocol::messages::{
+    EndTxnRequest, InitProducerIdRequest, ResolveTransactionRequest, ResolveTransactionResponse,
+};
+use raft::{MetadataImage, PartitionImage};
+use tokio::time::timeout;
+
+use crate::host::{Host, leader_client};
+use crate::partition::mirror::transactions::Action;
+use crate::runtime::retries::Retries;
+
+/// How long a step may take that the client can repeat. Its handler waits a little longer.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
+
+/// Deadline for one request to a leader, which responds much sooner even if it has to wait.
+const LEADER_DEADLINE: Duration = Duration::from_secs(3);
+
+/// The transaction coordinators of the mirrors' sources. Each call is repeated until the source
+/// gives a final answer, and returns `None` if the mirror is stopping before that.
+pub(crate) trait SourceCoordinators: fmt::Debug + Send + Sync {
+    fn init<'a>(&'a self, mirror: &'a str, request: InitProducerIdRequest) -> SourceCall<'a>;
+
+    fn end<'a>(&'a self, mirror: &'a str, request: EndTxnRequest) -> SourceCall<'a>;
+}
+
+/// Yields the identity that the producer continues with, or the source's error.
+pub(crate) type SourceCall<'a> = BoxFuture<'a, Option<Result<Producer, ErrorCode>>>;
+
+/// Serves all transaction coordinators of a node.
+#[derive(Debug, Clone)]
+pub struct Forwarder {
+    pub(super) host: Arc<Host>,
+    pub(super) sources: Arc<dyn SourceCoordinators>,
+}
+
+impl Forwarder {
+    pub(super) fn start(&self, call: ForwardingCall) -> BoxFuture<'static, ForwardingResult> {
+        Box::pin(self.clone().run(call))
+    }
+
+    async fn run(self, call: ForwardingCall) -> ForwardingResult {
+        let ForwardingCall { mirror, transactional_id: id, step } = call;
+        match step {
+            ForwardingStep::Init { timeout_ms, current } => {
+                let request = InitProducerIdRequest {
+                    transactional_id: Some(id),
+                    transaction_timeout_ms: timeout_ms,
+                    producer_id: current.map_or(-1, |it| it.id.0),
+                    producer_epoch: current.map_or(-1, |it| it.epoch.0),
+                    ..InitProducerIdRequest::default()
+                };
+                let answer = timeout(CLIENT_PATIENCE, self.sources.init(&mirror, request)).await;
+                let retry = Err(ErrorCode::CoordinatorLoadInProgress);
+                ForwardingResult::Initialized(answer.ok().flatten().unwrap_or(retry))
+            }
+            ForwardingStep::Locate(producer, partitions) => {
+                let unknown = partitions.into_iter().map(|at| (at, Offset::NONE)).collect();
+                let first_offset = |part: &ResolvedPart| Some(Offset(part.first_offset));
+                let located = self.resolve(producer, Action::Locate, unknown, first_offset);
+                ForwardingResult::Located(timeout(CLIENT_PATIENCE, located).await.ok())
+            }
+            ForwardingStep::Ask(producer, offsets) => {
+                let answer = self.end(&mirror, id, producer, true).await;
+                let parts = self.resolve(producer, Action::Await, offsets, state_of).await;
+                ForwardingResult::Asked(answer, parts)
+            }
+            ForwardingStep::Abort(producer) => {
+                ForwardingResult::Aborted(self.end(&mirror, id, producer, false).await)
+            }
+            ForwardingStep::WriteCommits(producer, offsets) => {
+                self.resolve(producer, Action::Commit, offsets, state_of).await;
+                ForwardingResult::CommitsWritten
+            }
+        }
+    }
+
+    async fn end(
+        &self,
+        mirror: &str,
+        transactional_id: String,
+        producer: Producer,
+        committed: bool,
+    ) -> SourceAnswer {
+        let (producer_id, producer_epoch) = (producer.id.0, producer.epoch.0);
+        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
+        match self.sources.end(mirror, request).await {
+            Some(Ok(next)) => SourceAnswer::Accepted(next),
+            Some(Err(_)) => SourceAnswer::Refused,
+            None => SourceAnswer::Abandoned,
+        }
+    }
+
+    /// Repeats an action until every partition has a result, or was deleted.
+    async fn resolve<T>(
+        &self,
+        producer: Producer,
+        action: Action,
+        mut awaited: FirstOffsets,
+        read: fn(&ResolvedPart) -> Option<T>,
+    ) -> BTreeMap<TopicPartition, T> {
+        let (mut results, mut retries) = (BTreeMap::new(), Retries::doubling_ms(5, 100));
+        loop {
+            let image = self.host.image();
+            let mut by_leader: BTreeMap<NodeId, FirstOffsets> = BTreeMap::new();
+            awaited.retain(|at, first_offset| {
+                let Some(partition) = partition_of(&image, at) else { return false };
+                if let Some(leader) = partition.leader {
+                    by_leader.entry(leader).or_default().insert(at.clone(), *first_offset);
+                }
+                true
+            });
+            let calls = by_leader.into_iter();
+            let calls = calls.map(|(leader, parts)| self.call(leader, producer, action, parts));
+            for (at, part) in join_all(calls).await.into_iter().flatten() {
+                if let Some(result) = read(&part).filter(|_| part.error_code == 0) {
+                    awaited.remove(&at);
+                    results.insert(at, result);
+                }
+            }
+            if awaited.is_empty() {
+                return results;
+            }
+            retries.wait().await;
+        }
+    }
+
+    /// Returns no results if the leader does not respond.
+    async fn call(
+        &self,
+        leader: NodeId,
+        producer: Producer,
+        action: Action,
+        parts: FirstOffsets,
+    ) -> Vec<(TopicPartition, ResolvedPart)> {
+        let request = ResolveTransactionRequest {
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0,
+            action: action as i8,
+            parts: Vec::from_iter(parts.iter().map(|(at, first_offset)| RequestedPart {
+                topic: at.topic.to_string(),
+                partition: at.partition.0,
+                first_offset: first_offset.0,
+            })),
+        };
+        let leads = |image: &MetadataImage| {
+            parts.keys().any(|at| partition_of(image, at).and_then(|it| it.leader) == Some(leader))
+        };
+        let call = leader_client::call(&self.host, leader, request.into(), LEADER_DEADLINE, leads);
+        let response =
+            call.await.ok().and_then(|it| ResolveTransactionResponse::try_from(it).ok());
+        parts.into_keys().zip(response.unwrap_or_default().results).collect()
+    }
+}
+
+fn state_of(part: &ResolvedPart) -> Option<PartState> {
+    PartState::from_code(part.state)
+}
+
+fn partition_of<'a>(
+    image: &'a MetadataImage,
+    at: &TopicPartition,
+) -> Option<&'a Arc<PartitionImage>> {
+    image.topics.by_name(&at.topic)?.partitions.get(&at.partition)
+}

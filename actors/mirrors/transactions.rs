@@ -1,0 +1,228 @@
+//! Sends the requests of forwarded transactions to the coordinators of a mirror's source:
+//! InitProducerId, TxnOffsetCommit and EndTxn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::partition_for;
+use coordinator::transactions::Producer;
+use net::Client;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, FindCoordinatorRequest,
+    FindCoordinatorResponse, InitProducerIdRequest, TxnOffsetCommitRequest,
+};
+use raft::MetadataImage;
+
+use super::RunningMirrors;
+use super::source::check_cluster;
+use crate::coordinators::forwarding::{SourceCall, SourceCoordinators};
+use crate::host::Host;
+use crate::limits::log_limit::Shortened;
+use crate::runtime::retries::Retries;
+
+/// Connections to each broker, opened on demand. Kafka handles one request of each at a time.
+const LANES: i32 = 128;
+const FIRST_LANE: u16 = 0x5000;
+
+/// Deadline for one request. Callers wait longer, so that a silent coordinator is noticed here.
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// The first pauses are short, because usually the previous transaction is just ending.
+const RETRIES: Retries = Retries::doubling_ms(2, 250);
+
+/// The most coordinators that a mirror remembers.
+const COORDINATORS_MAX: usize = 4_096;
+
+/// The key types of FindCoordinator.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+
+/// A node's access to the coordinators of its mirrors' sources.
+#[derive(Debug)]
+pub(crate) struct SourceTransactions {
+    host: Arc<Host>,
+    mirrors: RunningMirrors,
+}
+
+/// A request, and where it goes.
+struct Call<'a> {
+    mirror: &'a str,
+    /// The type and the name of the coordinator's key.
+    key: (i8, String),
+    transactional_id: String,
+    request: Request,
+}
+
+impl SourceCoordinators for SourceTransactions {
+    fn init<'a>(&'a self, mirror: &'a str, request: InitProducerIdRequest) -> SourceCall<'a> {
+        let transactional_id = request.transactional_id.clone().unwrap_or_default();
+        let key = (TRANSACTION, transactional_id.clone());
+        Box::pin(self.send(Call { mirror, key, transactional_id, request: request.into() }))
+    }
+
+    fn end<'a>(&'a self, mirror: &'a str, request: EndTxnRequest) -> SourceCall<'a> {
+        let transactional_id = request.transactional_id.clone();
+        let key = (TRANSACTION, transactional_id.clone());
+        Box::pin(self.send(Call { mirror, key, transactional_id, request: request.into() }))
+    }
+}
+
+impl SourceTransactions {
+    pub(crate) fn new(host: &Arc<Host>, mirrors: &RunningMirrors) -> SourceTransactions {
+        SourceTransactions { host: Arc::clone(host), mirrors: mirrors.clone() }
+    }
+
+    /// Adds offsets to a transaction at the source, like the calls of [`SourceCoordinators`].
+    pub(crate) fn commit_offsets<'a>(
+        &'a self,
+        mirror: &'a str,
+        request: TxnOffsetCommitRequest,
+    ) -> SourceCall<'a> {
+        self.host.forwarded_ids.groups.add(&request.group_id);
+        let transactional_id = request.transactional_id.clone();
+        let key = (GROUP, request.group_id.clone());
+        Box::pin(self.send(Call { mirror, key, transactional_id, request: request.into() }))
+    }
+
+    async fn send(&self, call: Call<'_>) -> Option<Result<Producer, ErrorCode>> {
+        let host = &self.host;
+        let is_stopping =
+            |_: &MetadataImage| !host.forwarded_ids.is_running(&host.image(), call.mirror);
+        let stopping = async { while !host.wait_for_image(DEADLINE, is_stopping).await {} };
+        let answering = async {
+            let mut retries = RETRIES;
+            loop {
+                match Box::pin(self.attempt(&call)).await {
+                    Err(code) if is_temporary(code) => retries.wait().await,
+                    answer => return answer.inspect_err(|code| self.explain(&call, *code)),
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopping => None,
+            answer = answering => Some(answer),
+        }
+    }
+
+    async fn attempt(&self, call: &Call<'_>) -> Result<Producer, ErrorCode> {
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        let mirror = self.mirrors.get(call.mirror).ok_or(unavailable)?;
+        mirror.probe_soon();
+        let client = mirror.own_client(DEADLINE).await.ok_or(unavailable)?;
+        if matches!(call.request, Request::InitProducerId(_)) {
+            check_protocol(&client).await?;
+        }
+        let coordinators = &mirror.shared().coordinators;
+        let known = coordinators.lock().get(&call.key).copied();
+        let broker = match known {
+            Some(broker) => broker,
+            None => self.find_coordinator(&client, call).await?,
+        };
+        let lane = partition_for(&call.transactional_id, LANES).0;
+        let lane = FIRST_LANE + u16::try_from(lane).unwrap_or(0);
+        let link = client.reconnecting(broker, lane);
+        let answer = match link.call(&call.request, DEADLINE).await {
+            Ok(response) => answer_of(&call.request, response),
+            Err(error) => {
+                link.disconnect();
+                Err(link_failed(&error))
+            }
+        };
+        let mut coordinators = coordinators.lock();
+        if answer.is_err_and(|code| code != ErrorCode::ConcurrentTransactions) {
+            coordinators.remove(&call.key);
+        } else if known.is_none() {
+            if coordinators.len() >= COORDINATORS_MAX {
+                coordinators.pop_first();
+            }
+            coordinators.insert(call.key.clone(), broker);
+        }
+        answer
+    }
+
+    async fn find_coordinator(&self, client: &Client, call: &Call<'_>) -> Result<i32, ErrorCode> {
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        let view = client.refresh(DEADLINE).await.map_err(|error| link_failed(&error))?;
+        check_cluster(&self.host, call.mirror, view.cluster_id.as_deref())
+            .map_err(|_| unavailable)?;
+        let (key_type, key) = call.key.clone();
+        let request =
+            FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
+        let response = client.call_any(request, DEADLINE).await.map_err(|it| link_failed(&it))?;
+        let response = FindCoordinatorResponse::try_from(response).unwrap_or_default();
+        let found = response.coordinators.first().ok_or(unavailable)?;
+        check_code(found.error_code).map(|()| found.node_id)
+    }
+
+    /// These responses have no place for a message, so the log says what the client's error means.
+    fn explain(&self, call: &Call<'_>, code: ErrorCode) {
+        let advice = match code {
+            ErrorCode::PolicyViolation => {
+                "the source needs Kafka 4 with transaction.version=2: upgrade it, or connect the \
+                 application to the source"
+            }
+            ErrorCode::TransactionalIdAuthorizationFailed => {
+                "give the mirror's user WRITE on the transactional id at the source"
+            }
+            ErrorCode::GroupAuthorizationFailed | ErrorCode::TopicAuthorizationFailed => {
+                "give the mirror's user READ on the group and on its topics at the source"
+            }
+            _ => return,
+        };
+        let (id, limit) = (&call.transactional_id, &self.host.log_limits.forwarded_transactions);
+        limit.admit((id, code.code()), self.host.clock.now(), || {
+            tracing::warn!(
+                mirror = call.mirror, transactional_id = ?Shortened(id),
+                "a transaction cannot be forwarded: {advice}"
+            );
+        });
+    }
+}
+
+/// With an older protocol, a delayed EndTxn could end the producer's next transaction.
+async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
+    let request = ApiVersionsRequest {
+        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    let response = client.call_any(request, DEADLINE).await.map_err(|it| link_failed(&it))?;
+    let features = ApiVersionsResponse::try_from(response).unwrap_or_default().finalized_features;
+    let is_supported =
+        features.iter().any(|it| it.name == "transaction.version" && it.max_version_level >= 2);
+    if is_supported { Ok(()) } else { Err(ErrorCode::PolicyViolation) }
+}
+
+fn answer_of(request: &Request, response: Response) -> Result<Producer, ErrorCode> {
+    let (code, id, epoch) = match (request, response) {
+        (_, Response::InitProducerId(it)) => (it.error_code, it.producer_id, it.producer_epoch),
+        (_, Response::EndTxn(it)) => (it.error_code, it.producer_id, it.producer_epoch),
+        (Request::TxnOffsetCommit(sent), Response::TxnOffsetCommit(it)) => {
+            let partitions = it.topics.iter().flat_map(|topic| &topic.partitions);
+            let code = partitions.map(|it| it.error_code).find(|code| *code != 0);
+            (code.unwrap_or(0), sent.producer_id, sent.producer_epoch)
+        }
+        _ => return Err(ErrorCode::UnknownServerError),
+    };
+    check_code(code)?;
+    let is_valid = id >= 0 && epoch >= 0;
+    is_valid.then_some(Producer::new(id, epoch)).ok_or(ErrorCode::InvalidProducerIdMapping)
+}
+
+fn check_code(code: i16) -> Result<(), ErrorCode> {
+    if code == 0 { Ok(()) } else { Err(ErrorCode::from_code(code)) }
+}
+
+/// A broker that is shutting down may fail with UNKNOWN_SERVER_ERROR, which decides nothing.
+fn is_temporary(code: ErrorCode) -> bool {
+    code.is_retriable()
+        || matches!(code, ErrorCode::ConcurrentTransactions | ErrorCode::UnknownServerError)
+}
+
+fn link_failed(error: &net::Error) -> ErrorCode {
+    tracing::debug!(%error, "a request of a forwarded transaction got no response");
+    ErrorCode::CoordinatorNotAvailable
+}

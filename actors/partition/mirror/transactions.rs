@@ -1,0 +1,137 @@
+//! Finds out from a leader's log what has become of a forwarded transaction. It runs beside the
+//! partition's actor, as fetches do.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use coordinator::forwarding_call::PartState;
+use coordinator::transactions::Producer;
+use protocol::control::{ControlRecord, TransactionEnd};
+use protocol::ids::Offset;
+use storage::{ReadUpTo, ReadView, Serving};
+
+use super::{MirrorInput, own_log};
+use crate::host::Host;
+use crate::partition::PartitionHandle;
+use crate::runtime::runtimes::run_blocking;
+
+/// What a ResolveTransaction request asks for, with its number on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(i8)]
+pub(crate) enum Action {
+    Locate = 0,
+    Await = 1,
+    Commit = 2,
+}
+
+impl Action {
+    pub(crate) fn from_code(code: i8) -> Option<Action> {
+        [Self::Locate, Self::Await, Self::Commit].into_iter().find(|action| *action as i8 == code)
+    }
+}
+
+/// What one transaction has written to a partition that this node leads.
+#[derive(Debug)]
+pub(crate) struct Part<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) handle: PartitionHandle,
+    pub(crate) view: Arc<ReadView>,
+    pub(crate) serving: Serving,
+    /// With the epoch of the transaction's records.
+    pub(crate) producer: Producer,
+}
+
+impl Part<'_> {
+    /// The first offset of the transaction, if it is open.
+    pub(crate) fn locate(&self) -> Option<Offset> {
+        self.admit_marker();
+        let (entry, _) = self.view.producer(self.producer.id);
+        entry.filter(|entry| entry.epoch == self.producer.epoch)?.transaction_start
+    }
+
+    /// Waits until the state is final and replicated. With `commits`, an open transaction gets its
+    /// marker first. Returns `None` if the leadership or the log changes meanwhile.
+    pub(crate) async fn final_state(&self, first: Offset, commits: bool) -> Option<PartState> {
+        let (view, moves) = (&self.view, Arc::default());
+        let waiters = &self.handle.shared().waiters;
+        let subscription = waiters.subscribe(ReadUpTo::HighWatermark, &moves, 0);
+        let truncations = view.truncations();
+        let (mut found, mut is_marker_requested) = (None, false);
+        loop {
+            subscription.wait_from(view.high_watermark());
+            if found.is_none() {
+                match self.state(first).await {
+                    Some(PartState::Open) if commits => {
+                        if !std::mem::replace(&mut is_marker_requested, true) {
+                            self.handle.mirror(MirrorInput::CommitForwarded(self.producer));
+                        }
+                    }
+                    Some(state) => found = Some((state, view.written_end())),
+                    None => self.admit_marker(),
+                }
+            }
+            let replicated = found.filter(|(_, end)| view.high_watermark() >= *end);
+            if view.serving() != self.serving || view.truncations() != truncations {
+                return None;
+            }
+            if let Some((state, _)) = replicated {
+                return Some(state);
+            }
+            moves.readable().await;
+            moves.take();
+        }
+    }
+
+    /// Lets the next offset be copied even in an offset topic, since it may have the marker.
+    fn admit_marker(&self) {
+        self.handle.shared().copy_limit.raise(self.view.log_end().next());
+    }
+
+    /// The state at the log's end; `None` while copying may still change it.
+    async fn state(&self, first: Offset) -> Option<PartState> {
+        let shared = self.handle.shared();
+        let role = self.host.image().mirror_of(shared.topic_id, shared.partition)?;
+        // Read before the log, which may get the marker until then.
+        let has_copy_ended = shared.has_copy_ended.load(Ordering::Acquire) || !role.is_read_only();
+        let has_first = first < self.view.log_end();
+        let Producer { id, epoch } = self.producer;
+        match self.view.last_transaction(id) {
+            Some(last) if last.is_open && last.producer_epoch == epoch => {
+                has_copy_ended.then_some(PartState::Open)
+            }
+            Some(last) if !last.is_open && last.producer_epoch.0 == epoch.0.saturating_add(1) => {
+                Some(if last.is_committed { PartState::Committed } else { PartState::Aborted })
+            }
+            Some(last) if last.producer_epoch > epoch => self.search(first).await,
+            None if has_first => self.search(first).await,
+            // A gap or a stop has aborted it in its own epoch, or the log has lost its records.
+            Some(_) | None => (has_first || has_copy_ended).then_some(PartState::Aborted),
+        }
+    }
+
+    /// Reads the marker from the log, because the producer has moved on or expired since.
+    async fn search(&self, first: Offset) -> Option<PartState> {
+        let (view, Producer { id, epoch }) = (Arc::clone(&self.view), self.producer);
+        let search = move || {
+            let marker = own_log::find_batch(&view, first, |batch| {
+                let header = &batch.header;
+                let is_own = header.is_control() && header.producer_id == id;
+                is_own.then(|| (header.producer_epoch, ControlRecord::of_batch(batch)))
+            });
+            Some(match marker.ok()? {
+                Some((later, _)) if later.0 > epoch.0.saturating_add(1) => PartState::Removed,
+                Some((_, Ok(Some(ControlRecord::EndTransaction { end, .. })))) => match end {
+                    TransactionEnd::Commit => PartState::Committed,
+                    TransactionEnd::Abort => PartState::Aborted,
+                },
+                Some(_) | None => PartState::Removed,
+            })
+        };
+        // Kafka may raise the epoch by more than one when it aborts a transaction itself.
+        let mut aborted = self.view.aborted_transactions(first, first.next()).into_iter();
+        if aborted.any(|it| it.producer_id == id && it.first_offset == first) {
+            return Some(PartState::Aborted);
+        }
+        run_blocking(search).await.ok()?
+    }
+}

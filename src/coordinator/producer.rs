@@ -1,0 +1,20 @@
+//! The identity under which a producer writes.
+
+use protocol::ids::{ProducerEpoch, ProducerId};
+
+/// One incarnation of a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// Its id.
+    pub id: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+}
+
+impl Producer {
+    /// From the fields of a message.
+    #[must_use]
+    pub const fn new(id: i64, epoch: i16) -> Producer {
+        Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+    }
+}

@@ -1,0 +1,244 @@
+//! The rules for a transactional id whose transactions are forwarded to a mirror's source. The
+//! source can always abort by itself, and its answer does not always reveal the outcome, so the
+//! markers in the copy decide. `actors/README.md` has the design.
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | unknown, Empty, Complete | the source answers InitProducerId | Empty, with its identity |
+//! | Empty, Complete, Ongoing | partitions are added | Ongoing |
+//! | Ongoing | a commit, and every partition has the transaction open | Asking |
+//! | Ongoing | any other end, or the mirror's stop | Prepare(Abort) |
+//! | Asking | every partition has a final state | Prepare |
+//! | Prepare(Abort) | the source answers the abort, or the mirror stops | no longer forwarded |
+//! | Prepare(Commit) | the open partitions have our marker | no longer forwarded |
+//!
+//! From there on, the groups get their markers as in a local transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::control::TransactionEnd::{self, Abort, Commit};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerEpoch, TimestampMs, TopicPartition};
+
+use super::TransactionMetadata;
+use super::command::TransactionProtocol::{Classic, EpochPerTransaction};
+use super::command::{ProducerRequest, TransactionResponse};
+use super::transaction::{
+    Forwarding, Issuer, LAST_EPOCH, Phase, Step, Transaction, previous_epoch, refuse,
+};
+use crate::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
+use crate::producer::Producer;
+
+/// Decides on a request for any id. A transaction ends where it began, whatever the settings say
+/// by then.
+pub(super) fn decide(
+    metadata: &dyn TransactionMetadata,
+    now: TimestampMs,
+    id: &str,
+    known: Option<&Transaction>,
+    request: &ProducerRequest,
+) -> Step {
+    let begun = known.and_then(|known| known.forwarding.as_ref());
+    let mirror = match begun {
+        Some(forwarding) => Some(forwarding.mirror.clone()),
+        None if known.is_some_and(|known| !known.phase.is_idle()) => None,
+        None => metadata.forwarding_mirror(id),
+    };
+    match (mirror, known, request) {
+        (
+            Some(_),
+            _,
+            ProducerRequest::AddPartitions { protocol: Classic, .. }
+            | ProducerRequest::End { protocol: Classic, .. },
+        ) => Step::Reply(TransactionResponse::OldProtocol),
+        (Some(mirror), Some(known), _) => known.decide_forwarded(metadata, now, mirror, request),
+        (Some(mirror), None, &ProducerRequest::Init { timeout_ms, current, .. }) => {
+            Step::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+        }
+        (None, Some(known), _) => known.decide_local(metadata, now, request),
+        (_, None, _) => Transaction::decide_unknown(now, request),
+    }
+}
+
+/// Whether a partition of a transaction holds offsets, rather than the producer's own records.
+fn is_group_partition(at: &TopicPartition) -> bool {
+    at.topic == "__consumer_offsets"
+}
+
+impl Forwarding {
+    fn by(mirror: String) -> Forwarding {
+        Forwarding { mirror, first_offsets: FirstOffsets::new() }
+    }
+
+    /// Whether the mirror still forwards a transaction with these partitions.
+    pub(super) fn covers(
+        &self,
+        metadata: &dyn TransactionMetadata,
+        partitions: &BTreeSet<TopicPartition>,
+    ) -> bool {
+        let is_covered = |at| is_group_partition(at) || metadata.is_forwarded(&self.mirror, at);
+        metadata.is_mirror_running(&self.mirror) && partitions.iter().all(is_covered)
+    }
+}
+
+impl Transaction {
+    fn decide_local(
+        &self,
+        metadata: &dyn TransactionMetadata,
+        now: TimestampMs,
+        request: &ProducerRequest,
+    ) -> Step {
+        let mut step = self.decide(now, request);
+        if let Step::Write(next) = &mut step
+            && matches!(next.issuer, Issuer::Source | Issuer::FormerSource)
+        {
+            // A drain has held this request until the stop, which has not finished yet.
+            if next.partitions.iter().any(|at| metadata.is_read_only(at)) {
+                return refuse(ErrorCode::ConcurrentTransactions);
+            }
+            next.issuer = Issuer::FormerSource;
+        }
+        step
+    }
+
+    fn decide_forwarded(
+        &self,
+        metadata: &dyn TransactionMetadata,
+        now: TimestampMs,
+        mirror: String,
+        request: &ProducerRequest,
+    ) -> Step {
+        match (self.phase, request) {
+            (Phase::Asking | Phase::Prepare(Abort), _) => Step::Wait,
+            (Phase::Prepare(Commit), _) | (Phase::Ongoing, ProducerRequest::Init { .. }) => {
+                self.decide(now, request)
+            }
+            (_, &ProducerRequest::Init { timeout_ms, current, .. }) => {
+                self.init_forwarded(mirror, timeout_ms, current)
+            }
+            (_, ProducerRequest::AddPartitions { .. }) => {
+                let step = self.decide(now, request);
+                let Step::Write(next) = step else { return step };
+                self.add_forwarded(metadata, Forwarding::by(mirror), next)
+            }
+            (_, &ProducerRequest::End { producer, end, .. }) if self.check(producer).is_ok() => {
+                self.end_forwarded(now, mirror, end)
+            }
+            // It repeats a request for the previous transaction, or its producer is fenced.
+            (_, ProducerRequest::End { .. }) => self.decide(now, request),
+        }
+    }
+
+    fn init_forwarded(&self, mirror: String, timeout_ms: i32, current: Option<Producer>) -> Step {
+        // An epoch that was counted here could be that of a live producer at the source.
+        let is_from_source = self.issuer == Issuer::Source;
+        if current.is_none() || is_from_source && current == Some(self.producer) {
+            Step::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+        } else if is_from_source && current == self.predecessor {
+            Step::Reply(self.response())
+        } else {
+            refuse(ErrorCode::ProducerFenced)
+        }
+    }
+
+    fn add_forwarded(
+        &self,
+        metadata: &dyn TransactionMetadata,
+        forwarding: Forwarding,
+        next: Transaction,
+    ) -> Step {
+        // In this order, a stop that arrives between the checks leads to a retry.
+        let is_covered = forwarding.covers(metadata, &next.partitions);
+        let is_held = self.phase.is_idle() && metadata.is_draining(&forwarding.mirror);
+        if is_held || !metadata.is_mirror_running(&forwarding.mirror) {
+            Step::Wait
+        } else if self.issuer != Issuer::Source {
+            refuse(ErrorCode::InvalidProducerIdMapping)
+        } else if is_covered {
+            Step::Write(Transaction { forwarding: Some(forwarding), ..next })
+        } else {
+            refuse(ErrorCode::PolicyViolation)
+        }
+    }
+
+    fn end_forwarded(&self, now: TimestampMs, mirror: String, end: TransactionEnd) -> Step {
+        match end {
+            _ if self.issuer != Issuer::Source => refuse(ErrorCode::InvalidProducerIdMapping),
+            Abort => Step::WriteFirst(Transaction {
+                forwarding: Some(Forwarding::by(mirror)),
+                ..self.fenced(now, EpochPerTransaction)
+            }),
+            Commit if self.phase.is_idle() => refuse(ErrorCode::InvalidTxnState),
+            Commit => {
+                let written = self.partitions.iter().filter(|at| !is_group_partition(at));
+                let step = ForwardingStep::Locate(self.producer, written.cloned().collect());
+                Step::Forward(mirror, step)
+            }
+        }
+    }
+
+    /// The step that a stored phase needs next, if it is forwarded.
+    pub(super) fn next_step(&self) -> Option<(String, ForwardingStep)> {
+        let Forwarding { mirror, first_offsets } = self.forwarding.clone()?;
+        let ended = previous_epoch(self.producer);
+        let step = match self.phase {
+            Phase::Asking => ForwardingStep::Ask(self.producer, first_offsets),
+            Phase::Prepare(Abort) => ForwardingStep::Abort(ended),
+            Phase::Prepare(Commit) => ForwardingStep::WriteCommits(ended, first_offsets),
+            Phase::Empty | Phase::Ongoing | Phase::Complete(_) => return None,
+        };
+        Some((mirror, step))
+    }
+
+    /// The open transaction, once its partitions have located it.
+    pub(super) fn asking(&self, now: TimestampMs, first_offsets: FirstOffsets) -> Transaction {
+        let forwarding = self.forwarding.clone().map(|it| Forwarding { first_offsets, ..it });
+        Transaction { phase: Phase::Asking, forwarding, updated: now, ..self.clone() }
+    }
+
+    /// The decision that ends Asking.
+    pub(super) fn decided(
+        &self,
+        now: TimestampMs,
+        answer: SourceAnswer,
+        parts: &BTreeMap<TopicPartition, PartState>,
+    ) -> Transaction {
+        let has = |state| parts.values().any(|part| *part == state);
+        let has_records = has(PartState::Committed) || has(PartState::Open);
+        let mut next = self.fenced(now, EpochPerTransaction);
+        if has(PartState::Aborted) || !has_records && answer == SourceAnswer::Refused {
+            // The source's answer to the abort says whether the producer can continue.
+            return next;
+        }
+        next.phase = Phase::Prepare(Commit);
+        next.take_answer(answer);
+        if let Some(forwarding) = &mut next.forwarding {
+            forwarding.first_offsets.retain(|at, _| parts.get(at) == Some(&PartState::Open));
+        }
+        if !has(PartState::Open) {
+            next.end_forwarding();
+        }
+        next
+    }
+
+    /// Takes the identity for the next transaction from the source's answer to EndTxn.
+    pub(super) fn take_answer(&mut self, answer: SourceAnswer) {
+        match answer {
+            SourceAnswer::Accepted(next) if next == self.producer && next.epoch <= LAST_EPOCH => {}
+            SourceAnswer::Accepted(next)
+                if next.id != self.producer.id && next.epoch == ProducerEpoch(0) =>
+            {
+                self.next_id = Some(next.id);
+            }
+            SourceAnswer::Accepted(_) | SourceAnswer::Refused => self.issuer = Issuer::Revoked,
+            SourceAnswer::Abandoned => self.issuer = Issuer::FormerSource,
+        }
+    }
+
+    /// Leaves only the groups to get markers. A mirror partition gets its abort from the source,
+    /// or from the stop.
+    pub(super) fn end_forwarding(&mut self) {
+        self.forwarding = None;
+        self.partitions.retain(is_group_partition);
+    }
+}
