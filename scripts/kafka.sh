@@ -7,6 +7,7 @@
 #   scripts/kafka.sh old VERSION      downloads an earlier release of Kafka, for long tests
 #   scripts/kafka.sh flink|debezium   downloads it to .kafka/libs/<name>, for long tests
 #   scripts/kafka.sh msk              the same for AWS's signer of logins to Amazon MSK
+#   scripts/kafka.sh spring           the same for Spring Kafka
 #   scripts/kafka.sh testcontainers   the same for Testcontainers
 #   scripts/kafka.sh mirrormaker      the same for MirrorMaker 2, for benchmarks
 #   scripts/kafka.sh run CLASS ARGS   runs a class, e.g. org.apache.kafka.tools.TopicCommand
@@ -75,6 +76,12 @@ msk() {
   artifact software.amazon.msk aws-msk-iam-auth 2.3.6
   artifact org.apache.kafka kafka-clients "$version"
   artifact org.mockito mockito-core 5.20.0
+}
+
+spring() {
+  artifact org.springframework.kafka spring-kafka 4.2.0
+  artifact org.apache.kafka kafka-clients "$version"
+  artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
 }
 
 testcontainers() {
@@ -177,7 +184,7 @@ case "${1:-}" in
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
-  flink | debezium | mirrormaker | msk | testcontainers)
+  flink | debezium | mirrormaker | msk | spring | testcontainers)
     is_complete "$1" "$root/.kafka/libs/$1" || resolve "$1"
     copy "$1" "$root/.kafka/libs/$1"
     ;;
@@ -187,7 +194,7 @@ case "${1:-}" in
     exec java -Xmx256m -cp "$libs/*" "$@"
     ;;
   *)
-    sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
     exit 1
     ;;
 esac

@@ -8,6 +8,8 @@ whose clients are known to time out on a busy machine: the gate runs those once 
 Pytest puts this directory on the module path, so the tests below it can import `harness`.
 """
 
+import contextlib
+import itertools
 import os
 import random
 
@@ -168,3 +170,22 @@ def unique():
     def make(prefix):
         return f"{prefix}-{random.randrange(1 << 40):010x}"
     return make
+
+
+@pytest.fixture
+def running(tmp_path):
+    """Runs a command during a `with` block, and adds its output to a failure."""
+    numbers = itertools.count()
+
+    @contextlib.contextmanager
+    def run(command, **environment):
+        log = tmp_path / f"application-{next(numbers)}.log"
+        process = harness.Process(command, log, {**os.environ, **environment})
+        try:
+            yield process
+        except Exception as error:
+            error.add_note(process.tail())
+            raise
+        finally:
+            process.stop()
+    return run

@@ -4,8 +4,6 @@ Each product is downloaded when a test first needs it, so the gate does not pay 
 """
 
 import contextlib
-import itertools
-import os
 import re
 import subprocess
 import sys
@@ -15,6 +13,7 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from harness import confluent, load
+from harness.products import java_program
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(1200)]
 
@@ -97,35 +96,6 @@ def wait_committed(cluster, rounds, topic="lines"):
         harness.eventually(
             lambda: sum(at.offset for at in consumer.committed(partitions, 10))
             >= rounds * len(WORDS), PATIENCE_S, "the group's offsets", interval=0.5)
-
-
-@pytest.fixture
-def running(tmp_path):
-    """Runs a command during a `with` block, and adds its output to a failure."""
-    numbers = itertools.count()
-
-    @contextlib.contextmanager
-    def run(command, **environment):
-        log = tmp_path / f"application-{next(numbers)}.log"
-        process = harness.Process(command, log, {**os.environ, **environment})
-        try:
-            yield process
-        except Exception as error:
-            error.add_note(process.tail())
-            raise
-        finally:
-            process.stop()
-    return run
-
-
-def java_program(product, name, directory):
-    """The command that runs a program of this directory with the jars of a product."""
-    subprocess.run([harness.ROOT / "scripts" / "kafka.sh", product], check=True)
-    libs = harness.LIBS.with_name(product)
-    subprocess.run(["javac", "-proc:none", "-cp", f"{libs}/*", "-d", directory,
-                    HERE / f"{name}.java"], check=True)
-    return harness.java_command("-cp", f"{libs}/*:{directory}", f"-Djava.io.tmpdir={directory}",
-                                name, heap="512m", libs=libs)
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import harness
 class Connect:
     """One worker of a Kafka Connect cluster."""
 
-    def __init__(self, cluster, directory):
+    def __init__(self, cluster, directory, **overrides):
         self.cluster, self.directory = cluster, directory
         self.address = f"http://127.0.0.1:{harness.free_ports(1)[0]}"
         self.process = None
@@ -22,6 +22,7 @@ class Connect:
         for kind in ("config", "offset", "status"):
             settings[f"{kind}.storage.topic"] = f"connect-{kind}"
             settings[f"{kind}.storage.replication.factor"] = cluster.replication
+        settings.update(overrides)
         self.settings = directory / "worker.properties"
         self.settings.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
 

@@ -2,7 +2,8 @@
 
 from confluent_kafka import Producer
 
-from harness import load
+from harness import load, wire
+from harness.attacks import LIST_TRANSACTIONS
 
 
 def producer(cluster, name, timeout_ms=600_000):
@@ -33,3 +34,17 @@ def wait_until_complete(kafka, name):
     markers and that would write them a second time when it starts again."""
     Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": name,
               "log_level": 0}).init_transactions(20)
+
+
+def count_ongoing(cluster):
+    """How many transactions are open at the cluster's coordinators."""
+    states = wire.compact_array([wire.compact_string("Ongoing")])
+    body, count = states + wire.compact_array([]) + wire.TAGS, 0
+    for address in cluster.bootstrap.split(","):
+        with wire.Connection(address) as connection:
+            response, _ = connection.call(LIST_TRANSACTIONS, 0, body)
+        response.int32()
+        assert response.int16() == 0
+        response.compact_array(response.compact_string)
+        count += response.varint() - 1
+    return count
