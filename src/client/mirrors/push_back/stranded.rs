@@ -56,7 +56,12 @@ pub async fn find(partition: &Partition, source_stable_end: i64) -> Result<BTree
         return Ok(stranded);
     };
     let (source, index) = (&partition.topic.source, partition.index());
-    let readable = first.max(source.start(index).await?)..source_stable_end.min(last + 1);
+    let source_start = source.start(index).await?;
+    if partition.source_lost_mirrored_records() {
+        // A source usually writes a lost marker again, so it may have served what it has deleted.
+        stranded = stranded.split_off(&source_start);
+    }
+    let readable = first.max(source_start)..source_stable_end.min(last + 1);
     let mut visible = PartitionReader::new(source, index, readable, Isolation::Committed);
     while let Some(batch) = visible.next().await? {
         for record in batch.records()? {
