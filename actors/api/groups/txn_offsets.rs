@@ -77,10 +77,14 @@ pub async fn commit(
         let codes = results.map(|result| &mut result.error_code).collect();
         Box::pin(forward(context, forwarded, codes)).await;
     }
+    let client_code = |code| {
+        let code = ErrorCode::from_code(code);
+        code_in(context.version, recoverable(&context.broker.host, transaction, code)).code()
+    };
     let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,
-            error_code: code_in(context.version, ErrorCode::from_code(it.error_code)).code(),
+            error_code: client_code(it.error_code),
         });
         let partitions = partitions.collect();
         TxnOffsetCommitResponseTopic { name: topic.name, topic_id: topic.topic_id, partitions }
@@ -123,15 +127,8 @@ async fn verified_command(
     if verification.needs_coordinator {
         let unverified = Unverified::from([(topic, [partition].into())]);
         let verdicts = transaction.verify(host, &unverified).await;
-        let scope = host.forwarded_ids.scope(&image);
-        let is_in_scope =
-            || scope.as_ref().is_some_and(|it| it.ids.matches(transaction.transactional_id));
         match verdicts.of(topic, partition) {
             ErrorCode::None => {}
-            // Such an id changes at a failover. Kafka Streams recovers only from being fenced.
-            ErrorCode::InvalidProducerIdMapping if is_in_scope() => {
-                return Err(ErrorCode::InvalidProducerEpoch);
-            }
             // The client must not conclude that the group's coordinator has moved.
             ErrorCode::CoordinatorNotAvailable | ErrorCode::UnknownTopicOrPartition => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
@@ -197,16 +194,29 @@ async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec
     let result = match answer {
         Some(Ok(_)) => return,
         None => ErrorCode::CoordinatorLoadInProgress,
-        // The source has ended the transaction.
-        Some(Err(
-            ErrorCode::ProducerFenced
-            | ErrorCode::InvalidProducerIdMapping
-            | ErrorCode::InvalidTxnState
-            | ErrorCode::TransactionAbortable,
-        )) => ErrorCode::InvalidProducerEpoch,
         Some(Err(code)) => code,
     };
     codes.into_iter().filter(|code| **code == 0).for_each(|code| *code = result.code());
+}
+
+/// A failover or the source can abort a forwarded transaction under a healthy application, which
+/// must then abort too and read its input again. Only a group's error makes all of them do that:
+/// Spring Kafka skips the records of its poll when it is fenced, and Kafka Streams shuts down on
+/// the other codes. A producer that another has replaced learns so from its abort.
+fn recoverable(host: &Host, transaction: Transaction<'_>, code: ErrorCode) -> ErrorCode {
+    let has_ended = matches!(
+        code,
+        ErrorCode::ProducerFenced
+            | ErrorCode::InvalidProducerEpoch
+            | ErrorCode::InvalidProducerIdMapping
+            | ErrorCode::InvalidTxnState
+            | ErrorCode::TransactionAbortable
+    );
+    let is_in_scope = || {
+        let scope = host.forwarded_ids.scope(&host.image());
+        scope.is_some_and(|scope| scope.ids.matches(transaction.transactional_id))
+    };
+    if has_ended && is_in_scope() { ErrorCode::IllegalGeneration } else { code }
 }
 
 /// The code that a client of this version understands.
