@@ -116,7 +116,10 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         stored = StoredSettings::of(admin, &mirror).await?;
         rows = admin.describe(Some(&mirror)).await?;
     }
-    add_transactional_ids(&mut settings, &stored.readable());
+    if !(config::forwards_writes(&settings) && has_other_with_transactions(admin, &mirror).await?)
+    {
+        add_transactional_ids(&mut settings, &stored.readable());
+    }
     let mut exposures = Vec::new();
     exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
     exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
@@ -191,6 +194,19 @@ fn add_defaults(
         settings.entry(key).or_insert(value);
     }
     Ok(())
+}
+
+/// Whether another mirror of the cluster forwards transactions, as only one may.
+async fn has_other_with_transactions(admin: &MirrorAdmin, mirror: &str) -> crate::Result<bool> {
+    for row in admin.list().await? {
+        if row.mirror != mirror
+            && let Ok(other) = StoredSettings::of(admin, &row.mirror).await
+            && !other.list(config::TRANSACTIONAL_IDS).is_empty()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Turns the forwarding of transactions on and off together with that of writes, unless the

@@ -293,6 +293,12 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     }
     if turns_on(config::MIRROR_WRITES, |value| value == "forward") {
         dialog.say(FORWARDING);
+        if config::transactional_ids(&plan.settings).is_empty() {
+            dialog.say(
+                "Transactions will be refused. They need mirror.transactional.ids, which only one \
+                 standby on a cluster can have.",
+            );
+        }
     }
     if turns_on(config::TRANSACTIONAL_IDS, |value| !value.is_empty()) {
         dialog.say(FORWARDED_TRANSACTIONS);

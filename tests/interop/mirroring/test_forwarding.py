@@ -204,9 +204,11 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     assert delete_records(destination, created, 3) == 3
     assert len(load.read_all(source.bootstrap, created, 1)) == 2
     here.create_partitions([NewPartitions(created, 3)])[created].result(30)
-    with pytest.raises(KafkaException):
-        here.delete_topics([created])[created].result(30)
     assert partition_counts(created) == [3, 3]
+    here.delete_topics([created])[created].result(30)
+    harness.eventually(lambda: partition_counts(created) == [3, 0])
+    with pytest.raises(KafkaException, match="was deleted here"):
+        here.create_topics(new)[created].result(30)
 
     for topic in (automatic, local):
         write(destination, topic, 1)

@@ -393,6 +393,7 @@ def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(sourc
                                what=f"the expiry of only {group}", interval=0.2)
 
 
+@pytest.mark.long
 def test_check_names_each_right_that_forwarding_lacks(source, destination, issuer, unique):
     name = harness.create_topic(source, unique("forwarding"), 1)
     source.set_password(name, SECRET)
@@ -422,3 +423,4 @@ def test_check_names_each_right_that_forwarding_lacks(source, destination, issue
     source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)], AclPermissionType.DENY)
     harness.eventually(lambda: "READ on groups" in check())
     cli.must("--stop", "--mirror", name, "--topics", ".*", "--wait")
+    cli.must("--delete", "--mirror", name)

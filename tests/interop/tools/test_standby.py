@@ -123,13 +123,17 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
                                  stopped: "STOPPED"}
 
 
-def test_forwarding_standby_names_old_clients_and_allows_a_drill(operator):
+@pytest.mark.long
+def test_forwarding_standby_names_old_clients_and_allows_a_drill_and_a_second_standby(operator):
     operator.create("--forward")
     with pytest.raises(KafkaException):
         client = transactions.producer(operator.standby, "old-client")
         transactions.begin(client, "key", operator.orders).commit_transaction(20)
     assert "protocol: old-client." in " ".join(operator.run("status", "--all").split())
     operator.run("drill")
+    other = harness.create_topic(operator.kafka, f"other-{operator.stem}", 1)
+    second = operator.run(*operator.creation(other), "--name", "second", "--forward", "--yes")
+    assert "Transactions will be refused" in second
 
 
 def test_status_says_if_kafka_is_too_old_for_forwarded_transactions(operator):
@@ -140,28 +144,20 @@ def test_status_says_if_kafka_is_too_old_for_forwarded_transactions(operator):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_leaderless", [False, True])
-def test_printed_commands_recover_a_missing_transaction_coordinator(source, tmp_path, unique,
-                                                                    is_leaderless):
+def test_printed_commands_recover_a_lost_transaction_coordinator(source, tmp_path, unique):
     with harness.Heliograph(3) as standby:
         operator = Operator(source, standby, tmp_path, unique("shop"))
         tool(standby, "kafka-topics", "--create", "--topic", "__transaction_state",
              "--replica-assignment", "3:2", "--config", "min.insync.replicas=1")
         operator.create("--forward")
-        if is_leaderless:
-            # Node 2 misses what node 3 commits alone, and so may not lead.
-            standby.chaos("stop", node=2)
-            transactions.producer(standby, "late")
-            standby.chaos("kill", node=3)
-            standby.chaos("start", node=2)
-        else:
-            tool(standby, "kafka-configs", "--alter", "--topic", "__transaction_state",
-                 "--add-config", "min.insync.replicas=2")
-            standby.chaos("stop", node=3)
+        # Node 2 leaves the replicas in sync, and so may not lead.
+        standby.chaos("stop", node=2)
+        standby.chaos("kill", node=3)
+        standby.chaos("start", node=2)
         harness.eventually(lambda: "_state-0" in operator.run("status", "--all", code=2),
                            60, interval=1)
         output = operator.run("failover", "--force", "--yes", code=1)
-        assert ("kafka-leader-election" in output) == is_leaderless
+        assert "kafka-leader-election" in output
         commands = re.findall(r"^    heliograph (kafka-.*)", output.replace("\\\n", ""), re.M)
         for command in dict.fromkeys(commands):
             subprocess.run([standby.binary, *shlex.split(command)], check=True, timeout=60)

@@ -5,11 +5,11 @@
 mod application;
 mod cases;
 mod clusters;
-mod connection;
+pub(super) mod connection;
 mod failback;
 mod history;
 mod instance;
-mod producer;
+pub(super) mod producer;
 mod story;
 mod window;
 

@@ -16,8 +16,11 @@ use self::round_trip::Step::{
     Status, Switchover, WorkOnStandby,
 };
 use self::round_trip::{Access, RoundTrip, Step};
+use super::exactly_once::connection::Connection;
+use super::exactly_once::producer::{Output, Producer};
 use super::operator::TOPIC_RESOURCE;
 use super::pair;
+use super::site::TOPIC;
 use crate::harness::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 
 /// Seeds that give the clusters these shapes.
@@ -100,6 +103,9 @@ fn failover_names_a_missing_transaction_coordinator_and_completes_after_the_reme
         let mut trip = Box::pin(RoundTrip::begin(pair, Access::Forwarding)).await;
         let create = format!("create --yes --forward --from {}", pair.source.bootstrap[0]);
         assert_eq!(trip.run_once(&create).await.unwrap()["verdict"], "ready");
+        // The coordinator will be unable to store the abort of this transaction.
+        let mut producer = Producer::start(Connection::new(&pair.standby, "open", None)).await;
+        producer.send(&[Output::new(TOPIC, 0, 0)]).await.unwrap();
         pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "3").await;
         assert_eq!(trip.run_once("status --all").await.unwrap()["verdict"], "not-ready");
         assert!(trip.last_laptop().has_shown("__transaction_state-0"));
