@@ -308,26 +308,28 @@ async fn deliver_copy(clusters: &Clusters, hold: Hold) -> Hold {
 #[test]
 fn copied_offset_does_not_supersede_a_pending_one() {
     run(async |clusters, mut producer| {
+        commit(&mut producer, 1).await;
         let hold = hold_copy_of(clusters, 3).await;
         write(&mut producer, 5).await.unwrap();
         let _next = deliver_copy(clusters, hold).await;
         producer.end(Commit).await.unwrap();
-        expect(&clusters.pair.standby, &[5]).await;
+        expect(&clusters.pair.standby, &[1, 5]).await;
     });
 }
 
 #[test]
 fn copied_offset_does_not_rewind_what_a_transaction_has_committed() {
     run(async |clusters, mut producer| {
+        commit(&mut producer, 1).await;
         let hold = hold_copy_of(clusters, 3).await;
         commit(&mut producer, 5).await;
         let next = deliver_copy(clusters, hold).await;
-        expect(&clusters.pair.standby, &[5]).await;
+        expect(&clusters.pair.standby, &[1, 5]).await;
         drop(next);
 
         reload_coordinators(&clusters.pair.standby).await;
         clusters.pair.source.commit(0, 2).await;
         sleep(SETTLING * 10).await;
-        expect(&clusters.pair.standby, &[5]).await;
+        expect(&clusters.pair.standby, &[1, 5]).await;
     });
 }
