@@ -152,7 +152,7 @@ def test_printed_commands_recover_a_lost_transaction_coordinator(source, tmp_pat
         operator.create("--forward")
         # Node 2 leaves the replicas in sync, and so may not lead.
         standby.chaos("stop", node=2)
-        standby.chaos("kill", node=3)
+        standby.chaos("crash", node=3)
         standby.chaos("start", node=2)
         harness.eventually(lambda: "_state-0" in operator.run("status", "--all", code=2),
                            60, interval=1)
