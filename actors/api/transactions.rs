@@ -71,8 +71,8 @@ fn report_old_protocol(host: &Host, transactional_id: &str) {
         tracing::warn!(
             transactional_id = ?Shortened(transactional_id),
             "a transaction cannot be forwarded, because its client does not use the transaction \
-             protocol of Kafka 4 (transaction.version=2): upgrade the client, or connect it to the \
-             source"
+             protocol of Kafka 4 (transaction.version=2): upgrade the client, or connect it to \
+             the source"
         );
     });
 }

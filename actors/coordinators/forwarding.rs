@@ -78,13 +78,17 @@ impl Forwarder {
             ForwardingStep::Ask(producer, offsets) => {
                 let answer = self.end(&mirror, id, producer, true).await;
                 let parts = self.resolve(producer, Action::Await, offsets, state_of).await;
+                if answer.proves_commit(&parts) {
+                    report_losses(producer, &parts);
+                }
                 ForwardingResult::Asked(answer, parts)
             }
             ForwardingStep::Abort(producer) => {
                 ForwardingResult::Aborted(self.end(&mirror, id, producer, false).await)
             }
             ForwardingStep::WriteCommits(producer, offsets) => {
-                self.resolve(producer, Action::Commit, offsets, state_of).await;
+                let parts = self.resolve(producer, Action::Commit, offsets, state_of).await;
+                report_losses(producer, &parts);
                 ForwardingResult::CommitsWritten
             }
         }
@@ -165,6 +169,16 @@ impl Forwarder {
         let response =
             call.await.ok().and_then(|it| ResolveTransactionResponse::try_from(it).ok());
         parts.into_keys().zip(response.unwrap_or_default().results).collect()
+    }
+}
+
+/// A gap in the copy or an unclean election can cost a committed transaction its records.
+fn report_losses(producer: Producer, parts: &BTreeMap<TopicPartition, PartState>) {
+    for (partition, _) in parts.iter().filter(|(_, state)| **state == PartState::Aborted) {
+        tracing::error!(
+            producer_id = %producer.id, producer_epoch = %producer.epoch, %partition,
+            "a forwarded transaction is committed, but this partition has lost its records"
+        );
     }
 }
 

@@ -23,7 +23,8 @@ const LOCAL_DEADLINE: Duration = Duration::from_millis(500);
 
 const BROKER_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Merges the responses of all brokers. A coordinator that does not respond counts as awaited.
+/// Merges the responses of all brokers. A coordinator that does not respond counts as awaited,
+/// but only by mirrors with `mirror.transactional.ids`: no other failover may depend on one.
 pub(crate) async fn check_everywhere(host: &Host, stopping: &[TopicPartition]) -> CheckResponse {
     let (image, version) = host.versioned_image();
     let mut by_leader: BTreeMap<Option<NodeId>, Vec<i32>> = BTreeMap::new();
@@ -45,7 +46,7 @@ pub(crate) async fn check_everywhere(host: &Host, stopping: &[TopicPartition]) -
         let (image_version, stopping) = (version.cast_signed(), stopping.clone());
         call(host, leader, CheckRequest { image_version, coordinators, stopping })
     });
-    let mut merged = CheckResponse { is_drained: true, ..awaiting(-1, stopping.len()) };
+    let mut merged = CheckResponse { is_drained: true, ..awaiting_none(stopping.len()) };
     for response in join_all(calls).await {
         merged.is_drained &= response.is_drained;
         merged.refused_ids.extend(response.refused_ids);
@@ -60,17 +61,20 @@ pub(crate) async fn check_everywhere(host: &Host, stopping: &[TopicPartition]) -
     merged
 }
 
-/// A response in which all stopping partitions wait for the same coordinator.
-fn awaiting(coordinator: i32, partitions: usize) -> CheckResponse {
-    CheckResponse { awaited_coordinators: vec![coordinator; partitions], ..Default::default() }
+fn awaiting_none(partitions: usize) -> CheckResponse {
+    CheckResponse { awaited_coordinators: vec![-1; partitions], ..Default::default() }
 }
 
-fn unanswered(request: &CheckRequest) -> CheckResponse {
-    awaiting(request.coordinators.first().copied().unwrap_or(-1), request.stopping.len())
+fn unanswered(image: &MetadataImage, request: &CheckRequest) -> CheckResponse {
+    let first = request.coordinators.first().copied();
+    let awaited =
+        |at: &StoppingPartition| first.filter(|_| image.needs_all_coordinators(&at.topic));
+    let awaited = request.stopping.iter().map(|at| awaited(at).unwrap_or(-1));
+    CheckResponse { awaited_coordinators: awaited.collect(), ..Default::default() }
 }
 
 async fn call(host: &Host, leader: Option<NodeId>, request: CheckRequest) -> CheckResponse {
-    let silence = unanswered(&request);
+    let silence = unanswered(&host.image(), &request);
     let Some(leader) = leader else { return silence };
     let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == leader);
     let call = leader_client::call(host, leader, request.into(), BROKER_DEADLINE, is_live);
@@ -84,11 +88,11 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;
     if !host.wait_for_image(LOCAL_DEADLINE, has_caught_up).await {
-        return unanswered(&request);
+        return unanswered(&host.image(), &request);
     }
     let image = host.image();
     let scope = host.forwarded_ids.scope(&image);
-    let mut response = awaiting(-1, request.stopping.len());
+    let mut response = awaiting_none(request.stopping.len());
     if let Some(scope) = scope.filter(|scope| scope.is_running) {
         response.is_drained = host.drains.holds_transactions(&image, &scope.mirror);
         response.refused_ids = host.forwarded_ids.refused.list();
@@ -107,12 +111,15 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     let replies = join_all(calls).await;
     for (coordinator, reply) in request.coordinators.iter().zip(&replies) {
         let (has_any, blocked) = match reply {
-            Some(TransactionResponse::Unfinished { has_any, blocked }) => (*has_any, blocked),
-            Some(_) | None => (true, &*all),
+            Some(TransactionResponse::Unfinished { has_any, blocked }) => {
+                (*has_any, Some(blocked))
+            }
+            Some(_) | None => (true, None),
         };
         response.is_drained &= !has_any;
         for (at, awaited) in stopping.iter().zip(&mut response.awaited_coordinators) {
-            if blocked.contains(at) {
+            let is_needed = || image.needs_all_coordinators(&at.topic);
+            if blocked.map_or_else(is_needed, |blocked| blocked.contains(at)) {
                 *awaited = *coordinator;
             }
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use mirror::patterns::PatternSet;
+use mirror::patterns::{PatternSet, TopicPatterns};
 use parking_lot::Mutex;
 use raft::{MetadataImage, MirrorName, ResourceKind};
 use tokio::time::Instant;
@@ -30,6 +30,8 @@ pub(crate) struct ForwardedIds {
 pub(crate) struct Scope {
     pub(crate) mirror: MirrorName,
     pub(crate) ids: PatternSet,
+    /// The groups that the mirror includes. Only they may have offsets in its transactions.
+    pub(crate) groups: TopicPatterns,
     pub(crate) is_running: bool,
 }
 
@@ -50,11 +52,15 @@ impl ForwardedIds {
             return cached.1.clone();
         }
         let mirror = image.mirror_names().find(|mirror| image.has_transactional_ids(mirror));
-        let scope = mirror.map(|mirror| {
+        let scope = mirror.and_then(|mirror| {
             let settings = image.configs.settings(ResourceKind::Mirror, &mirror);
             // The controller has validated the patterns.
             let ids = PatternSet::new(&config::transactional_ids(settings)).unwrap_or_default();
-            Arc::new(Scope { is_running: image.is_mirror_running(&mirror), mirror, ids })
+            let config = image.mirror_config(&mirror).ok()?;
+            let groups =
+                TopicPatterns::new(&config.groups_include, &config.groups_exclude).ok()?;
+            let is_running = image.is_mirror_running(&mirror);
+            Some(Arc::new(Scope { mirror, ids, groups, is_running }))
         });
         self.cached.store(Arc::new((Arc::downgrade(image), scope.clone())));
         scope

@@ -109,7 +109,9 @@ impl SourceTransactions {
 
     async fn attempt(&self, call: &Call<'_>) -> Result<Producer, ErrorCode> {
         let unavailable = ErrorCode::CoordinatorNotAvailable;
-        let mirror = self.mirrors.get(call.mirror).ok_or(unavailable)?;
+        // After a rebuild of the quorum, the application may have moved to the source.
+        let is_held = self.host.image().is_mirror_held(call.mirror);
+        let mirror = self.mirrors.get(call.mirror).filter(|_| !is_held).ok_or(unavailable)?;
         mirror.probe_soon();
         let client = mirror.own_client(DEADLINE).await.ok_or(unavailable)?;
         if matches!(call.request, Request::InitProducerId(_)) {

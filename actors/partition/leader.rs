@@ -278,7 +278,7 @@ impl PartitionState {
             Some(mirror) => mirror.check_writable()?,
             None => {}
         }
-        // Its retry gets the final error, from this topic's rules or its transaction's coordinator.
+        // Its retry gets the final error, from this topic's rules or from its coordinator.
         if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
             let reason = RetryReason::NoLongerForwarded;
             return Err(Refusal::ForwardingFailed { reason, is_in_doubt: false }.into());

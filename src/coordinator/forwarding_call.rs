@@ -58,11 +58,21 @@ pub enum SourceAnswer {
     Abandoned,
 }
 
+impl SourceAnswer {
+    /// Whether this answer to a commit, or a copied marker, shows that the source has committed.
+    #[must_use]
+    pub fn proves_commit(self, parts: &BTreeMap<TopicPartition, PartState>) -> bool {
+        matches!(self, SourceAnswer::Accepted(_))
+            || parts.values().any(|state| *state == PartState::Committed)
+    }
+}
+
 /// The final state of a transaction in one partition, with its number on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum PartState {
     Committed = 1,
+    /// By a marker, or because the copy has lost records.
     Aborted = 2,
     /// Copying has ended without the source's marker.
     Open = 3,

@@ -306,6 +306,13 @@ impl Change<'_> {
                 "'{key}' decides whether brokers stop all topics by themselves."
             ));
         }
+        if is_set(self.after, TRANSACTIONAL_IDS)
+            && self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE)
+        {
+            return Some(format!(
+                "With '{TRANSACTIONAL_IDS}', clients commit for added groups at the source."
+            ));
+        }
         if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {
             return Some(format!("'{CHECK_EXCLUDE}' could be used to guess the source's users."));
         }

@@ -26,6 +26,7 @@ use crate::api::records::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::transactions::verification::{Transaction, TransactionProtocol, Unverified};
 use crate::coordinators::locate;
 use crate::host::Host;
+use crate::limits::log_limit::Shortened;
 use crate::mirrors::transactions::SourceTransactions;
 use crate::request::context::RequestContext;
 
@@ -155,7 +156,17 @@ fn for_source(
     if !host.forwarded_ids.is_running(&image, &mirror) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
-    if !commit.topics.iter().all(|topic| image.is_forwarded_by(&mirror, &topic.name)) {
+    // The source accepts these offsets even if a group of that name has members there.
+    let (group, scope) = (&commit.group_id, host.forwarded_ids.scope(&image));
+    let is_included = scope.is_some_and(|it| *it.mirror == *mirror && it.groups.matches(group));
+    if !is_included || !commit.topics.iter().all(|it| image.is_forwarded_by(&mirror, &it.name)) {
+        host.log_limits.forwarded_transactions.admit((&mirror, group), host.clock.now(), || {
+            tracing::warn!(
+                %mirror, group = ?Shortened(group),
+                "the offsets of a transaction cannot be forwarded: the mirror must include the \
+                 group (mirror.groups.include, mirror.groups.exclude) and all of its topics"
+            );
+        });
         return Err(ErrorCode::PolicyViolation);
     }
     let topics = commit.topics.iter().map(|topic| {

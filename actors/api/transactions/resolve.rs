@@ -1,5 +1,5 @@
-//! ResolveTransaction (key 1030, version 0): the leaders of mirror partitions report on a forwarded
-//! transaction to its coordinator, and write its COMMIT marker during a stop.
+//! ResolveTransaction (key 1030, version 0): the leaders of mirror partitions report on a
+//! forwarded transaction to its coordinator, and write its COMMIT marker during a stop.
 
 use std::time::Duration;
 

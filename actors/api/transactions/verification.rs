@@ -115,7 +115,7 @@ impl Transaction<'_> {
         }
         let needs_coordinator = !known.is_some_and(|known| known.is_in_transaction(epoch));
         Ok(if self.protocol == TransactionProtocol::ImplicitAdd {
-            // Only the coordinator knows whether a source's producer is in a forwarded transaction.
+            // Only the coordinator knows whether such a producer's transaction is forwarded.
             let needs_coordinator = needs_coordinator || !host.image().has_issued(producer_id);
             // The marker of the previous transaction may still arrive; that of this one fences.
             Verification { guard: TransactionGuard::OwnEpoch, needs_coordinator }

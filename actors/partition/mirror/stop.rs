@@ -46,11 +46,11 @@ impl MirrorRunner {
 
     /// Aborts the open transactions, once no coordinator can commit one of them any more.
     pub(super) fn end_transactions(&mut self, partition: &mut PartitionState) {
-        let is_required = self.host.image().has_transactional_ids(&self.mirror);
-        // Transactions from before the setting was removed get one attempt to finish.
-        let may_have_some =
-            partition.forwarding.is_some() && !self.lease.view.open_transactions().is_empty();
-        if !is_required && !may_have_some {
+        let image = self.host.image();
+        // A transaction may have begun before `mirror.transactional.ids` was removed.
+        let may_have_some = image.topics.by_name(raft::TRANSACTION_STATE).is_some()
+            && !self.lease.view.open_transactions().is_empty();
+        if !image.has_transactional_ids(&self.mirror) && !may_have_some {
             return self.append_aborts(partition);
         }
         let at = TopicPartition::new(self.shared.topic.clone(), self.shared.partition.0);
@@ -62,7 +62,7 @@ impl MirrorRunner {
             let awaited = loop {
                 let awaited = services.awaited_coordinator(at.clone()).await;
                 if awaited.is_none() || !retries.wait_before(end).await {
-                    break awaited.filter(|_| is_required);
+                    break awaited;
                 }
             };
             let checked = MirrorInput::CoordinatorsChecked { generation, leader_epoch, awaited };

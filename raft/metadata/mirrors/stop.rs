@@ -61,7 +61,7 @@ impl MetadataImage {
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named.chain(matching), |_, _| Ok(MirrorDesired::Stopped));
-        self.check_stopped_together(&mirror, &records)?;
+        let moves_transactions = self.check_stopped_together(&mirror, &records)?;
         for record in &mut records {
             if let MetadataRecord::MirrorTopicState(stopped) = record {
                 stopped.is_drained = request.is_drained;
@@ -74,7 +74,11 @@ impl MetadataImage {
             records.extend(topic.records_confirming_survivors());
         }
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
-        let after = patterns::without_included(before, &request.patterns);
+        let after = match moves_transactions {
+            // A topic that is discovered later would send all transactions back to the source.
+            true => patterns::without_included(before, &[".*".to_owned()]),
+            false => patterns::without_included(before, &request.patterns),
+        };
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
         if request.redirect_clients {
             let codes =

@@ -15,7 +15,7 @@ impl MetadataImage {
         !config::transactional_ids(self.configs.settings(ResourceKind::Mirror, mirror)).is_empty()
     }
 
-    /// Whether a mirror has a topic that is not to be stopped, or is waiting to discover its first.
+    /// Whether a mirror has a topic that is not to be stopped, or waits to discover its first.
     pub fn is_mirror_running(&self, mirror: &str) -> bool {
         let mut topics = self.mirror_topics(mirror).peekable();
         if topics.peek().is_none() {
@@ -32,16 +32,23 @@ impl MetadataImage {
         })
     }
 
-    /// Two sources would issue the same producer ids. In `__consumer_offsets`, the marker of one
-    /// producer would then commit the offsets of another.
+    /// Whether the stop of a topic has to wait for a transaction coordinator that is unavailable.
+    pub fn needs_all_coordinators(&self, topic: &str) -> bool {
+        let member = self.topics.by_name(topic).and_then(|topic| topic.mirror.as_ref());
+        member.is_some_and(|member| self.has_transactional_ids(&member.mirror))
+    }
+
+    /// Checks `mirror.transactional.ids` in a mirror's new settings.
     pub(crate) fn check_transactional_ids(
         &self,
         mirror: &str,
         settings: &ExplicitSettings,
     ) -> Result<(), Error> {
         if config::transactional_ids(settings).is_empty() {
-            return Ok(());
+            return self.check_transactions_may_end(mirror);
         }
+        // Two sources would issue the same producer ids. In `__consumer_offsets`, the marker of
+        // one producer would then commit the offsets of another.
         let mut others = self.mirror_names().filter(|other| **other != *mirror);
         others.find(|other| self.has_transactional_ids(other)).map_or(Ok(()), |other| {
             let reason = format!(
@@ -52,15 +59,33 @@ impl MetadataImage {
         })
     }
 
+    /// A stop that no longer waited for a coordinator could abort half of a committed transaction.
+    fn check_transactions_may_end(&self, mirror: &str) -> Result<(), Error> {
+        let mut topics = self.mirror_topics(mirror);
+        if self.has_transactional_ids(mirror)
+            && let Some(topic) = topics.find(|topic| !is_running(topic) && topic.is_read_only())
+        {
+            let reason = format!(
+                "Topic '{}' is being stopped, and may be waiting for forwarded transactions. \
+                 Remove {TRANSACTIONAL_IDS} once all topics are STOPPED.",
+                topic.name
+            );
+            return Err(Error::InvalidConfig { reason });
+        }
+        Ok(())
+    }
+
     /// Checks the records of a stop. No transaction can span both clusters, so all topics fail
     /// over together. Only those that the mirror excludes may leave it alone.
+    ///
+    /// Returns whether the stop makes the forwarded transactional ids local.
     pub(super) fn check_stopped_together(
         &self,
         mirror: &str,
         records: &[MetadataRecord],
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         if !self.has_transactional_ids(mirror) {
-            return Ok(());
+            return Ok(false);
         }
         let ids = BTreeSet::from_iter(records.iter().filter_map(|record| {
             let MetadataRecord::MirrorTopicState(state) = record else { return None };
@@ -68,11 +93,11 @@ impl MetadataImage {
         }));
         let running = self.mirror_topics(mirror).filter(|topic| is_running(topic));
         let (stopped, left): (Vec<_>, Vec<_>) = running.partition(|topic| ids.contains(&topic.id));
-        let Some(left) = left.first() else { return Ok(()) };
         let excluded = Patterns::new(&self.mirror_config(mirror)?.topics_exclude)?;
         if stopped.iter().all(|topic| excluded.matches(&topic.name)) {
-            return Ok(());
+            return Ok(false);
         }
+        let Some(left) = left.first() else { return Ok(true) };
         let reason = format!(
             "Mirror '{mirror}' forwards transactions, so its topics must be stopped together, but \
              '{}' would keep running. Stop all topics with the pattern '.*'. To take a single \

@@ -30,12 +30,13 @@ pub struct SurvivorProposal {
 
 impl MetadataImage {
     /// Whether a partition takes only records that no client has been promised to find here.
-    /// Forwarding makes that promise, and so does a drain.
+    /// Forwarding makes that promise, and so do a drain and a stop that commits transactions.
     pub(super) fn is_only_a_copy(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
         let Some(member) = &topic.mirror else { return &*topic.name == MIRROR_STATE };
         topic.mirror_role(partition).is_read_only()
             && !member.is_drained
             && !self.forwards_writes(topic.id)
+            && !self.has_transactional_ids(&member.mirror)
     }
 
     /// The elections of survivors that are possible, and the unclean elections that wait for

@@ -204,9 +204,9 @@ impl Transaction {
         parts: &BTreeMap<TopicPartition, PartState>,
     ) -> Transaction {
         let has = |state| parts.values().any(|part| *part == state);
-        let has_records = has(PartState::Committed) || has(PartState::Open);
+        let is_refused = answer == SourceAnswer::Refused && !has(PartState::Open);
         let mut next = self.fenced(now, EpochPerTransaction);
-        if has(PartState::Aborted) || !has_records && answer == SourceAnswer::Refused {
+        if (has(PartState::Aborted) || is_refused) && !answer.proves_commit(parts) {
             // The source's answer to the abort says whether the producer can continue.
             return next;
         }

@@ -35,7 +35,7 @@ pub(super) enum Phase {
     Empty,
     /// It is open.
     Ongoing,
-    /// It is forwarded, and the source may have been asked to commit it. Nothing here can abort it.
+    /// It is forwarded, and the source may have been asked to commit. Nothing here can abort it.
     Asking,
     /// Its outcome is decided, and its markers are being written.
     Prepare(TransactionEnd),

@@ -117,6 +117,15 @@ def test_only_an_admin_adds_topics_to_a_mirror_that_forwards(users, single, uniq
     operator.set("m", "mirror.topics.include=own-.*", CLUSTER, "mirror.writes")
 
 
+def test_only_an_admin_chooses_the_ids_and_groups_of_forwarded_transactions(users, single):
+    admin, operator = users
+    ids = "mirror.transactional.ids"
+    admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward",
+                       f"{ids}=app-.*", "mirror.groups.include=app"])
+    operator.set("m", f"{ids}=.*", CLUSTER, ids)
+    operator.set("m", "mirror.groups.include=.*", CLUSTER, ids)
+
+
 def test_forwarded_write_needs_write_here_and_counts_against_quotas_here(users, single, unique):
     admin, _ = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "other"))

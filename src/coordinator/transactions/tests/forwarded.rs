@@ -134,6 +134,7 @@ fn markers_in_the_copy_decide_and_the_answer_only_without_any() {
         (Abandoned, [Open, Open], "PrepareCommit"),
         (Abandoned, [Open, PartState::Aborted], "PrepareAbort"),
         (SourceAnswer::Refused, [Committed, Removed], "PrepareCommit"),
+        (Accepted(SECOND), [Committed, PartState::Aborted], "PrepareCommit"),
         (SourceAnswer::Refused, [Removed, Removed], "PrepareAbort"),
         (Accepted(SECOND), [Removed, Removed], "PrepareCommit"),
         (Abandoned, [Removed, Removed], "PrepareCommit"),

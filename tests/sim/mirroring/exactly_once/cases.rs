@@ -21,7 +21,7 @@ use super::window::Window;
 use crate::harness::holds::Hold;
 use crate::harness::simulation::{Crash, PATIENCE};
 use crate::mirroring::clients::GROUP;
-use crate::mirroring::operator::MIRROR;
+use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
 use crate::mirroring::pair::restart;
 use crate::mirroring::site::{Site, TOPIC};
 
@@ -156,6 +156,30 @@ fn stop_between_two_commit_markers_commits_the_other_partition() {
         clusters.fail_over().await;
         commit(&mut ending.await.unwrap().unwrap(), 2).await;
         expect(&clusters.pair.standby, &[1, 2]).await;
+    });
+}
+
+#[test]
+fn stop_completes_a_commit_although_forwarding_was_turned_off_meanwhile() {
+    run(async |clusters, producer| {
+        let hold = clusters.hold(Window::BetweenMarkers);
+        let ending = commit_until(&hold, producer, 1).await;
+        for (key, value) in [("mirror.transactional.ids", ""), ("mirror.writes", "refuse")] {
+            clusters.pair.standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
+        }
+        clusters.fail_over().await;
+        ending.await.unwrap().unwrap();
+        expect(&clusters.pair.standby, &[1]).await;
+    });
+}
+
+#[test]
+fn offsets_of_a_group_that_the_mirror_excludes_are_refused() {
+    run(async |clusters, mut producer| {
+        clusters.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", GROUP).await;
+        sleep(SETTLING).await;
+        let sent = producer.send_offsets(None, &[(input(), 9)]).await;
+        assert_eq!(sent, Err(ErrorCode::PolicyViolation));
     });
 }
 
