@@ -102,7 +102,7 @@ pub fn run_without_mirror<T>(
     let level = if is_traced { Level::DEBUG } else { Level::WARN };
     in_virtual_time(seed, level, async |trace: &Trace| {
         let source = Box::pin(start_site(2 * seed, seed % 11 == 10, trace)).await;
-        let standby = Box::pin(start_site(2 * seed + 1, seed % 7 == 6, trace)).await;
+        let standby = Box::pin(start_site(2 * seed + 1, seed % 5 == 4, trace)).await;
         Box::pin(create_topics(&source)).await;
         let pair = Pair::new(seed, source, standby, 2);
         let faults = || Arc::new(RequestFaults::new(pair.random.clone(), trace));

@@ -211,23 +211,14 @@ impl Instance {
         let offsets = Vec::from_iter(inputs.into_keys().map(with_position));
         let values = Vec::from_iter(outputs.iter().map(|output| output.value));
         self.connection.note(&format!("transaction {number} has {values:?} and {offsets:?}"));
-        let mut result = self.write(producer, &outputs, &offsets).await;
-        if self.shared().aborts_all || self.random.next_u64().is_multiple_of(12) {
-            result = result.and(Err(ErrorCode::TransactionAbortable));
-        }
-        if result.is_ok() {
-            result = self.commit(producer, number).await;
-        }
-        match result {
-            Err(
-                ErrorCode::UnknownMemberId
-                | ErrorCode::IllegalGeneration
-                | ErrorCode::StaleMemberEpoch,
-            ) => {
+        let aborts = self.shared().aborts_all || self.random.next_u64().is_multiple_of(12);
+        match self.write(producer, &outputs, &offsets).await {
+            Ok(()) if !aborts => return self.commit(producer, number).await,
+            Ok(()) | Err(ErrorCode::RequestTimedOut | ErrorCode::IllegalGeneration) => {}
+            Err(ErrorCode::UnknownMemberId | ErrorCode::StaleMemberEpoch) => {
                 self.record(Event::ZombieRefused);
             }
-            Err(ErrorCode::TransactionAbortable) => {}
-            _ => return result,
+            Err(code) => return Err(code),
         }
         self.tasks.clear();
         producer.end(TransactionEnd::Abort).await
@@ -242,13 +233,12 @@ impl Instance {
         let request_size =
             if self.random.next_u64().is_multiple_of(3) { 2 } else { outputs.len() };
         for chunk in outputs.chunks(request_size) {
-            match timeout(DELIVERY_TIMEOUT, Box::pin(producer.send(chunk))).await {
-                Ok(Err(ErrorCode::InvalidTxnState)) | Err(_) => {
-                    self.connection.disconnect();
-                    return Err(ErrorCode::TransactionAbortable);
-                }
-                Ok(result) => result?,
-            }
+            let Ok(result) = timeout(DELIVERY_TIMEOUT, Box::pin(producer.send(chunk))).await
+            else {
+                self.connection.disconnect();
+                return Err(ErrorCode::RequestTimedOut);
+            };
+            result?;
         }
         producer.send_offsets(self.member.as_ref(), offsets).await
     }

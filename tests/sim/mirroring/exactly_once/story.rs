@@ -1,5 +1,5 @@
 //! What a seed does to the application. Each fault, and the disaster at the end, strikes while a
-//! message of a transaction is held, so that no seed misses the step that it aims at.
+//! message of a transaction is held or just after, so that no seed misses the step that it aims at.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -99,7 +99,7 @@ impl Story<'_> {
     pub async fn run(clusters: &mut Clusters, ending: Ending) -> BTreeSet<Event> {
         let mut story = Box::pin(Story::begin(clusters, false)).await;
         for _ in 0..=story.clusters.pair.below(3) {
-            let (window, fault) = (story.pick_window(), story.pick(&Fault::ALL));
+            let (window, fault) = (story.pick_window(), story.pick_fault());
             Box::pin(story.cause(fault, window)).await;
         }
         story.application.shared().writes_status = ending == Ending::Failback;
@@ -156,6 +156,28 @@ impl Story<'_> {
         if self.happens(3) { self.pick(&Window::OF_COMMITS) } else { self.pick(&Window::all()) }
     }
 
+    /// A cluster of three nodes is costly, so it should also have an election.
+    fn pick_fault(&self) -> Fault {
+        let is_due = |site: &Site| site.cluster.nodes().len() > 1 && self.happens(2);
+        if is_due(&self.clusters.pair.standby) {
+            Fault::StandbyNode
+        } else if is_due(&self.clusters.pair.source) {
+            Fault::SourceNode
+        } else {
+            self.pick(&Fault::ALL)
+        }
+    }
+
+    /// Sometimes delivers the held messages, so that a fault hits the steps that follow them.
+    async fn maybe_release(&self, hold: Hold) -> Option<Hold> {
+        if !self.happens(3) {
+            return Some(hold);
+        }
+        drop(hold);
+        self.pause(self.pick(&[10, 60])).await;
+        None
+    }
+
     async fn pause(&self, limit_ms: u64) {
         self.clusters.pair.standby.sleep_up_to(limit_ms).await;
     }
@@ -167,6 +189,12 @@ impl Story<'_> {
 
     /// Lets the application work until it is held in a window.
     async fn reach(&mut self, window: Window) -> Hold {
+        // Without a delay, no fault could fall between an append and its replication.
+        for site in [&self.clusters.pair.source, &self.clusters.pair.standby] {
+            for (from, to) in site.cluster.pairs() {
+                site.cluster.faults(from, to).delay(Duration::ZERO, Duration::from_millis(8));
+            }
+        }
         self.application.supply();
         self.pause(300).await;
         self.clusters.note(&format!("story: aims at {window:?}"));
@@ -201,7 +229,12 @@ impl Story<'_> {
                 self.pause(200).await;
                 return self.restart_instance();
             }
-            Fault::Timeout => self.wait_for_timeout(window).await,
+            Fault::Timeout => return self.wait_for_timeout(window).await,
+            _ => {}
+        }
+        let hold = self.maybe_release(hold).await;
+        match fault {
+            Fault::LostMessage | Fault::LateMessage | Fault::SlowMessage | Fault::Timeout => {}
             Fault::KilledInstance => self.restart_instance(),
             Fault::FenceAtSource => self.clusters.fence_at_source(self.pick(&INSTANCES)).await,
             Fault::SourceNode | Fault::StandbyNode => {
@@ -221,7 +254,7 @@ impl Story<'_> {
             }
         }
         self.pause(200).await;
-        if self.happens(2) {
+        if let Some(hold) = hold.filter(|_| self.happens(2)) {
             hold.lose();
         }
     }
@@ -236,10 +269,16 @@ impl Story<'_> {
     }
 
     /// Holds the application for the disaster. The source may abort, which only partition 0 shows.
-    async fn aim_disaster(&mut self) -> Vec<Hold> {
+    async fn aim_disaster(&mut self, ending: Ending) -> Vec<Hold> {
         let critical =
             [Window::CommitRequest, Window::BetweenMarkers, Window::ClientCommitRequest];
-        let window = if self.happens(2) { self.pick(&critical) } else { self.pick_window() };
+        let window = if ending == Ending::Failback && self.happens(3) {
+            Window::CommitRequest
+        } else if self.happens(2) {
+            self.pick(&critical)
+        } else {
+            self.pick_window()
+        };
         let mut holds = vec![self.reach(window).await];
         if self.happens(3) {
             holds.push(self.clusters.hold(Window::LaggingPartition));
@@ -262,12 +301,15 @@ impl Story<'_> {
                 sleep(delay).await;
                 drop(hold);
             });
+        } else if self.happens(2) {
+            let hold = self.maybe_release(holds.remove(0)).await;
+            holds.extend(hold);
         }
         holds
     }
 
     async fn end(&mut self, ending: Ending) {
-        let holds = Box::pin(self.aim_disaster()).await;
+        let holds = Box::pin(self.aim_disaster(ending)).await;
         self.record(Event::Ending(ending));
         match ending {
             Ending::SourceLost => {
@@ -308,7 +350,7 @@ impl Story<'_> {
         if keeps_running {
             self.application.finish(&self.clusters.pair.standby).await;
         }
-        drop(holds);
+        holds.into_iter().filter(|_| self.happens(2)).for_each(Hold::lose);
         self.clusters.pair.standby.cluster.to_source.heal();
         Box::pin(failback::run(self)).await;
         self.application.finish(&self.clusters.pair.standby).await;
@@ -321,10 +363,11 @@ impl Story<'_> {
         self.pause(self.pick(&[30, 30, 300, 4_000])).await;
         self.clusters.note("story: stops the mirror");
         let stopping = stop_mirror(self.clusters.admin());
-        let choice = self.clusters.pair.below(6);
+        let is_large = self.clusters.pair.standby.cluster.nodes().len() > 1;
+        let choice = self.clusters.pair.below(if is_large { 3 } else { 6 });
         let standby = &mut self.clusters.pair.standby;
         let fault = async {
-            standby.sleep_up_to(20).await;
+            standby.sleep_up_to(if is_large { 200 } else { 20 }).await;
             match choice {
                 0 => drop(break_any_node(standby).await),
                 1 => reload_coordinators(standby).await,
