@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch: where a leader epoch ends in the leader's log, so that followers and
 //! consumers find where their data diverges. It reads views and changes nothing.
 
-use mirror::epochs::mirrored_lookup;
+use mirror::epochs::{STOP_INCREMENT, mirrored_lookup};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
@@ -9,7 +9,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use raft::Truncation;
+use raft::{MirrorStop, Truncation};
 use storage::ReadView;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
@@ -58,14 +58,19 @@ fn find(
     }
     let (view, epoch) = (&leader.view, LeaderEpoch(requested.leader_epoch));
     let mut found = end_offset_for_epoch(view, epoch);
-    let truncations = match image.topics.partition(id).map(|partition| &partition.history) {
+    let partition = image.topics.partition(id);
+    let truncations = match partition.map(|partition| &partition.history) {
         Some(history) if found.is_none_or(|(held, _)| held != epoch) => &history.truncations[..],
         // Both clusters may have written in this epoch, and a consumer does not know whose records
         // it has read. At first it is sent back: that may repeat records, but skips none. Mirrors
         // name no current epoch, and compare the records themselves.
         Some(history) if current != LeaderEpoch::NONE => {
             let now = context.broker.host.clock.wall_time();
-            history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS))
+            let recent = history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS));
+            match (recent, partition.and_then(|partition| partition.stop.last())) {
+                ([first, later @ ..], Some(stop)) if was_skipped(stop, first, epoch) => later,
+                _ => recent,
+            }
         }
         Some(_) | None => &[],
     };
@@ -80,6 +85,18 @@ fn find(
         found.get_or_insert((epoch, view.log_start()));
     }
     Ok(found.unwrap_or((LeaderEpoch::NONE, Offset::NONE)))
+}
+
+/// Whether a truncation has discarded what clients wrote after a stop, and that stop had jumped
+/// over the epoch. The range of discarded epochs can include it, but only the source has used it.
+fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -> bool {
+    let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
+    stop.was_mirrored()
+        && truncation.last_discarded_epoch >= first_writable
+        && stop.last_mirror_epoch < epoch
+        && epoch < first_writable
+        // The stop's own control records have this one.
+        && epoch != stop.leader_epoch
 }
 
 /// The offset from which a mirror discarded the records of an epoch. The log does not show it: the

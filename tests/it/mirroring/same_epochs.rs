@@ -22,6 +22,7 @@ over_local_links! {
     chained_copy_converges_after_its_source_was_replaced_during_a_pause,
     returning_replica_converges_with_a_log_reset_to_a_lower_offset,
     consumers_of_a_reused_epoch_rewind_until_the_next_stop,
+    consumers_of_an_epoch_that_the_stop_skipped_do_not_rewind,
     stop_point_applies_to_its_source_regardless_of_mirror_name,
 }
 
@@ -245,6 +246,25 @@ async fn consumers_of_a_reused_epoch_rewind_until_the_next_stop(links: LinkMode)
     // The source's consumers move here, and must read nothing twice.
     here.fail_over_and_write("later", 1).await;
     assert_eq!(here.validated_end(epoch).await, SHARED + 10);
+    here.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+/// Kafka Streams deletes what it has read, so the log no longer shows which epochs are discarded.
+async fn consumers_of_an_epoch_that_the_stop_skipped_do_not_rewind(links: LinkMode) {
+    let mut source = source(links).await;
+    let mut here = copy_of(&source, "here", 1, links).await;
+    let local_epoch = here.fail_over_and_write("local", 3).await;
+    here.empty_log().await;
+    here.write("kept", 1).await;
+    source.write_in(LeaderEpoch(2), "restarted", 10).await;
+    source.write_in(LeaderEpoch(500), "elected", 10).await;
+    here.start_mirroring("t").await;
+    eventually("the copy catches up", async || here.last_epoch().await == LeaderEpoch(500)).await;
+    here.wait_for_new_records(&source).await;
+    assert_eq!(here.validated_end(LeaderEpoch(2)).await, SHARED + 10);
+    assert_eq!(here.validated_end(LeaderEpoch(500)).await, SHARED + 20);
+    assert_eq!(here.validated_end(local_epoch).await, SHARED);
     here.cluster.stop().await;
     source.cluster.stop().await;
 }
