@@ -115,6 +115,7 @@ pub struct PushBack<'a> {
     groups: Vec<Group>,
     /// Whether the mirror has a bootstrap port that leads clients to the destination.
     port_leads_here: bool,
+    forwards_transactions: bool,
     records_exported: u64,
     warnings: Vec<Warning>,
 }
@@ -142,6 +143,8 @@ impl<'a> PushBack<'a> {
         let mut partitions = Box::pin(topics::open(&here, &source, &rows, options, now)).await?;
         let store = Store::new(admin, &options.mirror);
         store.load(&mut partitions).await?;
+        let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
+        let settings = here.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
         let mut ports = rows.iter().flat_map(|row| &row.bootstrap);
         Ok(PushBack {
             options,
@@ -158,6 +161,7 @@ impl<'a> PushBack<'a> {
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
             port_leads_here: ports.any(|port| port.leads_to == BootstrapTarget::Here),
+            forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
             warnings: Vec::new(),
         })

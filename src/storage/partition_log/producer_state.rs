@@ -81,6 +81,25 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Whether ending the log at `end` removes the marker of a transaction that compaction has
+    /// read. That transaction may then end differently.
+    pub(super) fn reopens_compacted_transaction(&self, end: Offset) -> Result<bool, Error> {
+        let (view, start) = (&self.view, self.view.log_start());
+        if end <= start || !view.has_compacted_transaction(start) {
+            return Ok(false);
+        }
+        let segments = view.segments();
+        let first = segments.first().expect("a log has an active segment").base;
+        let mut states =
+            snapshots(&self.files, &self.dir).load_newest(first, end, NOW_UNKNOWN, i64::MAX)?;
+        replay(&self.files, &segments, end, &mut states)
+            .inspect_err(|error| view.note_damage(error))?;
+        states.advance_log_start(start);
+        let open_now = view.open_transactions();
+        let mut reopened = states.open_transactions().filter(|open| !open_now.contains(open));
+        Ok(reopened.any(|open| view.has_compacted_transaction(open.first_offset)))
+    }
+
     /// Forgets every producer: the log starts over with other records.
     pub(super) fn forget_producers(&self) -> Result<(), Error> {
         snapshots(&self.files, &self.dir).remove_all()?;

@@ -56,19 +56,10 @@ impl PartitionLog {
             Follows::Source => end,
         };
         let reaches = self.compaction.reaches();
-        let mut starts_over =
-            reaches.iter().any(|reach| reach.forbids_truncation(point.removed_from, committed));
-        if !starts_over {
-            let open_before = self.view.open_transactions();
-            let applied = self.apply_truncation(&point);
-            self.or_close(applied)?;
-            // A transaction that has lost its marker may now end differently.
-            starts_over = self.view.open_transactions().iter().any(|open| {
-                self.view.has_compacted_transaction(open.first_offset)
-                    && !open_before.contains(open)
-            });
-        }
-        if starts_over {
+        let starts_over =
+            reaches.iter().any(|reach| reach.forbids_truncation(point.removed_from, committed))
+                || self.reopens_compacted_transaction(point.log_end)?;
+        let applied = if starts_over {
             tracing::info!(
                 log = %self.id, %to, %end,
                 "compaction may have removed older records of the keys that this truncation \
@@ -76,9 +67,11 @@ impl PartitionLog {
             );
             self.note_lost(point.log_end, Offset::ZERO, follows);
             log_end = Offset::ZERO;
-            let applied = self.apply_reset(log_end);
-            self.or_close(applied)?;
-        }
+            self.apply_reset(log_end)
+        } else {
+            self.apply_truncation(&point)
+        };
+        self.or_close(applied)?;
         self.check_in_debug();
         Ok(Truncated { log_end, records_truncated, starts_over })
     }

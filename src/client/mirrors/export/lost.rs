@@ -92,7 +92,7 @@ impl LostRecords {
     }
 
     /// Whether a lost transaction may have records below the range. Sequence numbers begin at 0.
-    fn may_begin_earlier(&self) -> bool {
+    pub fn may_begin_earlier(&self) -> bool {
         let mut first_batches = self.first_batches.values();
         first_batches
             .any(|batch| batch.base_sequence != Sequence(0) && self.is_lost_transaction(batch))

@@ -99,7 +99,7 @@ pub struct Checkpoint {
     pub stranded_records: i64,
     /// How far the log here was read. It shows whether this cluster has lost records since.
     pub read: Option<LogMark>,
-    /// The number of offsets that were deleted here before they could be pushed.
+    /// At least this many offsets were deleted here before they could be pushed.
     pub expired: i64,
     /// The number of records pushed.
     pub records: i64,

@@ -47,8 +47,8 @@ pub struct Position<'a> {
     pub here: i64,
     pub origin: OffsetOrigin,
     pub at_source: i64,
-    /// The offset at which the two logs diverge.
-    pub divergence: i64,
+    /// The highest offset that a forwarded transaction can have committed, if there were any.
+    pub forwarded_max: Option<i64>,
 }
 
 /// Runs on other machines compare these hashes, so the function must not depend on the process.
@@ -80,7 +80,7 @@ impl KnownOffsets {
 
     /// The cluster whose offset counts; `None` if the operator has to choose.
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
-        let &Position { group, is_share, here, origin, at_source, divergence } = position;
+        let &Position { group, is_share, here, origin, at_source, forwarded_max } = position;
         let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
         if is_lost || self.moved.contains(&hash(group, at_source)) {
             return Some(Cluster::Standby);
@@ -94,7 +94,8 @@ impl KnownOffsets {
             at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
         // A forwarded transaction commits its offsets on both clusters, and they are not copied.
         let was_forwarded = origin.author == OffsetAuthor::MovedClient
-            && (origin.copied_offset..=here.min(divergence)).contains(&at_source);
+            && forwarded_max
+                .is_some_and(|max| (origin.copied_offset..=here.min(max)).contains(&at_source));
         if is_unchanged || was_forwarded || at_source == here {
             return Some(Cluster::Standby);
         }
@@ -116,7 +117,14 @@ mod tests {
     }
 
     fn position(origin: OffsetOrigin, at_source: i64) -> Position<'static> {
-        Position { group: "g", is_share: false, here: 50, origin, at_source, divergence: 30 }
+        Position {
+            group: "g",
+            is_share: false,
+            here: 50,
+            origin,
+            at_source,
+            forwarded_max: Some(30),
+        }
     }
 
     #[test]
@@ -125,6 +133,8 @@ mod tests {
         let origin = copy.after_commit_while_mirrored(TimestampMs::NONE);
         let choose = |offset| KnownOffsets::default().choose(&position(origin, offset), None);
         assert_eq!([9, 30, 31].map(choose), [None, Some(Cluster::Standby), None]);
+        let plain = Position { forwarded_max: None, ..position(origin, 30) };
+        assert_eq!(KnownOffsets::default().choose(&plain, None), None);
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub struct Partition {
     /// The offset after the markers with which the stop has ended all transactions.
     pub stop_end: i64,
     pub failover: FailoverPoint,
+    /// The producers whose transactions the stop has aborted.
+    pub aborted_producers: Vec<i64>,
     pub spanning: SpanningTransactions,
     /// The offsets below the checkpoint's start that this run has to push.
     pub stranded: Rc<BTreeSet<i64>>,
@@ -63,6 +65,7 @@ impl Partition {
             mirrored_end: row.last_mirrored_offset + 1,
             stop_end: row.failover.log_end_offset.min(log_end),
             failover: row.failover.clone(),
+            aborted_producers: row.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
             stranded: Rc::default(),
             checkpoint: Checkpoint::default(),

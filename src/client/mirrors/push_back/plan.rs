@@ -120,9 +120,11 @@ impl PushBack<'_> {
     /// Gives each partition without a stored checkpoint one that starts where its logs diverge.
     /// Also finds the transactions that span that offset.
     pub(super) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
+        let forwards_transactions = self.forwards_transactions;
         let searches = self.partitions.iter_mut().map(async |partition| {
             let source_end = source_ends[&partition.id];
-            let found = Box::pin(find_divergence(partition, source_end)).await;
+            let found =
+                Box::pin(find_divergence(partition, source_end, forwards_transactions)).await;
             found.map_err(|error| error.in_partition(&partition.id))
         });
         concurrently(searches).await?;
@@ -153,12 +155,20 @@ impl PushBack<'_> {
     }
 }
 
-async fn find_divergence(partition: &mut Partition, source_end: i64) -> Result<()> {
+async fn find_divergence(
+    partition: &mut Partition,
+    source_end: i64,
+    forwards_transactions: bool,
+) -> Result<()> {
     if !partition.is_stored() {
         let start = survey::common_end(partition, source_end).await?;
         partition.checkpoint = Checkpoint::new(start, source_end);
     }
-    partition.spanning = SpanningTransactions::find(partition).await?;
+    partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
+    if !partition.is_stored() && partition.spanning.has_deleted_records {
+        // Their number is unknown.
+        partition.checkpoint.expired = 1;
+    }
     Ok(())
 }
 

@@ -43,7 +43,13 @@ impl PushBack<'_> {
         let preferred = self.options.preferred_offsets;
         let mut conflicts = Vec::new();
         for (group, comparison) in groups.into_iter().zip(&comparisons) {
-            conflicts.extend(choose_offsets(group, comparison, &checkpoints, preferred));
+            conflicts.extend(choose_offsets(
+                group,
+                comparison,
+                &checkpoints,
+                preferred,
+                self.forwards_transactions,
+            ));
         }
         Ok((!conflicts.is_empty()).then_some(Refusal::OffsetConflicts(conflicts)))
     }
@@ -129,6 +135,7 @@ fn choose_offsets(
     comparison: &Comparison,
     checkpoints: &BTreeMap<&TopicPartition, &Checkpoint>,
     preferred: Option<Cluster>,
+    forwards_transactions: bool,
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
     for (id, ours) in &group.commits {
@@ -139,7 +146,7 @@ fn choose_offsets(
             here: ours.offset,
             origin: comparison.origins.get(id).copied().unwrap_or_default(),
             at_source: theirs.offset,
-            divergence: checkpoints[id].start,
+            forwarded_max: forwards_transactions.then_some(checkpoints[id].start),
         };
         match checkpoints[id].known_offsets.choose(&position, preferred) {
             Some(Cluster::Standby) => {}

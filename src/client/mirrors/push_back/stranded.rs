@@ -19,32 +19,66 @@ use crate::topic::{Isolation, PartitionReader};
 #[derive(Default)]
 pub struct SpanningTransactions {
     divergence: i64,
-    /// `None` if the failover has left nothing in the log beyond that offset.
-    tail: Option<LostRecords>,
+    outcomes: Outcomes,
+    /// Whether records of a committed one have been deleted here since the failover.
+    pub has_deleted_records: bool,
+}
+
+/// What shows how those transactions have ended.
+#[derive(Default)]
+enum Outcomes {
+    /// The failover has written no marker.
+    #[default]
+    NoneCommitted,
+    Markers(LostRecords),
+    /// The markers may be deleted, but the stop has recorded the producers that it aborted.
+    CommittedExcept(Vec<i64>),
 }
 
 impl SpanningTransactions {
     /// Reads their markers. A failover ends every transaction, so later records are not read.
-    pub async fn find(partition: &Partition) -> Result<SpanningTransactions> {
+    pub async fn find(
+        partition: &Partition,
+        forwards_transactions: bool,
+    ) -> Result<SpanningTransactions> {
         let divergence = partition.checkpoint.start;
         let offsets = divergence..partition.stop_end;
         if offsets.is_empty() {
-            return Ok(SpanningTransactions { divergence, tail: None });
+            return Ok(SpanningTransactions { divergence, ..Self::default() });
         }
         let finding = LostRecords::find(&partition.topic.here, partition.index(), offsets, |_| {});
-        Ok(SpanningTransactions { divergence, tail: Some(Box::pin(finding).await?) })
+        let tail = Box::pin(finding).await?;
+        let first_read = tail.range.start;
+        let has_deleted_records =
+            first_read > partition.failover.log_start_offset && tail.may_begin_earlier();
+        let ended_at_stop = forwards_transactions && !partition.source_lost_mirrored_records();
+        let outcomes = if first_read > divergence && ended_at_stop {
+            Outcomes::CommittedExcept(partition.aborted_producers.clone())
+        } else {
+            Outcomes::Markers(tail)
+        };
+        Ok(SpanningTransactions { divergence, outcomes, has_deleted_records })
     }
 
-    /// Whether both logs hold this batch, and this cluster has committed it after they diverged.
+    /// Whether this batch was mirrored, and this cluster has committed it after the logs diverged.
+    /// A batch of the source must belong to a transaction that had not ended by then.
     pub fn has_committed(&self, batch: &BatchHeader) -> bool {
-        let commits =
-            |tail: &LostRecords| tail.first_in(batch).is_some() && tail.is_committed(batch);
-        batch.next_offset().0 <= self.divergence && self.tail.as_ref().is_some_and(commits)
+        batch.next_offset().0 <= self.divergence
+            && match &self.outcomes {
+                Outcomes::NoneCommitted => false,
+                Outcomes::Markers(tail) => {
+                    tail.first_in(batch).is_some() && tail.is_committed(batch)
+                }
+                Outcomes::CommittedExcept(aborted) => !aborted.contains(&batch.producer_id.0),
+            }
     }
 
-    /// A range that includes all such batches.
+    /// A range that includes all such batches that this cluster still has.
     fn offsets(&self) -> Range<i64> {
-        self.tail.as_ref().map_or(self.divergence, |tail| tail.range.start)..self.divergence
+        match &self.outcomes {
+            Outcomes::Markers(tail) => tail.range.start..self.divergence,
+            Outcomes::NoneCommitted | Outcomes::CommittedExcept(_) => Range::default(),
+        }
     }
 }
 

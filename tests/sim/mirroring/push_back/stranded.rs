@@ -260,14 +260,16 @@ fn group_that_deletes_what_it_has_read_resumes_at_its_next_record() {
     pair::run_with_kafka(2, async |pair| {
         let Pair { source, standby, .. } = &*pair;
         forward_transactions(pair, "delete").await;
-        for base in [0, 10] {
-            strand(pair, &[InTransaction(base + 1)]).await;
+        for (base, at_source) in [(0, TransactionEnd::Abort), (10, TransactionEnd::Commit)] {
+            let mut producer = begin(standby, &[InTransaction(base + 1)]).await;
+            commit_during_failover(standby, &producer).await;
+            producer.end(source, at_source).await;
             write(standby, BatchBuilder::new(), base + 2).await;
             let position = standby.leader(0).await.1.log_end().0;
             write(standby, BatchBuilder::new(), base + 3).await;
             standby.commit_for(GROUPS[0], 0, position).await;
             standby.delete_records(0, position).await;
-            Box::pin(draining_command(pair).repeat(0)).await;
+            assert_eq!(Box::pin(draining_command(pair).repeat(0)).await.records_exported, 0);
             assert_eq!(unread(source, GROUPS[0]).await, [base + 3]);
             standby.start(Start::Keep).await;
             pair.row("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
@@ -278,6 +280,19 @@ fn group_that_deletes_what_it_has_read_resumes_at_its_next_record() {
             })
             .await;
             assert_eq!(unread(standby, GROUPS[0]).await, [base + 3]);
+        }
+    });
+}
+
+#[test]
+fn stranded_record_that_was_deleted_before_the_push_is_reported() {
+    pair::run_with_kafka(2, async |pair| {
+        forward_transactions(pair, "delete").await;
+        strand(pair, &INTERLEAVED).await;
+        for (log_start, expected) in [(1, (2, 0)), (2, (1, 1))] {
+            pair.standby.delete_records(0, log_start).await;
+            let report = dry_run(&Command::new(pair)).await.partitions.remove(0);
+            assert_eq!((report.totals.stranded, report.offsets_expired), expected);
         }
     });
 }
