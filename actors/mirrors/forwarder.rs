@@ -48,6 +48,9 @@ const SOURCE_TIMEOUT_MS: i32 = 15_000;
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(20);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
+/// An unused connection is closed after this long, because the source may limit their number.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
 /// The connection for a batch: always the same for a producer's writes to a partition.
 pub(super) fn lane_of(batch: &ForwardedBatch) -> u16 {
     let key = match batch.header.has_producer_id() {
@@ -73,6 +76,7 @@ pub(super) async fn run(
     calls.push(Either::Left(pending::<()>()));
     let mut in_flight = 0;
     loop {
+        let is_idle = in_flight == 0 && link.open_connection().is_some();
         tokio::select! {
             biased;
             Some(()) = calls.next() => in_flight -= 1,
@@ -80,6 +84,7 @@ pub(super) async fn run(
                 Some(batch) => queue.push_back(batch),
                 None => return,
             },
+            () = tokio::time::sleep(IDLE_MAX), if is_idle => link.disconnect(),
         }
         if queue.is_empty() {
             continue;
@@ -204,6 +209,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::mirrors::fake_source;
     use crate::partition::mirror::services::SourcePartition;
 
     fn batch(partition: i32, id: Option<&str>, producer: i64, epoch: i16) -> ForwardedBatch {
@@ -233,6 +239,26 @@ mod tests {
         assert_eq!(length(Some("a"), batch(1, Some("b"), 1, 0)), 1);
         assert_eq!(length(Some("a"), batch(1, Some("a"), 2, 0)), 1);
         assert_eq!(length(Some("a"), batch(1, Some("a"), 1, 1)), 1);
+    }
+
+    #[tokio::test]
+    async fn idle_connection_is_closed_and_the_next_batch_opens_another() {
+        let client = fake_source::start(|_| unreachable!("no topic is requested"), |_| None).await;
+        client.refresh(IDLE_MAX).await.unwrap();
+        let link = client.reconnecting(fake_source::BROKER, FIRST_LANE);
+        let first = link.connection(IDLE_MAX).await.unwrap();
+        let (sender, arrivals) = mpsc::unbounded_channel();
+        tokio::spawn(run(Arc::clone(&link), arrivals));
+        tokio::time::pause();
+        tokio::time::timeout(2 * IDLE_MAX, first.closed()).await.unwrap();
+        tokio::time::resume();
+
+        let (reply, outcome) = tokio::sync::oneshot::channel();
+        let mut next = batch(0, None, 1, 0);
+        next.reply = Some(Box::new(move |outcome| drop(reply.send(outcome))));
+        sender.send(next).unwrap();
+        assert!(outcome.await.is_ok());
+        assert!(link.open_connection().is_some());
     }
 
     #[test]
