@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick};
 use net::Client;
-use protocol::ids::NodeId;
+use protocol::ids::{NodeId, TopicIdPartition};
 use protocol::messages::{
     FailOverMirrorRequest, PollSourceSilenceRequest, PollSourceSilenceResponse,
 };
@@ -25,6 +25,7 @@ use super::sync_status::UncopiedOffsets;
 use super::watch;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
+use crate::partition::min_isr::is_under_min_isr;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -137,7 +138,8 @@ impl Runner {
         let calls = Vec::from_iter(brokers.iter().map(|id| self.ask(*id, request.clone())));
         let reports = join_all(calls).await;
         let reports = BTreeMap::from_iter(brokers.into_iter().zip(reports));
-        let obstacle = image.failover_obstacle(&shared.name);
+        let obstacle =
+            image.failover_obstacle(&shared.name).or_else(|| self.missing_coordinator(&image));
         let decision = shared.failover.lock().decide(&reports, obstacle, *after_ms);
         shared.failover.lock().set_status(decision.status.clone(), host.clock.now());
         // This process may have been frozen since the brokers reported.
@@ -153,12 +155,27 @@ impl Runner {
         left_ms.map_or(POLL_PAUSE, Duration::from_millis).clamp(TICK, POLL_PAUSE)
     }
 
+    /// A stop would wait for that coordinator, and hold all writes even if the source returned.
+    fn missing_coordinator(&self, image: &MetadataImage) -> Option<&'static str> {
+        let topic = image.topics.by_name(raft::TRANSACTION_STATE)?;
+        let is_missing = image.has_transactional_ids(&self.shared.name)
+            && topic.partitions.iter().any(|(index, partition)| {
+                let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+                partition.leader.is_none() || is_under_min_isr(&self.host, image, id)
+            });
+        is_missing.then_some("transaction coordinators are missing on the standby")
+    }
+
     async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<Report> {
         let call =
             leader_client::call(&self.host, broker, request.into(), CALL_DEADLINE, |_| true);
-        let PollSourceSilenceResponse { error_code, silent_ms, has_direct_writers } =
-            call.await.ok()?.try_into().ok()?;
-        (error_code == 0).then_some(Report { silent_ms, has_direct_writers })
+        let PollSourceSilenceResponse {
+            error_code,
+            silent_ms,
+            has_direct_writers,
+            is_catching_up,
+        } = call.await.ok()?.try_into().ok()?;
+        (error_code == 0).then_some(Report { silent_ms, has_direct_writers, is_catching_up })
     }
 
     /// A request that fails is not repeated without another poll.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protection::Protection;
 use crate::readiness::Verdict;
+use crate::recovery_point::RECENT_MS;
 
 /// How long before the source began to fail a failover must have been seen to be safe.
 const LOOK_BACK_MS: i64 = 60_000;
@@ -39,6 +40,7 @@ const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
 const STATUS_VALID_MS: i64 = 10_000;
 
 const DIRECT_WRITERS: &str = "producers have written to Kafka directly in the last ten minutes";
+const FAILING: &str = "Kafka is not fully available now";
 const UNCHECKED: &str =
     "Kafka has not been seen working since the standby was started, resumed or changed";
 
@@ -78,8 +80,8 @@ pub struct Status {
     pub state: State,
     /// `mirror.failover.after.ms`.
     pub after_ms: i64,
-    /// Why it is not armed or was refused. It names no topic or group, because not every caller
-    /// may see those.
+    /// Why it is not armed, was refused, or is armed only by an earlier check. It names no topic
+    /// or group, because not every caller may see those.
     pub reason: Option<String>,
 }
 
@@ -91,7 +93,9 @@ pub enum Members {
     Present,
     /// None were found, but brokers or partitions of the source are down.
     SourceFailing,
-    /// The source works, but does not show its groups.
+    /// The source works, but it is not clear what the members of some group read.
+    Unknown,
+    /// The mirror's user may not list all groups.
     Hidden,
 }
 
@@ -103,6 +107,8 @@ pub struct Evidence {
     pub(crate) age_ms: Option<i64>,
     /// The part of that age during which the source was not failing.
     pub(crate) doubt_ms: i64,
+    /// How long ago a leader last reported a direct writer. Its successor would not know of that.
+    pub(crate) writer_seen_ms: Option<i64>,
     pub(crate) is_source_failing: bool,
     /// The latest reason against a failover, other than the source's failure itself.
     pub(crate) problem: Option<String>,
@@ -112,13 +118,24 @@ impl Evidence {
     /// Adds an observation of the mirror and of the source's groups.
     pub fn observe(&mut self, protection: &Protection, members: &Members) {
         self.is_source_failing = *members == Members::SourceFailing;
-        if protection.forwarding.as_ref().is_some_and(|seen| seen.direct_writer_count > 0) {
-            return self.revoke(DIRECT_WRITERS);
+        if let Some(seen) = &protection.forwarding {
+            if seen.direct_writer_count > 0 {
+                return self.on_direct_writer();
+            }
+            // Only leaders that have watched ever since know that the writer has moved here.
+            self.writer_seen_ms
+                .take_if(|ago_ms| *ago_ms <= seen.observed_ms || *ago_ms >= RECENT_MS);
+        }
+        if self.writer_seen_ms.is_some() {
+            return;
         }
         let doubt = match members {
             Members::Present => return self.revoke("mirrored groups have members on Kafka"),
             Members::SourceFailing => return,
             Members::Hidden => {
+                Some("the mirror's user needs Describe on Kafka's cluster to see all groups")
+            }
+            Members::Unknown => {
                 doubt_of(protection).or(Some("Kafka does not show the members of its groups"))
             }
             Members::Absent => doubt_of(protection),
@@ -127,6 +144,11 @@ impl Evidence {
             Some(doubt) => self.problem = Some(doubt.to_owned()),
             None => *self = Evidence { age_ms: Some(0), ..Evidence::default() },
         }
+    }
+
+    fn on_direct_writer(&mut self) {
+        self.writer_seen_ms = Some(0);
+        self.revoke(DIRECT_WRITERS);
     }
 
     fn revoke(&mut self, problem: &str) {
@@ -151,7 +173,9 @@ impl Evidence {
 fn doubt_of(protection: &Protection) -> Option<&'static str> {
     let current = protection.forwarding.as_ref().filter(|seen| seen.zero_recovery_point);
     match current {
-        _ if protection.state != Verdict::Ready => Some("the last verdict was NOT READY"),
+        _ if protection.state != Verdict::Ready => {
+            Some("the standby was NOT READY at its last check")
+        }
         None => Some("the copy is too far behind to show who writes to Kafka"),
         Some(seen) => (seen.observed_ms < WRITERS_WATCHED_MIN_MS)
             .then_some("the standby needs a few seconds to see who writes to Kafka"),
@@ -176,6 +200,8 @@ pub struct Report {
     /// Whether its partitions have copied records of direct writers. These may have arrived after
     /// the coordinator's last observation.
     pub has_direct_writers: bool,
+    /// Whether a first copy is incomplete. Its topic may be newer than the evidence.
+    pub is_catching_up: bool,
 }
 
 /// The outcome of a poll.
@@ -213,7 +239,9 @@ impl Monitor {
         let elapsed_ms = self.ticked_at.replace(now).map_or(0, |before| now.0 - before.0);
         debug_assert!(elapsed_ms >= 0, "the clock is monotonic");
         let evidence = &mut self.evidence;
-        evidence.age_ms = evidence.age_ms.map(|age_ms| age_ms.saturating_add(elapsed_ms));
+        for age_ms in evidence.age_ms.iter_mut().chain(&mut evidence.writer_seen_ms) {
+            *age_ms = age_ms.saturating_add(elapsed_ms);
+        }
         if !evidence.is_source_failing && self.outage_ms < SUSPICION_MS {
             evidence.doubt_ms = evidence.doubt_ms.saturating_add(elapsed_ms);
         }
@@ -252,19 +280,22 @@ impl Monitor {
         after_ms: i64,
     ) -> Decision {
         if reports.values().flatten().any(|report| report.has_direct_writers) {
-            self.evidence.revoke(DIRECT_WRITERS);
+            self.evidence.on_direct_writer();
         }
         let silent_ms = reports.values().flatten().map(|report| report.silent_ms).min();
         let silent_ms = silent_ms.unwrap_or(0);
+        let is_catching_up = reports.values().flatten().any(|report| report.is_catching_up);
+        let obstacle = obstacle.or(is_catching_up.then_some("some topics are only partly copied"));
         let missing = reports.iter().find(|(_, report)| report.is_none()).map(|(broker, _)| {
             format!("broker {broker} of the standby cannot be asked whether it reaches Kafka")
         });
         let reason = self.evidence.objection(after_ms).or(obstacle).map(str::to_owned).or(missing);
         let (state, reason) = match reason {
-            None => (State::Armed, None),
+            None if self.evidence.is_source_failing => (State::Armed, Some(FAILING.to_owned())),
+            None => (State::Armed, self.evidence.problem.clone()),
             Some(reason) if silent_ms >= after_ms => (State::Refused, Some(reason)),
             Some(reason) if self.evidence.is_source_failing => {
-                (State::NotArmed, Some(format!("{reason}, and Kafka is not fully available now")))
+                (State::NotArmed, Some(format!("{reason}, and {FAILING}")))
             }
             Some(reason) => (State::NotArmed, Some(reason)),
         };

@@ -194,7 +194,7 @@ impl<R> Forwarding<R> {
                 let without_producer = self.queues.get(&ProducerId::NONE).into_iter().flatten();
                 let sent = without_producer.filter(|pending| pending.is_sent());
                 let records = sent.map(|pending| i64::from(pending.header().record_count));
-                self.direct_writes.on_source_end(end, || records.sum());
+                self.direct_writes.on_source_end(end, now, || records.sum());
             }
             CopyEvent::Truncated => {
                 self.overdue = None;
@@ -383,7 +383,10 @@ impl<R> Forwarding<R> {
         match verdict {
             Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.problem = None,
             Verdict::AppendLocally => debug_assert!(!pending.is_sent(), "one log gets a write"),
-            Verdict::Fail(_) => context.order.on_forwarding_failed(pending.header(), context.now),
+            Verdict::Fail(_) => {
+                context.order.on_forwarding_failed(pending.header(), context.now);
+                self.direct_writes.on_failed(pending.header(), context.now);
+            }
         }
         self.effects.push_back(pending.into_effect(verdict));
     }

@@ -9,7 +9,7 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorPartiti
 use serde::{Deserialize, Serialize};
 
 /// How long a producer counts as a direct writer after its last write.
-const RECENT_MS: i64 = 600_000;
+pub(crate) const RECENT_MS: i64 = 600_000;
 
 /// A direct write is noticed only when it is copied, so a copy this far behind may hide some.
 const BEHIND_MAX_MS: i64 = 5_000;

@@ -168,15 +168,28 @@ impl Evidence {
     /// Its form in a poll.
     #[must_use]
     pub fn into_wire(self) -> FailoverEvidence {
-        let Evidence { age_ms, doubt_ms, is_source_failing, problem } = self;
-        FailoverEvidence { age_ms: age_ms.unwrap_or(-1), doubt_ms, is_source_failing, problem }
+        let Evidence { age_ms, writer_seen_ms, doubt_ms, is_source_failing, problem } = self;
+        FailoverEvidence {
+            age_ms: age_ms.unwrap_or(-1),
+            writer_seen_ms: writer_seen_ms.unwrap_or(-1),
+            doubt_ms,
+            is_source_failing,
+            problem,
+        }
     }
 
     /// The evidence in a poll.
     #[must_use]
     pub fn from_wire(wire: FailoverEvidence) -> Evidence {
-        let FailoverEvidence { age_ms, doubt_ms, is_source_failing, problem } = wire;
-        Evidence { age_ms: if_known(age_ms), doubt_ms, is_source_failing, problem }
+        let FailoverEvidence { age_ms, writer_seen_ms, doubt_ms, is_source_failing, problem } =
+            wire;
+        Evidence {
+            age_ms: if_known(age_ms),
+            writer_seen_ms: if_known(writer_seen_ms),
+            doubt_ms,
+            is_source_failing,
+            problem,
+        }
     }
 }
 

@@ -9,10 +9,16 @@ pub fn status(status: &Status) -> String {
     let after = humantime::format_duration(Duration::from_millis(status.after_ms.unsigned_abs()));
     let reason = status.reason.as_deref().unwrap_or_default();
     match status.state {
+        State::Armed if status.reason.is_some() => format!(
+            "Automatic failover is still armed, and begins once Kafka is silent for {after}. It \
+             relies on an earlier check, because {reason}."
+        ),
         State::Armed => {
             format!("Automatic failover is armed, and begins once Kafka is silent for {after}.")
         }
-        State::NotArmed => format!("Automatic failover is not armed, because {reason}."),
+        State::NotArmed => format!(
+            "Automatic failover is not armed, because {reason}. It arms itself once that changes."
+        ),
         State::Disarmed => "Automatic failover is disarmed.".to_owned(),
         State::Refused => format!(
             "Kafka has been silent for more than {after}, but the standby has not failed over by \

@@ -58,6 +58,9 @@ pub async fn poll(
         let rows = describe::led_here(broker, &image, &[mirror]).await;
         let seen = Forwarding::of(&Vec::from_iter(rows.values()), false);
         response.has_direct_writers = seen.direct_writer_count > 0;
+        response.is_catching_up = rows
+            .values()
+            .any(|row| row.copy_incomplete && row.source_offset > row.destination_offset);
     }
     response
 }

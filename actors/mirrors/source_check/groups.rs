@@ -38,7 +38,7 @@ use crate::mirrors::sync::share_groups;
 const CONNECT: &str = "connect";
 
 /// The protocol types of groups that read topics. One that never had members has none.
-const PROTOCOL_TYPES: [&str; 4] = ["", "consumer", "streams", "share"];
+pub(super) const PROTOCOL_TYPES: [&str; 4] = ["", "consumer", "streams", "share"];
 
 impl SourceChecker<'_> {
     /// The groups that have members or committed offsets on the topics.
@@ -62,8 +62,7 @@ impl SourceChecker<'_> {
         Ok(groups.map_err(|_| Error::GroupsTimedOut)??.concat())
     }
 
-    /// The same for the groups that one broker coordinates.
-    pub(super) async fn groups_of(
+    async fn groups_of(
         &self,
         broker: i32,
         included: &TopicPatterns,
@@ -71,16 +70,7 @@ impl SourceChecker<'_> {
         topics: &Topics,
         allowance: &Allowance,
     ) -> Result<Vec<SourceGroupStatus>, Error> {
-        let list: ListGroupsResponse =
-            self.call(broker, ListGroupsRequest::default().into()).await?;
-        if list.error_code != ErrorCode::None.code() {
-            return Err(Error::GroupsNotListedForCheck(ErrorCode::from_code(list.error_code)));
-        }
-        let mut listed = list.groups;
-        let is_relevant = |group: &ListedGroup| {
-            group.protocol_type == CONNECT || included.matches(&group.group_id)
-        };
-        keep_listed(&mut listed, is_relevant, allowance)?;
+        let mut listed = self.list_groups(broker, included, allowance).await?;
         let mut statuses = self.connect_groups(broker, &listed, &included.exclude).await?;
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
@@ -93,7 +83,7 @@ impl SourceChecker<'_> {
         }
         // Sources before Kafka 2.6 list no states, so all their groups are described.
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
-        let subscribed = self.subscribed(broker, listed, topics).await?;
+        let subscribed = self.subscribed(broker, listed, topics, Some(true)).await?;
         let mut committed = fetch(&self.client, broker, &names, &|_| true, allowance).await?;
         let pending = self.with_pending_offsets(broker, &committed, metadata, topics).await?;
         let is_selected = |name: &str| topics.contains_key(name);
@@ -110,9 +100,29 @@ impl SourceChecker<'_> {
         Ok(statuses)
     }
 
+    /// A broker's groups that the mirror includes, and those of Kafka Connect.
+    pub(super) async fn list_groups(
+        &self,
+        broker: i32,
+        included: &TopicPatterns,
+        allowance: &Allowance,
+    ) -> Result<Vec<ListedGroup>, Error> {
+        let list: ListGroupsResponse =
+            self.call(broker, ListGroupsRequest::default().into()).await?;
+        if list.error_code != ErrorCode::None.code() {
+            return Err(Error::GroupsNotListedForCheck(ErrorCode::from_code(list.error_code)));
+        }
+        let mut listed = list.groups;
+        let is_relevant = |group: &ListedGroup| {
+            group.protocol_type == CONNECT || included.matches(&group.group_id)
+        };
+        keep_listed(&mut listed, is_relevant, allowance)?;
+        Ok(listed)
+    }
+
     /// The groups of Kafka Connect that have workers. They have no offsets to copy, so it does not
     /// matter whether the mirror includes them.
-    async fn connect_groups(
+    pub(super) async fn connect_groups(
         &self,
         broker: i32,
         listed: &[ListedGroup],
@@ -142,11 +152,13 @@ impl SourceChecker<'_> {
     }
 
     /// For each group, whether a member may read one of the topics, if that can be known.
-    async fn subscribed(
+    /// `presumed` is the result for a group that is rebalancing, or whose description fails.
+    pub(super) async fn subscribed(
         &self,
         broker: i32,
         listed: Vec<ListedGroup>,
         topics: &Topics,
+        presumed: Option<bool>,
     ) -> Result<BTreeMap<String, Option<bool>>, Error> {
         let mut subscribed = BTreeMap::new();
         subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
@@ -160,7 +172,7 @@ impl SourceChecker<'_> {
             let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
             let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
             for group in described.groups {
-                subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics));
+                subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics, presumed));
             }
         }
         let group_ids = of_type("consumer");
@@ -169,7 +181,8 @@ impl SourceChecker<'_> {
             let described: ConsumerGroupDescribeResponse =
                 self.call(broker, request.into()).await?;
             for group in described.groups {
-                subscribed.insert(group.group_id.clone(), has_subscriber(&group, topics));
+                subscribed
+                    .insert(group.group_id.clone(), has_subscriber(&group, topics, presumed));
             }
         }
         let shares =
@@ -179,7 +192,10 @@ impl SourceChecker<'_> {
             let request = ShareGroupDescribeRequest { group_ids: shares, ..Default::default() };
             let described: ShareGroupDescribeResponse = self.call(broker, request.into()).await?;
             for group in described.groups {
-                subscribed.insert(group.group_id.clone(), has_share_subscriber(&group, topics));
+                subscribed.insert(
+                    group.group_id.clone(),
+                    has_share_subscriber(&group, topics, presumed),
+                );
             }
         }
         let group_ids = of_type("streams");
@@ -188,7 +204,7 @@ impl SourceChecker<'_> {
             let described: StreamsGroupDescribeResponse =
                 self.call(broker, request.into()).await?;
             for group in described.groups {
-                subscribed.insert(group.group_id.clone(), has_input(&group, topics));
+                subscribed.insert(group.group_id.clone(), has_input(&group, topics, presumed));
             }
         }
         Ok(subscribed)
@@ -205,24 +221,30 @@ fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
 }
 
 /// Whether a member may read one of the topics; `None` if this is not a classic group.
-fn is_subscribed(group: &DescribedGroup, topics: &Topics) -> Option<bool> {
+fn is_subscribed(group: &DescribedGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     match ErrorCode::from_code(group.error_code) {
         ErrorCode::None if group.group_state != "Dead" => {}
         ErrorCode::None | ErrorCode::GroupIdNotFound => return None,
-        _ => return Some(true),
+        _ => return presumed,
     }
-    Some(group.members.iter().any(|member| {
-        // A group shows no subscriptions while it rebalances.
-        subscription(member.member_metadata.clone()).is_none_or(|names| {
-            names.iter().any(|name| topics.contains_key(&TopicName::from(name.as_str())))
-        })
-    }))
+    let mut result = Some(false);
+    for member in &group.members {
+        match subscription(member.member_metadata.clone()) {
+            Some(names) if names.iter().any(|name| topics.contains_key(name.as_str())) => {
+                return Some(true);
+            }
+            Some(_) => {}
+            // A group shows no subscriptions while it rebalances.
+            None => result = presumed,
+        }
+    }
+    result
 }
 
 /// The same for a consumer group.
-fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
+fn has_subscriber(group: &ConsumerGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     if group.error_code != 0 {
-        return after_error(group.error_code);
+        return after_error(group.error_code, presumed);
     }
     let members = || group.members.iter();
     let assigned = members().flat_map(|member| &member.assignment.topic_partitions);
@@ -237,9 +259,9 @@ fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
 }
 
 /// The same for a streams group, which also reads its repartition and changelog topics.
-fn has_input(group: &StreamsGroup, topics: &Topics) -> Option<bool> {
+fn has_input(group: &StreamsGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     if group.error_code != 0 {
-        return after_error(group.error_code);
+        return after_error(group.error_code, presumed);
     }
     let mut names = group.topology.as_ref()?.subtopologies.as_ref()?.iter().flat_map(|part| {
         let internal = part.repartition_source_topics.iter().chain(&part.state_changelog_topics);
@@ -249,9 +271,13 @@ fn has_input(group: &StreamsGroup, topics: &Topics) -> Option<bool> {
 }
 
 /// The same for a share group.
-fn has_share_subscriber(group: &ShareGroup, topics: &Topics) -> Option<bool> {
+fn has_share_subscriber(
+    group: &ShareGroup,
+    topics: &Topics,
+    presumed: Option<bool>,
+) -> Option<bool> {
     if group.error_code != 0 {
-        return after_error(group.error_code);
+        return after_error(group.error_code, presumed);
     }
     let mut names = group.members.iter().flat_map(|member| {
         let assigned = member.assignment.topic_partitions.iter().map(|topic| &topic.topic_name);
@@ -260,10 +286,10 @@ fn has_share_subscriber(group: &ShareGroup, topics: &Topics) -> Option<bool> {
     Some(names.any(|name| topics.contains_key(name.as_str())))
 }
 
-/// A group that is not described counts as a reader. But one that also reads topics that the
-/// mirror may not describe never will be, so its offsets decide.
-fn after_error(code: i16) -> Option<bool> {
-    (code != ErrorCode::TopicAuthorizationFailed.code()).then_some(true)
+/// A group that is not described gets the presumed result. But one that also reads topics that
+/// the mirror may not describe never will be, so its offsets decide.
+fn after_error(code: i16, presumed: Option<bool>) -> Option<bool> {
+    presumed.filter(|_| code != ErrorCode::TopicAuthorizationFailed.code())
 }
 
 /// The topics in a member's metadata. Every version begins like the first.
@@ -305,7 +331,7 @@ mod tests {
     fn share_group_that_is_not_described_counts_as_a_reader() {
         let reads = |code: ErrorCode| {
             let group = ShareGroup { error_code: code.code(), ..ShareGroup::default() };
-            has_share_subscriber(&group, &Topics::new())
+            has_share_subscriber(&group, &Topics::new(), Some(true))
         };
         assert_eq!(reads(ErrorCode::None), Some(false));
         assert_eq!(reads(ErrorCode::NotCoordinator), Some(true));

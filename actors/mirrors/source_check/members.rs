@@ -4,19 +4,20 @@
 use futures_util::future::join_all;
 use mirror::automatic_failover::Members;
 use mirror::patterns::TopicPatterns;
+use raft::acl::Operation;
 use tokio::time::timeout_at;
 
+use super::groups::PROTOCOL_TYPES;
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::sync::groups::{are_groups_hidden, fetch};
+use crate::mirrors::sync::write_rights::is_allowed_on_cluster;
 
 impl SourceChecker<'_> {
     /// Queries every broker of the source about the groups that read the running topics.
     pub(in crate::mirrors) async fn members(&self) -> Members {
-        self.find_members().await.unwrap_or_else(|error| {
-            tracing::debug!(mirror = %self.shared.name, %error, "could not list group members");
-            if is_outage(&error) { Members::SourceFailing } else { Members::Hidden }
-        })
+        self.find_members().await.unwrap_or_else(after_failure)
     }
 
     async fn find_members(&self) -> Result<Members, Error> {
@@ -27,26 +28,76 @@ impl SourceChecker<'_> {
             image.active_topics(&self.shared.name).map(|it| (it.name.clone(), it.id)).collect();
         let metadata = self.metadata(Some(&topics)).await?;
         let allowance = Allowance::of(&self.client);
-        let queries = Vec::from_iter(metadata.brokers.iter().map(|broker| {
-            let query = self.groups_of(broker.node_id, &included, &metadata, &topics, &allowance);
-            timeout_at(self.until, query)
-        }));
-        let mut failure = None;
-        for result in join_all(queries).await {
-            match result.unwrap_or(Err(Error::GroupsTimedOut)) {
-                Ok(groups) if groups.iter().any(|group| group.has_members) => {
-                    return Ok(Members::Present);
-                }
-                Ok(_) => {}
-                Err(error) => failure = Some(error),
-            }
-        }
+        let brokers = metadata.brokers.iter().map(|broker| broker.node_id);
+        let queries =
+            Vec::from_iter(brokers.map(|id| self.members_at(id, &included, &topics, &allowance)));
+        let results = join_all(queries).await.into_iter();
+        let mut found = Vec::from_iter(results.map(|result| result.unwrap_or_else(after_failure)));
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         if partitions.any(|partition| partition.leader_id < 0) {
-            return Ok(Members::SourceFailing);
+            found.push(Members::SourceFailing);
         }
-        failure.map_or(Ok(Members::Absent), Err)
+        let by_weight = [Members::Present, Members::SourceFailing, Members::Unknown];
+        if let Some(members) = by_weight.into_iter().find(|members| found.contains(members)) {
+            return Ok(members);
+        }
+        let sees_all = timeout_at(self.until, self.sees_all_groups()).await;
+        match sees_all.map_err(|_| Error::GroupsTimedOut)?? {
+            true => Ok(Members::Absent),
+            false => Ok(Members::Hidden),
+        }
     }
+
+    /// Kafka lists all groups to a user who may describe either them or the cluster.
+    async fn sees_all_groups(&self) -> Result<bool, Error> {
+        Ok(!are_groups_hidden(&self.client).await?
+            || is_allowed_on_cluster(&self.client, Operation::Describe).await?)
+    }
+
+    async fn members_at(
+        &self,
+        broker: i32,
+        included: &TopicPatterns,
+        topics: &Topics,
+        allowance: &Allowance,
+    ) -> Result<Members, Error> {
+        let mut listed = self.list_groups(broker, included, allowance).await?;
+        if !self.connect_groups(broker, &listed, &included.exclude).await?.is_empty() {
+            return Ok(Members::Present);
+        }
+        listed.retain(|group| {
+            PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
+                && !group.group_state.eq_ignore_ascii_case("Empty")
+        });
+        let mut subscribed = self.subscribed(broker, listed, topics, None).await?;
+        if subscribed.values().any(|reads| *reads == Some(true)) {
+            return Ok(Members::Present);
+        }
+        // Groups rebalance when brokers die, also those of other topics. Their offsets decide.
+        subscribed.retain(|_, reads| reads.is_none());
+        let unclear = Vec::from_iter(subscribed.into_keys());
+        let committed =
+            timeout_at(self.until, fetch(&self.client, broker, &unclear, &|_| true, allowance))
+                .await;
+        let committed = committed.map_err(|_| Error::GroupsTimedOut)??;
+        let is_reader = committed.iter().flat_map(|group| &group.topics).any(|topic| {
+            topics.contains_key(topic.name.as_str())
+                || topics.values().any(|id| id.0 == topic.topic_id)
+        });
+        Ok(if is_reader {
+            Members::Present
+        } else if committed.iter().filter(|group| !group.topics.is_empty()).count() < unclear.len()
+        {
+            Members::Unknown
+        } else {
+            Members::Absent
+        })
+    }
+}
+
+fn after_failure(error: Error) -> Members {
+    tracing::debug!(%error, "could not list the members of the source's groups");
+    if is_outage(&error) { Members::SourceFailing } else { Members::Unknown }
 }
 
 /// Whether an error shows that brokers are down, rather than that they refuse the mirror.
@@ -62,6 +113,6 @@ fn is_outage(error: &Error) -> bool {
                 | UnknownBroker { .. }
         );
     }
-    matches!(error, Error::GroupsTimedOut | Error::SourceUnreachable | Error::SourceTimedOut)
+    matches!(error, Error::SourceUnreachable | Error::SourceTimedOut)
         || matches!(error, Error::GroupsNotListedForCheck(code) if code.is_retriable())
 }

@@ -149,7 +149,7 @@ impl SourceGroups {
 
 /// Whether the mirror's user may not read groups. Kafka's list silently leaves those out, but
 /// offsets are refused, even those of a group that does not exist.
-async fn are_groups_hidden(client: &Client) -> Result<bool, Error> {
+pub(in crate::mirrors) async fn are_groups_hidden(client: &Client) -> Result<bool, Error> {
     let Some(broker) = client.view().brokers.into_keys().next() else { return Ok(false) };
     let names = ["heliograph".to_owned()];
     let allowance = Allowance::of(client);

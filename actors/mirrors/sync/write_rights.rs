@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use protocol::messages::{MetadataRequest, MetadataResponse};
+use protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
+};
 use raft::acl::Operation;
 
 use super::{SOURCE_DEADLINE, SyncContext, expect};
@@ -28,6 +30,23 @@ impl TopicRights {
 /// Whether a response's authorized operations include this one.
 pub(super) fn includes(bits: i32, operation: Operation) -> bool {
     bits & (1 << operation.code()) != 0
+}
+
+/// Whether the mirror's user has a right on the source cluster. Also false if the source is
+/// too old to say.
+pub(in crate::mirrors) async fn is_allowed_on_cluster(
+    client: &net::Client,
+    operation: Operation,
+) -> Result<bool, Error> {
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let response: DescribeClusterResponse = match client.call_any(request, SOURCE_DEADLINE).await {
+        Err(net::Error::Unsupported { .. }) => return Ok(false),
+        response => expect(response)?,
+    };
+    Ok(includes(response.cluster_authorized_operations, operation))
 }
 
 pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {

@@ -56,7 +56,7 @@ impl Coordinator {
     /// `other` turns this broker's report into that of the other broker.
     fn decide(&mut self, other: fn(Report) -> Option<Report>) -> Decision {
         let silent_ms = self.monitor.silent_ms(self.now);
-        let own = Report { silent_ms, has_direct_writers: false };
+        let own = Report { silent_ms, has_direct_writers: false, is_catching_up: false };
         let reports = [(NodeId(1), Some(own)), (NodeId(2), other(own))].into();
         self.monitor.decide(&reports, None, AFTER_MS)
     }
@@ -126,6 +126,32 @@ fn direct_write_in_the_last_moment_prevents_a_failover_for_good() {
 }
 
 #[test]
+fn direct_writer_is_remembered_after_its_leader_has_changed() {
+    let watched_ms = WRITERS_WATCHED_MIN_MS;
+    for (since_ms, state) in
+        [(watched_ms, State::Armed), (2 * watched_ms, State::NotArmed), (RECENT_MS, State::Armed)]
+    {
+        let mut coordinator = Coordinator::armed();
+        let written = protection(Verdict::Ready, |seen| seen.direct_writer_count = 1);
+        coordinator.monitor.evidence.observe(&written, &Members::Absent);
+        coordinator.pass(since_ms, &responses());
+        coordinator.observe(Verdict::Ready, &Members::Absent);
+        assert_eq!(coordinator.decide(Some).status.state, state, "after {since_ms} ms");
+    }
+}
+
+#[test]
+fn half_copied_topic_or_an_obstacle_prevents_a_failover_while_it_lasts() {
+    let mut coordinator = Coordinator::armed();
+    coordinator.pass(AFTER_MS, &silence());
+    let decision = coordinator.decide(|own| Some(Report { is_catching_up: true, ..own }));
+    assert_eq!(decision.status.state, State::Refused);
+    let decision = coordinator.monitor.decide(&BTreeMap::new(), Some("an obstacle"), AFTER_MS);
+    assert_eq!(decision.status.state, State::NotArmed);
+    assert!(coordinator.decide(Some).fails_over());
+}
+
+#[test]
 fn mirror_arms_only_if_every_condition_is_known_to_hold() {
     let ready = |change| protection(Verdict::Ready, change);
     for (protection, members, reason) in [
@@ -134,7 +160,8 @@ fn mirror_arms_only_if_every_condition_is_known_to_hold() {
         (ready(|seen| seen.zero_recovery_point = false), Members::Absent, "too far behind"),
         (ready(|seen| seen.observed_ms -= 1), Members::Absent, "a few seconds"),
         (ready(|_| ()), Members::Present, "have members"),
-        (ready(|_| ()), Members::Hidden, "does not show"),
+        (ready(|_| ()), Members::Unknown, "does not show"),
+        (ready(|_| ()), Members::Hidden, "needs Describe"),
         (ready(|_| ()), Members::SourceFailing, UNCHECKED),
     ] {
         let mut coordinator = Coordinator::started();

@@ -15,6 +15,9 @@ const PRODUCERS_MAX: usize = 32;
 /// How long the longest gap counts before a shorter one replaces it.
 const GAP_WINDOW_MS: i64 = 120_000;
 
+/// How long a write that has failed here may still be committed at the source.
+const IN_DOUBT_MS: i64 = 60_000;
+
 /// What a leader has seen since it began to forward.
 #[derive(Debug)]
 pub(super) struct DirectWrites {
@@ -26,6 +29,8 @@ pub(super) struct DirectWrites {
     expected_records: i64,
     /// The highest offset that the source has returned for a record without a producer id.
     last_awaited: Offset,
+    /// Until then, such records are expected even though their write has failed.
+    in_doubt_until: TimestampMs,
     forwarded_records: i64,
     direct_records: i64,
     producers: BTreeMap<ProducerId, Activity>,
@@ -53,6 +58,7 @@ impl DirectWrites {
             end: Offset::ZERO,
             expected_records: 0,
             last_awaited: Offset::NONE,
+            in_doubt_until: now,
             forwarded_records: 0,
             direct_records: 0,
             producers: BTreeMap::new(),
@@ -75,6 +81,12 @@ impl DirectWrites {
         }
     }
 
+    pub(super) fn on_failed(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        if !batch.has_producer_id() {
+            self.in_doubt_until = TimestampMs(now.0 + IN_DOUBT_MS);
+        }
+    }
+
     pub(super) fn on_written(&mut self, batch: &BatchHeader, last_offset: Offset) {
         if !batch.has_producer_id() {
             self.last_awaited = self.last_awaited.max(last_offset);
@@ -83,8 +95,14 @@ impl DirectWrites {
 
     /// Once the copy is complete, only the records of `pending` writes can still arrive. If lost
     /// writes were still awaited, as many direct records would be counted as forwarded.
-    pub(super) fn on_source_end(&mut self, source_end: Offset, pending: impl FnOnce() -> i64) {
-        if self.expected_records > 0 && self.end >= source_end && self.end > self.last_awaited {
+    pub(super) fn on_source_end(
+        &mut self,
+        source_end: Offset,
+        now: TimestampMs,
+        pending: impl FnOnce() -> i64,
+    ) {
+        let is_complete = self.end >= source_end && self.end > self.last_awaited;
+        if self.expected_records > 0 && is_complete && now >= self.in_doubt_until {
             self.expected_records = self.expected_records.min(pending());
         }
     }
@@ -189,7 +207,7 @@ mod tests {
     /// Copies the source's last record, and returns the count of direct ones.
     fn copy(writes: &mut DirectWrites, offset: i64) -> i64 {
         writes.on_copied(&record_at(offset), Offset::ZERO, &ProducerOrder::default(), NOW);
-        writes.on_source_end(Offset(offset + 1), || 0);
+        writes.on_source_end(Offset(offset + 1), NOW, || 0);
         writes.direct_records
     }
 
@@ -200,6 +218,17 @@ mod tests {
         (0..5).for_each(|_| writes.on_sent(&header));
         writes.on_written(&header, Offset(1));
         assert_eq!([0, 1, 2].map(|offset| copy(&mut writes, offset)), [0, 0, 1]);
+    }
+
+    #[test]
+    fn write_in_doubt_that_the_source_commits_soon_is_not_direct() {
+        for (later_ms, direct_records) in [(IN_DOUBT_MS - 1, 0), (IN_DOUBT_MS, 1)] {
+            let mut writes = DirectWrites::new(NOW);
+            writes.on_sent(&record_at(0));
+            writes.on_failed(&record_at(0), NOW);
+            writes.on_source_end(Offset::ZERO, TimestampMs(NOW.0 + later_ms), || 0);
+            assert_eq!(copy(&mut writes, 0), direct_records);
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ import pytest
 from harness.confluent import produce
 from harness.metrics import Scrape
 from harness.push_back import read
+from harness.users import User
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 
@@ -142,3 +143,24 @@ def test_source_that_refuses_the_login_is_not_silent(tmp_path):
             source.restart()
             time.sleep(4 * AFTER)
             assert json.loads(standby.run("status", "--json"))["verdict"] == "not-ready"
+
+
+@pytest.mark.long
+def test_standby_does_not_arm_while_the_source_may_hide_groups():
+    secured = ["--user", "admin:x", "--user", "mirror:x", "--acls"]
+    with harness.Heliograph(1, arguments=secured) as source, harness.Heliograph(1) as cluster:
+        admin, login = User(source, "admin"), User(source, "mirror").file
+        allow = "acls --add --allow-principal User:mirror"
+        admin.run("topics --create --topic orders")
+        admin.run(f"{allow} --topic orders --group billing")
+        login.write_text(f"{login.read_text()}bootstrap.servers={source.bootstrap}\n")
+        standby = Standby(cluster, "orders")
+        standby.run("create", "--from", str(login), "--on", cluster.bootstrap, "--yes", "--force",
+                    "--forward", "--failover-after", "1m")
+
+        def lacks_right():
+            status = json.loads(standby.run("status", "--json"))["automaticFailover"]
+            return "to see all groups" in str(status["reason"])
+        harness.eventually(lacks_right, interval=1)
+        admin.run(f"{allow} --cluster --operation Describe")
+        harness.eventually(lambda: not lacks_right(), interval=1)

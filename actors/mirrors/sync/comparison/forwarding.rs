@@ -7,14 +7,13 @@ use mirror::readiness::Subject;
 use mirror::remedy::Remedy;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
-    EndTxnRequest, HeartbeatRequest,
+    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, HeartbeatRequest,
 };
 use raft::acl::Operation;
 
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
-use crate::mirrors::sync::write_rights::{self, NEEDS_WRITE, includes};
+use crate::mirrors::sync::write_rights::{self, NEEDS_WRITE};
 use crate::mirrors::sync::{SOURCE_DEADLINE, expect};
 
 /// A transactional id and a group that no application uses.
@@ -38,7 +37,9 @@ impl Comparer<'_> {
             TopicPatterns::new(&self.config.topics_include, &self.config.topics_exclude)?;
         let mut examples = denied(Operation::Create);
         examples.retain(|topic| included.matches(topic));
-        if !examples.is_empty() && self.is_allowed_on_cluster(Operation::Create).await? {
+        if !examples.is_empty()
+            && write_rights::is_allowed_on_cluster(&self.context.client, Operation::Create).await?
+        {
             examples.clear();
         }
         let needs = |right: &str, purpose: &str, remedy| {
@@ -113,7 +114,9 @@ impl Comparer<'_> {
     /// first and then always fail: their producer and their member do not exist.
     async fn is_transaction_denied(&self, transactional_id: String) -> Result<bool, Error> {
         // Apart from brokers, only those have this right whom no ACL restricts.
-        if self.is_allowed_on_cluster(Operation::ClusterAction).await? {
+        if write_rights::is_allowed_on_cluster(&self.context.client, Operation::ClusterAction)
+            .await?
+        {
             return Ok(false);
         }
         let client = &self.context.client;
@@ -129,19 +132,5 @@ impl Comparer<'_> {
             EndTxnRequest { transactional_id, producer_id: i64::MAX, ..Default::default() };
         let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
         Ok(code == ErrorCode::TransactionalIdAuthorizationFailed.code())
-    }
-
-    /// Also false if the source is too old to say.
-    async fn is_allowed_on_cluster(&self, operation: Operation) -> Result<bool, Error> {
-        let request = DescribeClusterRequest {
-            include_cluster_authorized_operations: true,
-            ..Default::default()
-        };
-        let response: DescribeClusterResponse =
-            match self.context.client.call_any(request, SOURCE_DEADLINE).await {
-                Err(net::Error::Unsupported { .. }) => return Ok(false),
-                response => expect(response)?,
-            };
-        Ok(includes(response.cluster_authorized_operations, operation))
     }
 }

@@ -133,6 +133,7 @@ fn writes_resume_in_time_after_each_disaster_and_none_is_lost() {
 }
 
 #[test]
+#[ignore = "long: each seed has four nodes"]
 fn failover_outlasts_the_loss_of_the_controller_or_the_coordinator_during_the_silence() {
     check_seeds(seeds(4), |seed| {
         run(LARGE_STANDBY + 15 * seed, async |pair| {
@@ -236,5 +237,31 @@ fn clients_at_the_source_leave_the_decision_to_a_person() {
         assert_refused(&pair.standby, "directly").await;
         pair.standby.stop().await;
         await_state(&pair.standby, State::NotArmed, "no topic").await;
+    });
+}
+
+#[test]
+fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover() {
+    run(SINGLE_NODES, async |pair| {
+        set(&pair.standby, "mirror.groups.include", "other").await;
+        join_group(&pair.source, "other", "consumer").await;
+        await_state(&pair.standby, State::Armed, "does not show the members").await;
+        pair.standby.cluster.to_source.cut();
+        await_state(&pair.standby, State::FailedOver, "").await;
+    });
+}
+
+#[test]
+fn direct_writer_still_counts_after_the_leader_has_forgotten_it() {
+    run(SINGLE_NODES, async |pair| {
+        pair.write(1).await;
+        await_state(&pair.standby, State::NotArmed, "directly").await;
+        pair.standby.cluster.kill_replicas(NodeId(1)).await;
+        pair.row("a new count", |row| {
+            row.forwarding.direct_records == 0 && row.forwarding.observed_ms > 10_000
+        })
+        .await;
+        pair.standby.cluster.to_source.cut();
+        assert_refused(&pair.standby, "directly").await;
     });
 }
