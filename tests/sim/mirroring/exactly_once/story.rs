@@ -30,6 +30,8 @@ pub enum Fault {
     LateMessage,
     /// The application goes on as far as it can, and restarts just after the message arrives.
     SlowMessage,
+    /// An instance sends its offsets after its session has expired, but before its transaction has.
+    Zombie,
     Timeout,
     KilledInstance,
     FenceAtSource,
@@ -38,13 +40,16 @@ pub enum Fault {
     StandbyNode,
     StandbyCoordinators,
     CutLink,
+    /// Like `SlowMessage`, for offsets that the sync has read before the latest commits.
+    StaleOffsets,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 11] = [
+    pub const ALL: [Fault; 13] = [
         Fault::LostMessage,
         Fault::LateMessage,
         Fault::SlowMessage,
+        Fault::Zombie,
         Fault::Timeout,
         Fault::KilledInstance,
         Fault::FenceAtSource,
@@ -53,6 +58,7 @@ impl Fault {
         Fault::StandbyNode,
         Fault::StandbyCoordinators,
         Fault::CutLink,
+        Fault::StaleOffsets,
     ];
 }
 
@@ -211,30 +217,38 @@ impl Story<'_> {
     }
 
     async fn cause(&mut self, fault: Fault, window: Window) {
+        let window = match fault {
+            Fault::Zombie => Window::ClientOffsetsRequest,
+            Fault::StaleOffsets => Window::SyncResponse,
+            _ => window,
+        };
         let hold = self.reach(window).await;
         self.record(Event::Fault(fault));
         match fault {
-            Fault::LostMessage => return hold.lose(),
+            Fault::LostMessage => hold.lose(),
             Fault::LateMessage => {
                 hold.disconnect();
                 let later = self.reach(self.pick(&Window::OF_CLIENTS)).await;
                 drop(hold);
                 self.pause(60).await;
-                return drop(later);
+                drop(later);
             }
-            Fault::SlowMessage => {
+            Fault::SlowMessage | Fault::StaleOffsets => {
                 self.application.supply();
                 self.pause(2_000).await;
                 drop(hold);
                 self.pause(200).await;
-                return self.restart_instance();
+                self.restart_instance();
             }
-            Fault::Timeout => return self.wait_for_timeout(window).await,
-            _ => {}
+            Fault::Timeout => self.wait_for_timeout(window).await,
+            Fault::Zombie => sleep(TRANSACTION_TIMEOUT * 2 / 3).await,
+            _ => Box::pin(self.break_part(fault, hold)).await,
         }
+    }
+
+    async fn break_part(&mut self, fault: Fault, hold: Hold) {
         let hold = self.maybe_release(hold).await;
         match fault {
-            Fault::LostMessage | Fault::LateMessage | Fault::SlowMessage | Fault::Timeout => {}
             Fault::KilledInstance => self.restart_instance(),
             Fault::FenceAtSource => self.clusters.fence_at_source(self.pick(&INSTANCES)).await,
             Fault::SourceNode | Fault::StandbyNode => {
@@ -252,6 +266,7 @@ impl Story<'_> {
                 self.pause(1_000).await;
                 self.clusters.pair.standby.cluster.to_source.heal();
             }
+            _ => unreachable!("{fault:?} only concerns the held message"),
         }
         self.pause(200).await;
         if let Some(hold) = hold.filter(|_| self.happens(2)) {
