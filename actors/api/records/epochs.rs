@@ -67,10 +67,10 @@ fn find(
         Some(history) if current != LeaderEpoch::NONE => {
             let now = context.broker.host.clock.wall_time();
             let recent = history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS));
-            match (recent, partition.and_then(|partition| partition.stop.last())) {
-                ([first, later @ ..], Some(stop)) if was_skipped(stop, first, epoch) => later,
-                _ => recent,
-            }
+            let stop = partition.and_then(|partition| partition.stop.last());
+            // A retry, or a new leader, records the same truncation again.
+            let spares = |one: &&Truncation| stop.is_some_and(|it| was_skipped(it, one, epoch));
+            &recent[recent.iter().take_while(spares).count()..]
         }
         Some(_) | None => &[],
     };
