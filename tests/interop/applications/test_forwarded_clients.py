@@ -75,14 +75,14 @@ def copy_through_a_disaster(kafka, standby, running):
             fail_over_during_a_transaction(standby)
             write()
             wait_output(standby, written)
-            print(process.log.read_text())
             return process.log.read_text()
     return run
 
 
 def test_java_client_copies_exactly_once_with_a_new_producer(copy_through_a_disaster):
     log = copy_through_a_disaster(*harness.java_command("CopyLoop"))
-    assert re.search("failed: .*(ProducerFenced|InvalidProducerEpoch|InvalidPidMapping)", log)
+    assert re.search("failed: .*(CommitFailed|InvalidProducerEpoch)", log)
+    assert "ProducerFenced" not in log, "Spring Kafka skips input on this exception"
 
 
 def test_librdkafka_gets_a_final_error_and_the_status_names_its_id(source, unique):
@@ -92,9 +92,8 @@ def test_librdkafka_gets_a_final_error_and_the_status_names_its_id(source, uniqu
         producer = transactions.producer(standby, name)
         producer.begin_transaction()
         producer.produce(topic, "")
-        with pytest.raises(KafkaException) as failure:
+        with pytest.raises(KafkaException, match="POLICY_VIOLATION") as failure:
             producer.commit_transaction(30)
-        print(failure.value, failure.value.args[0].fatal())
         assert not failure.value.args[0].retriable()
         harness.eventually(lambda: name in json.dumps(standby.status()), interval=0.5)
     assert load.read_all(source.bootstrap, topic, 1, "read_uncommitted") == []
@@ -102,7 +101,8 @@ def test_librdkafka_gets_a_final_error_and_the_status_names_its_id(source, uniqu
 
 @pytest.mark.long
 def test_spring_copies_exactly_once_by_itself(copy_through_a_disaster, tmp_path):
-    copy_through_a_disaster(*java_program("spring", "SpringCopy", tmp_path))
+    log = copy_through_a_disaster(*java_program("spring", "SpringCopy", tmp_path))
+    assert "Transaction rolled back" in log
 
 
 @pytest.mark.long
