@@ -162,12 +162,13 @@ fn stop_waits_until_the_open_partitions_have_our_commit_marker() {
     world.set_forwarding(false);
     assert!(world.blocks_stop_of("b") && !world.blocks_stop_of("other"));
     world.answer(asked(Abandoned, [PartState::Committed, PartState::Open]));
-    assert_eq!(world.replies[&commit], Done(SECOND));
+    assert!(!world.replies.contains_key(&commit));
     world.reload();
     assert!(world.blocks_stop_of("b"));
     let open = [(at("b"), Offset(20))].into();
     assert_eq!(world.answer(CommitsWritten), ForwardingStep::WriteCommits(FIRST, open));
     assert!(!world.blocks_stop_of("b"));
+    assert_eq!(world.call(world.end(FIRST, Commit)), Done(SECOND));
 }
 
 #[test]
