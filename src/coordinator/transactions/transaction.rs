@@ -266,6 +266,10 @@ impl Transaction {
         fresh_id: Option<ProducerId>,
     ) -> Step {
         if let Some(decided) = self.outcome_for(producer) {
+            // The source may never have seen this transaction, and so may issue the next epoch.
+            let is_ahead_of_source = self.issuer == Issuer::FormerSource
+                && decided == TransactionEnd::Abort
+                && self.successor().id == producer.id;
             return match self.phase {
                 // Flink would take PRODUCER_FENCED to mean that its commit had succeeded before.
                 _ if decided != end
@@ -280,8 +284,8 @@ impl Transaction {
                     refuse(ErrorCode::ProducerFenced)
                 }
                 _ if decided != end => refuse(ErrorCode::InvalidTxnState),
-                _ if self.successor().epoch <= LAST_EPOCH => self.done(),
-                // The coordinator aborted it in the last epoch, and had no new id at hand.
+                _ if self.successor().epoch <= LAST_EPOCH && !is_ahead_of_source => self.done(),
+                // The coordinator ended it by itself, and had no new id at hand.
                 Phase::Complete(_) => with_fresh_id(fresh_id, |id| Transaction {
                     producer: first_epoch(id),
                     previous: Some(producer),

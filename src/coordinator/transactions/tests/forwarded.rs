@@ -218,6 +218,18 @@ fn first_local_transaction_replaces_the_producer_id_of_the_source() {
 }
 
 #[test]
+fn producer_whose_transaction_the_stop_aborted_continues_with_a_local_id() {
+    let (mut world, local) = (World::open(FIRST), Producer::new(8, 0));
+    world.set_forwarding(false);
+    world.answer(Aborted(Abandoned));
+    assert_eq!(world.call(world.end(FIRST, Abort)), Done(local));
+    world.reload();
+    assert_eq!(world.call(world.end(FIRST, Abort)), Done(local));
+    assert_eq!(world.call(world.end(FIRST, Commit)), UNKNOWN_PRODUCER);
+    world.begin(local, "a");
+}
+
+#[test]
 fn identity_from_before_a_failback_begins_no_forwarded_transaction() {
     let mut world = World::forwarded(FIRST);
     world.set_forwarding(false);
