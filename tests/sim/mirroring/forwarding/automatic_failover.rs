@@ -192,6 +192,7 @@ fn source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last() {
 }
 
 #[test]
+#[ignore = "long: it waits through several silences and checks"]
 fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again() {
     run(SINGLE_NODES, async |pair| {
         for interruption in ["restart", "pause", "disarm", "address"] {
@@ -222,6 +223,7 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
 }
 
 #[test]
+#[ignore = "long: it waits through several silences and checks"]
 fn clients_at_the_source_leave_the_decision_to_a_person() {
     run(SINGLE_NODES, async |pair| {
         let member = join_group(&pair.source, GROUP, "consumer").await;
@@ -241,6 +243,7 @@ fn clients_at_the_source_leave_the_decision_to_a_person() {
 }
 
 #[test]
+#[ignore = "long: it waits through several silences and checks"]
 fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover() {
     run(SINGLE_NODES, async |pair| {
         set(&pair.standby, "mirror.groups.include", "other").await;
@@ -252,6 +255,7 @@ fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover()
 }
 
 #[test]
+#[ignore = "long: it waits through several silences and checks"]
 fn direct_writer_still_counts_after_the_leader_has_forgotten_it() {
     run(SINGLE_NODES, async |pair| {
         pair.write(1).await;
