@@ -42,10 +42,27 @@ const RECORD_DEADLINE: Duration = Duration::from_secs(2);
 struct Watcher {
     host: Arc<Host>,
     shared: Arc<MirrorShared>,
-    /// After a failover, the source's latest known high watermarks, by topic and partition.
-    source_ends: BTreeMap<(String, i32), i64>,
+    /// After a failover, the source's latest known ends, by topic and partition.
+    source_ends: BTreeMap<(String, i32), SourceEnd>,
     /// The value of [`Watcher::count_push_updates`] before those were queried.
     push_updates: i64,
+}
+
+/// Where a partition of the source ends.
+#[derive(Clone, Copy)]
+struct SourceEnd {
+    stable: i64,
+    high_watermark: i64,
+}
+
+impl SourceEnd {
+    /// The source itself appends markers to end the transactions that a failover has left open. So
+    /// while one was open, only a new transaction shows that an application has written.
+    fn shows_writes_since(self, earlier: SourceEnd) -> bool {
+        let added = earlier.high_watermark..self.high_watermark;
+        let was_open = earlier.stable < earlier.high_watermark;
+        if was_open { added.contains(&self.stable) } else { !added.is_empty() }
+    }
 }
 
 /// Runs as long as the mirror's actor.
@@ -127,7 +144,9 @@ impl Watcher {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
         let has_grown = self.count_push_updates() == earlier_push_updates
-            && ends.iter().any(|(partition, end)| self.source_ends.get(partition) > Some(end));
+            && ends.iter().any(|(partition, end)| {
+                self.source_ends.get(partition).is_some_and(|now| now.shows_writes_since(*end))
+            });
         let before = self.host.image().mirrors.timeline(&self.shared.name);
         let after = before.after(&protection, has_grown, self.host.clock.wall_time().0);
         if after != before {
@@ -149,7 +168,7 @@ impl Watcher {
         Readiness::from_wire(call(&self.host, request.into()).await?)
     }
 
-    async fn query_ends(&self) -> Option<BTreeMap<(String, i32), i64>> {
+    async fn query_ends(&self) -> Option<BTreeMap<(String, i32), SourceEnd>> {
         let source_check = SourceCheck {
             timeout_ms: SOURCE_TIMEOUT_MS,
             patterns: vec![".*".to_owned()],
@@ -162,7 +181,11 @@ impl Watcher {
         let mut ends = BTreeMap::new();
         for status in response.source.partitions {
             if status.high_watermark >= 0 {
-                ends.insert((status.topic_name, status.partition_index), status.high_watermark);
+                let end = SourceEnd {
+                    stable: status.last_stable_offset,
+                    high_watermark: status.high_watermark,
+                };
+                ends.insert((status.topic_name, status.partition_index), end);
             }
         }
         Some(ends)
@@ -184,4 +207,18 @@ pub(super) async fn protection(host: &Host, mirror: &str) -> Option<Protection> 
 async fn call<R: TryFrom<Response>>(host: &Host, request: Request) -> Option<R> {
     let response = leader_client::call(host, host.node_id(), request, DEADLINE, |_| true).await;
     R::try_from(response.ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn markers_of_transactions_that_were_open_are_not_writes() {
+        let end = |stable, high_watermark| SourceEnd { stable, high_watermark };
+        assert!(!end(12, 12).shows_writes_since(end(5, 10)));
+        assert!(!end(7, 11).shows_writes_since(end(5, 10)));
+        assert!(end(11, 12).shows_writes_since(end(5, 10)));
+        assert!(end(11, 11).shows_writes_since(end(10, 10)));
+    }
 }

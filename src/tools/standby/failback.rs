@@ -129,7 +129,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
         dialog.say(&start_applications(connection, failback));
     }
     let finished = Box::pin(super::create::finish(dialog, connection, &started)).await;
-    remind_of_exports(dialog, &export_path, is_resumed);
+    remind_of_exports(dialog, failback, &export_path, is_resumed);
     finished?;
     if failback.forwards_writes {
         dialog.say(&format!("\n{}", start_applications(connection, failback)));
@@ -139,7 +139,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
 }
 
 /// The saved records are the one thing that is left for the operator to do.
-fn remind_of_exports(dialog: &Dialog, path: &Path, is_resumed: bool) {
+fn remind_of_exports(dialog: &Dialog, failback: &Failback, path: &Path, is_resumed: bool) {
     let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory";
     let files = match (path.exists(), is_resumed) {
         (true, true) => format!("{}, and {earlier}", path.display()),
@@ -147,10 +147,15 @@ fn remind_of_exports(dialog: &Dialog, path: &Path, is_resumed: bool) {
         (false, true) => earlier.to_owned(),
         (false, false) => return,
     };
-    dialog.say(&format!(
-        "\nLook through {files}. Your consumers may never have processed those records, so send \
-         the ones that matter again. Their keys and values are in base64."
-    ));
+    let advice = if failback.forwards_writes {
+        "Producers that wrote through the standby with acks=all have already repeated those \
+         records, or have reported an error, so sending them again would duplicate them. Send \
+         only the records of other producers again."
+    } else {
+        "Your consumers may never have processed those records, so send the ones that matter \
+         again."
+    };
+    dialog.say(&format!("\nLook through {files}. {advice} Their keys and values are in base64."));
 }
 
 async fn show_nothing_to_do(
