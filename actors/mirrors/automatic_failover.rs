@@ -187,7 +187,12 @@ impl Runner {
             silent_ms: decision.silent_ms,
             last_stop_ms: polled.last_stop_ms(mirror),
         };
-        let response = controller_client::call(&self.host, request.into(), CALL_DEADLINE).await;
+        // The stop can end this task before the response arrives. That must not cancel the call,
+        // or the audit log would lack its outcome.
+        let host = Arc::clone(&self.host);
+        let call =
+            async move { controller_client::call(&host, request.into(), CALL_DEADLINE).await };
+        let Ok(response) = tokio::spawn(call).await else { return };
         if response.as_ref().is_ok_and(|response| response.error_code() == 0) {
             // The stop ends this task once it is in the image.
             sleep(POLL_PAUSE).await;
