@@ -30,7 +30,7 @@ pub struct Application {
 }
 
 impl Application {
-    /// In a third of the runs the group has no members, and so is not shielded from copied offsets.
+    /// In a third of the runs the group has no members, which would keep copied offsets out.
     pub fn new(clusters: &Clusters) -> Application {
         Application {
             shared: Arc::default(),

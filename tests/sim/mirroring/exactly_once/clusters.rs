@@ -159,7 +159,7 @@ impl Clusters {
         Producer::start(Connection::new(&self.pair.standby, transactional_id, faults)).await
     }
 
-    /// Makes the source abort an id's open transaction and raise its epoch, unknown to the standby.
+    /// Makes the source abort an id's open transaction and raise its epoch on its own.
     pub async fn fence_at_source(&self, transactional_id: &str) {
         Producer::start(Connection::new(&self.pair.source, transactional_id, None)).await;
     }

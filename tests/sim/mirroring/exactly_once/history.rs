@@ -94,7 +94,7 @@ impl Contents {
         }
     }
 
-    /// Exactly the records below the group's offsets have an output, each one, and counts are exact.
+    /// Exactly the records below the group's offsets have one output each, and counts are exact.
     pub fn check_outputs(&self) {
         let copies = partitions(&[COPIES]);
         let mut consumed = Vec::new();

@@ -1,5 +1,5 @@
 //! What a seed does to the application. Each fault, and the disaster at the end, strikes while a
-//! message of a transaction is held or just after, so that no seed misses the step that it aims at.
+//! message of a transaction is held or just after, so that no seed misses its target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub enum Fault {
     LateMessage,
     /// The application goes on as far as it can, and restarts just after the message arrives.
     SlowMessage,
-    /// An instance sends its offsets after its session has expired, but before its transaction has.
+    /// An instance sends its offsets after its session has expired, in an open transaction.
     Zombie,
     Timeout,
     KilledInstance,
