@@ -17,6 +17,7 @@ use super::error::Error;
 use super::source::check_cluster;
 use super::source::survey::{Survey, metadata_request};
 use super::sync::{self, SyncContext, expect};
+use super::unmirrored::is_forwarding;
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -32,6 +33,21 @@ const DELETION_TIMEOUT_MAX_MS: i32 = 15_000;
 
 /// The new log start of each partition, or its error.
 pub(crate) type LogStarts = BTreeMap<TopicPartition, Result<Offset, ErrorCode>>;
+
+/// Gives up on `work` after `wait`, or as soon as the mirror fails over: a source that has gone
+/// silent must not hold up a client beyond that.
+pub(crate) async fn until_failover<T>(
+    host: &Host,
+    mirror: &str,
+    wait: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        _ = host.wait_for_image(wait, |image| !is_forwarding(image, mirror)) => None,
+        result = work => Some(result),
+    }
+}
 
 /// Access to a source that is not known to be down.
 pub(crate) struct SourceAdmin {

@@ -113,11 +113,18 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
                 .concat()
         }
         Remedy::ElectCoordinators => {
-            let election = "kafka-leader-election --election-type unclean --all-topic-partitions";
-            vec![Command::new(Side::Standby, election), lower_coordinator_min_isr()]
+            let elections = names.iter().copied().filter_map(elect_uncleanly);
+            elections.chain([lower_coordinator_min_isr()]).collect()
         }
         Remedy::LowerCoordinatorMinIsr => vec![lower_coordinator_min_isr()],
     }
+}
+
+/// `name` has the form "topic-7". Other partitions may still get their records back by waiting.
+fn elect_uncleanly(name: &str) -> Option<Command> {
+    let (topic, partition) = name.rsplit_once('-')?;
+    let command = Command::new(Side::Standby, "kafka-leader-election --election-type unclean");
+    Some(command.with("--topic", topic).with("--partition", partition))
 }
 
 fn lower_coordinator_min_isr() -> Command {
@@ -134,6 +141,7 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::ExcludeTopics
         | Remedy::AllowReading
         | Remedy::AllowReadingAndRecover
+        | Remedy::ElectCoordinators
         | Remedy::AllowWriting
         | Remedy::AllowAddingPartitions
         | Remedy::AllowDeletingRecords
@@ -149,7 +157,6 @@ pub fn coverage(finding: &Finding) -> usize {
         | Remedy::AllowTransactions
         | Remedy::AllowCreating
         | Remedy::AllowForwardingTransactions
-        | Remedy::ElectCoordinators
         | Remedy::LowerCoordinatorMinIsr => finding.count,
     }
 }

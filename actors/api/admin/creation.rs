@@ -21,9 +21,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{forward, forward_request};
 use crate::mirrors::error::Error;
-use crate::mirrors::source_admin::SourceAdmin;
+use crate::mirrors::source_admin::{SourceAdmin, until_failover};
 use crate::mirrors::unmirrored::{ReservedNames, is_forwarding};
 use crate::request::context::RequestContext;
+use crate::runtime::clock::wire_millis;
 
 /// The limits of a request's timeout. Some clients send 0, and still expect the result.
 const WAIT_MIN: Duration = Duration::from_secs(5);
@@ -66,13 +67,14 @@ type Routes = BTreeMap<Result<MirrorName, Refusal>, PartitionCounts>;
 /// Creates topics here or at a source. The results list only explicit settings.
 pub(crate) async fn create_topics(
     context: &RequestContext,
-    request: CreateTopicsRequest,
+    mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let routes = topic_routes(&context.broker.host.image(), &request);
     if routes.is_empty() {
         return forward(context, request).await;
     }
     let creation = Creation::new(context, request.timeout_ms, request.validate_only);
+    request.timeout_ms = wire_millis(creation.wait);
     let mut response: CreateTopicsResponse = Box::pin(creation.run(request.into(), routes)).await;
     for topic in &mut response.topics {
         if let Some(configs) = &mut topic.configs {
@@ -88,13 +90,14 @@ pub(crate) async fn create_topics(
 /// Adds partitions here or at a source.
 pub(super) async fn create_partitions(
     context: &RequestContext,
-    request: CreatePartitionsRequest,
+    mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let routes = partition_routes(&context.broker.host.image(), &request);
     if routes.is_empty() {
         return forward(context, request).await;
     }
     let creation = Creation::new(context, request.timeout_ms, request.validate_only);
+    request.timeout_ms = wire_millis(creation.wait);
     Box::pin(creation.run(request.into(), routes)).await
 }
 
@@ -171,13 +174,18 @@ impl<'a> Creation<'a> {
         let mut finished = BTreeSet::new();
         for (route, counts) in routes {
             let Some(part) = select(&request, |name| counts.contains_key(name)) else { continue };
-            let response = match route {
-                Ok(mirror) => self.at_source(&mirror, &part, &counts).await,
+            let response = match &route {
+                Ok(mirror) => self.at_source(mirror, &part, &counts).await,
                 Err(why) => Some(part.refused_whole(why.code().code(), &why.to_string())),
             };
-            if let Some(response) = response {
+            if let Some(mut response) = response {
+                let image = self.context.broker.host.image();
+                if route.is_ok_and(|mirror| !is_forwarding(&image, &mirror)) {
+                    finished.extend(results(&mut response).iter().map(|row| row.name.to_owned()));
+                } else {
+                    finished.extend(counts.into_keys());
+                }
                 responses.push(response);
-                finished.extend(counts.into_keys());
             }
         }
         if let Some(rest) = select(&request, |name| !finished.contains(name)) {
@@ -187,7 +195,7 @@ impl<'a> Creation<'a> {
         T::try_from(merged).expect("a response has the type of its request")
     }
 
-    /// Returns `None` if the mirror fails over first.
+    /// If the mirror fails over first, the response is missing, or leaves out some topics.
     async fn at_source(
         &self,
         mirror: &str,
@@ -209,11 +217,7 @@ impl<'a> Creation<'a> {
                 sleep((self.arrived.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             }
         };
-        tokio::select! {
-            biased;
-            _ = host.wait_for_image(time_left(), |image| !is_forwarding(image, mirror)) => {}
-            () = attempts => {}
-        }
+        until_failover(host, mirror, time_left(), Box::pin(attempts)).await;
         // The controller adds partitions to a topic only once its stop is complete.
         let is_writable = |image: &MetadataImage| {
             let mut topics = counts.keys().filter_map(|name| image.topics.by_name(name));
@@ -223,7 +227,17 @@ impl<'a> Creation<'a> {
             && !is_forwarding(&host.image(), mirror)
             && host.wait_for_image(time_left(), is_writable).await
         {
-            return None;
+            // The controller gets only the topics that have no final result yet.
+            let awaited = std::mem::take(&mut progress.awaited);
+            match progress.response.as_mut()? {
+                Response::CreateTopics(response) => {
+                    response.topics.retain(|row| !awaited.contains_key(&row.name));
+                }
+                Response::CreatePartitions(response) => {
+                    response.results.retain(|row| !awaited.contains_key(&row.name));
+                }
+                _ => {}
+            }
         }
         Some(progress.into_response(mirror, request))
     }
@@ -247,8 +261,12 @@ impl<'a> Creation<'a> {
                 return Err(Error::SourceTimedOut);
             }
             // A client that is told that its topic exists will use it next.
+            let exists = match request {
+                Request::CreatePartitions(_) => ErrorCode::InvalidPartitions,
+                _ => ErrorCode::TopicAlreadyExists,
+            };
             for row in rows.iter().filter(|_| !self.validate_only) {
-                if matches!(row.code(), ErrorCode::None | ErrorCode::TopicAlreadyExists)
+                if [ErrorCode::None, exists].contains(&row.code())
                     && let Some(count) = counts.get(row.name)
                 {
                     progress.awaited.insert(row.name.to_owned(), *count);

@@ -22,7 +22,7 @@ use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
 use crate::api::admin;
 use crate::coordinators::locate::automatic_topic;
-use crate::mirrors::source_admin::SourceAdmin;
+use crate::mirrors::source_admin::{SourceAdmin, until_failover};
 use crate::mirrors::unmirrored::ReservedNames;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
@@ -321,7 +321,8 @@ async fn create_at_sources<'a>(
             let source = SourceAdmin::of(&broker.host, &broker.mirrors, &mirror).await?;
             source.create_automatically(&topics).await
         };
-        let result = tokio::time::timeout(SOURCE_CREATION_WAIT, creation).await;
+        let result =
+            until_failover(&broker.host, &mirror, SOURCE_CREATION_WAIT, Box::pin(creation)).await;
         tracing::debug!(%mirror, ?result, "requested missing topics from the source");
     }
     others

@@ -217,15 +217,14 @@ fn missing_coordinators(
     let topic = image.topics.by_name(raft::TRANSACTION_STATE)?;
     let mut names = Vec::new();
     let mut brokers: BTreeSet<NodeId> = BTreeSet::new();
-    let mut needs_election = false;
+    let needs_election = topic.partitions.values().any(|partition| partition.leader.is_none());
     for (index, partition) in &topic.partitions {
         let id = TopicIdPartition { topic_id: topic.id, partition: *index };
         let has_leader = partition.leader.is_some();
-        if !has_leader || is_under_min_isr(host, image, id) {
+        if !has_leader || (!needs_election && is_under_min_isr(host, image, id)) {
             names.push(format!("{}-{index}", topic.name));
             let replicas = partition.replicas.iter().copied();
             brokers.extend(replicas.filter(|node| !has_leader || !partition.is_in_sync(*node)));
-            needs_election |= !has_leader;
         }
     }
     let (remedy, last_resort) = if needs_election {
@@ -240,7 +239,10 @@ fn missing_coordinators(
             Severity::Blocker,
             "a failover needs transaction coordinators that are missing here",
         )
-        .advise(format!("Bring these brokers back: {brokers}. If you cannot, {last_resort}."))
+        .advise(format!(
+            "Bring these brokers back: {brokers}. If you cannot, {last_resort}. Raise \
+             min.insync.replicas again once they are replaced."
+        ))
         .with_remedy(remedy)
         .about(names)
 }

@@ -20,12 +20,15 @@ use storage::ReadView;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::mirrors::copies::report_if_following;
-use crate::mirrors::source_admin::{LogStarts, SourceAdmin};
+use crate::mirrors::source_admin::{LogStarts, SourceAdmin, until_failover};
 use crate::partition::mirror::services::SourcePartition;
 use crate::request::context::RequestContext;
 
 /// The code for a deletion that cannot be forwarded now. Clients retry it at the same leader.
 const RETRY: ErrorCode = ErrorCode::RequestTimedOut;
+
+/// Even a request with a timeout of 0 must have the time to reach the source.
+const SOURCE_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// What this node has made of the request for one partition.
 enum Deletion {
@@ -146,15 +149,16 @@ async fn delete_at_sources(
     timeout_ms: i32,
 ) -> LogStarts {
     let broker = &context.broker;
+    let wait = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).max(SOURCE_WAIT_MIN);
     let mut starts = LogStarts::new();
     for (mirror, deletions) in by_mirror {
         let deletion = async {
             let source = SourceAdmin::of(&broker.host, &broker.mirrors, &mirror).await?;
             source.delete_records(&deletions, timeout_ms).await
         };
-        match deletion.await {
-            Ok(more) => starts.extend(more),
-            Err(error) => tracing::debug!(%mirror, %error, "records not deleted at the source"),
+        match until_failover(&broker.host, &mirror, wait, Box::pin(deletion)).await {
+            Some(Ok(more)) => starts.extend(more),
+            failure => tracing::debug!(%mirror, ?failure, "records not deleted at the source"),
         }
     }
     starts

@@ -22,6 +22,9 @@ use crate::mirrors::start;
 use crate::mirrors::stop::INCLUDE;
 use crate::only;
 
+/// The transactional ids that a standby forwards, unless the operator has chosen others.
+const ALL_IDS: &str = ".*";
+
 /// What the operator has asked for.
 #[derive(Debug)]
 pub struct Request {
@@ -116,9 +119,11 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         stored = StoredSettings::of(admin, &mirror).await?;
         rows = admin.describe(Some(&mirror)).await?;
     }
-    if !(config::forwards_writes(&settings) && has_other_with_transactions(admin, &mirror).await?)
+    if config::forwards_writes(&settings)
+        && !stored.readable().contains_key(config::TRANSACTIONAL_IDS)
+        && !has_other_with_transactions(admin, &mirror).await?
     {
-        add_transactional_ids(&mut settings, &stored.readable());
+        settings.entry(config::TRANSACTIONAL_IDS.to_owned()).or_insert_with(|| ALL_IDS.to_owned());
     }
     let mut exposures = Vec::new();
     exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
@@ -134,6 +139,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         exposures,
         start: TopicSelector::default(),
     };
+    plan.remove_default_ids();
     plan.refuse_to_stop(&rows)?;
     // An earlier run may have been interrupted before it started any topic.
     if rows.is_empty() {
@@ -209,26 +215,27 @@ async fn has_other_with_transactions(admin: &MirrorAdmin, mirror: &str) -> crate
     Ok(false)
 }
 
-/// Turns the forwarding of transactions on and off together with that of writes, unless the
-/// operator has chosen the ids.
-fn add_transactional_ids(settings: &mut Properties, stored: &Properties) {
-    let key = config::TRANSACTIONAL_IDS;
-    if !settings.contains_key(config::MIRROR_WRITES) || settings.contains_key(key) {
-        return;
-    }
-    let has_choice = config::forwards_writes(stored) && stored.contains_key(key);
-    let ids = match (config::forwards_writes(settings), has_choice) {
-        (true, false) => ".*",
-        (false, true) => "",
-        (true, true) | (false, false) => return,
-    };
-    settings.insert(key.to_owned(), ids.to_owned());
-}
-
 impl Plan {
     /// Whether applying it would do nothing.
     pub fn is_empty(&self) -> bool {
         self.differences.is_empty() && self.new_topics.is_empty()
+    }
+
+    /// Ends the forwarding of transactions with that of writes. The operator has to remove a list
+    /// of their own, or the default would replace it when forwarding is turned on again.
+    fn remove_default_ids(&mut self) {
+        let key = config::TRANSACTIONAL_IDS;
+        if !config::forwards_writes(&self.settings)
+            && config::transactional_ids(&self.settings) == [ALL_IDS]
+        {
+            let old = self.settings.remove(key);
+            self.differences.push(Difference {
+                key: key.to_owned(),
+                old,
+                new: None,
+                is_uncertain: false,
+            });
+        }
     }
 
     fn exclusions(&self) -> Vec<String> {

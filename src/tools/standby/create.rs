@@ -359,8 +359,14 @@ fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
         Exposure::NoLogins => "Kafka requires a login, and the standby does not. ",
         Exposure::NoAcls => "Kafka checks ACLs, and the standby does not. ",
     });
+    let risk = if config::forwards_writes(&plan.settings) {
+        "read the copy, and use the standby's login on Kafka to write, create topics, delete \
+         records and fence producers"
+    } else {
+        "read the copy"
+    };
     Err(Halt::Refused(format!(
-        "{}Everybody who can connect to the standby could read the copy, so nothing was changed. \
+        "{}Everybody who can connect to the standby could {risk}, so nothing was changed. \
          Secure the standby as `heliograph guide security` describes, or add --force.",
         String::from_iter(reasons)
     )))

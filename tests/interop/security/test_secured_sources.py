@@ -409,6 +409,7 @@ def test_check_names_each_right_that_forwarding_lacks(source, destination, issue
     def create():
         admin.create_topics([NewTopic(f"{name}-new", 1)])[f"{name}-new"].result(30)
 
+    source.set_rights(name, [(AclOperation.CREATE, ResourceType.TOPIC)], name=name)
     with pytest.raises(KafkaException, match="needs CREATE on this topic at the source"):
         create()
     source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)])

@@ -113,6 +113,9 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
     assert "no setting differs" in operator.run("create", "--forward")
     assert "ids: .* -> (none)" in operator.run("create", "--forward=false", "--yes")
     assert "ids: (none) -> .*" in operator.run("create", "--forward", "--dry-run")
+    tool(operator.standby, "kafka-configs", "--alter", "--entity-type", "mirrors", "--entity-name",
+         "main", "--add-config", "mirror.transactional.ids=")
+    assert "transactional.ids:" not in operator.run("create", "--forward", "--dry-run")
     refusal = operator.run("create", "--exclude", ".*orders", "--yes", code=REFUSED)
     assert operator.orders in refusal
     operator.standby.mirrors().stop("main", stopped)
@@ -157,7 +160,7 @@ def test_printed_commands_recover_a_lost_transaction_coordinator(source, tmp_pat
         harness.eventually(lambda: "_state-0" in operator.run("status", "--all", code=2),
                            60, interval=1)
         output = operator.run("failover", "--force", "--yes", code=1)
-        assert "kafka-leader-election" in output
+        assert "--partition 0" in output and "--all-topic-partitions" not in output
         commands = re.findall(r"^    heliograph (kafka-.*)", output.replace("\\\n", ""), re.M)
         for command in dict.fromkeys(commands):
             subprocess.run([standby.binary, *shlex.split(command)], check=True, timeout=60)

@@ -2,22 +2,28 @@
 //! transactions. Only writes are needed by every application, so the rest are warnings.
 
 use mirror::patterns::TopicPatterns;
-use mirror::readiness::Severity::{Blocker, Warning};
+use mirror::readiness::Severity::{Blocker, Unknown, Warning};
 use mirror::readiness::Subject;
 use mirror::remedy::Remedy;
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicName;
 use protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, HeartbeatRequest,
+    ApiVersionsRequest, ApiVersionsResponse, EndTxnRequest, HeartbeatRequest, MetadataRequest,
+    MetadataResponse,
 };
 use raft::acl::Operation;
 
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
+use crate::mirrors::source::survey::metadata_request;
 use crate::mirrors::sync::write_rights::{self, NEEDS_WRITE};
-use crate::mirrors::sync::{SOURCE_DEADLINE, expect};
+use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect};
 
 /// A transactional id and a group that no application uses.
 const PROBE: &str = "heliograph-check";
+
+/// How many names of topics, and how many ids, a check tries at the source.
+const PROBES_MAX: usize = 10;
 
 /// The level of `transaction.version` at which each transaction has an epoch of its own (KIP-890).
 const TRANSACTION_VERSION_MIN: i16 = 2;
@@ -32,16 +38,7 @@ impl Comparer<'_> {
         let denied = |operation| -> Vec<&str> {
             rights.denied(operation).filter(|topic| !self.ignored.matches(topic)).collect()
         };
-        // The names of future topics are unknown, so those that match the patterns stand for them.
-        let included =
-            TopicPatterns::new(&self.config.topics_include, &self.config.topics_exclude)?;
-        let mut examples = denied(Operation::Create);
-        examples.retain(|topic| included.matches(topic));
-        if !examples.is_empty()
-            && write_rights::is_allowed_on_cluster(&self.context.client, Operation::Create).await?
-        {
-            examples.clear();
-        }
+        let examples = self.uncreatable_names().await?;
         let needs = |right: &str, purpose: &str, remedy| {
             let text = format!("the mirror's user needs {right} at the source to {purpose}");
             Subject::Writes.finding(Warning, text).with_remedy(remedy)
@@ -75,24 +72,66 @@ impl Comparer<'_> {
         let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
         let mut matching: Vec<String> = ids.extract_if(.., |id| forwarded.matches(id)).collect();
         matching.retain(|id| !self.ignored.matches(id));
-        let example = if forwarded.matches(PROBE) && !self.ignored.matches(PROBE) {
-            Some(PROBE.to_owned())
-        } else {
-            matching.into_iter().min()
-        };
-        let mut fault = None;
-        if let Some(id) = example
-            && self.is_transaction_denied(id).await?
-        {
+        matching.sort_unstable();
+        matching.truncate(PROBES_MAX);
+        if forwarded.matches(PROBE) && !self.ignored.matches(PROBE) {
+            matching.push(PROBE.to_owned());
+        }
+        let fault = if self.has_no_authorizer().await? {
+            None
+        } else if self.is_transaction_denied(&matching).await? {
             let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
                         the source to forward transactions";
-            let finding = subject.finding(Warning, text).advise(
-                "If it has them for some ids, list only those in mirror.transactional.ids.",
+            let advice = format!(
+                "If it has them only for your applications, add {PROBE} and the other ids to \
+                 mirror.check.exclude."
             );
-            fault = Some(finding.with_remedy(Remedy::AllowForwardingTransactions));
-        }
+            let finding = subject.finding(Warning, text).advise(advice);
+            Some(finding.with_remedy(Remedy::AllowForwardingTransactions))
+        } else {
+            let text = "the mirror's user sees no matching transactional id at the source, so it \
+                        may lack WRITE on them";
+            matching.is_empty().then(|| subject.finding(Unknown, text))
+        };
         let text = "they are forwarded, but Flink's prepared transactions are not protected";
         Ok(or_ok(subject, [fault], text))
+    }
+
+    /// Examples of new topics that the mirror's user may not create. They resemble the mirror's
+    /// topics, but do not exist: a right on those topics alone would not be enough.
+    async fn uncreatable_names(&self) -> Result<Vec<String>, Error> {
+        let included =
+            TopicPatterns::new(&self.config.topics_include, &self.config.topics_exclude)?;
+        let names: Vec<TopicName> = self
+            .image
+            .mirror_topics(self.context.mirror())
+            .map(|topic| format!("{}-example", topic.name))
+            .filter(|name| included.matches(name) && !self.ignored.matches(name))
+            .take(PROBES_MAX)
+            .map(|name| TopicName::from(name.as_str()))
+            .collect();
+        if names.is_empty()
+            || write_rights::is_allowed_on_cluster(&self.context.client, Operation::Create).await?
+        {
+            return Ok(Vec::new());
+        }
+        let request = MetadataRequest {
+            include_topic_authorized_operations: true,
+            ..metadata_request(Some(&names))
+        };
+        let response: MetadataResponse =
+            expect(self.context.client.call_any(request, SOURCE_DEADLINE).await)?;
+        let denied = response.topics.into_iter().filter(|topic| {
+            !write_rights::includes(topic.topic_authorized_operations, Operation::Create)
+        });
+        Ok(denied.filter_map(|topic| topic.name).collect())
+    }
+
+    /// The first question is cheaper, and settles it for nearly every user of a secured source.
+    async fn has_no_authorizer(&self) -> Result<bool, Error> {
+        Ok(write_rights::is_allowed_on_cluster(&self.context.client, Operation::ClusterAction)
+            .await?
+            && matches!(acls::describe(self.context).await, Err(Error::NoSourceAuthorizer)))
     }
 
     async fn transaction_version(&self) -> Result<i16, Error> {
@@ -112,25 +151,26 @@ impl Comparer<'_> {
 
     /// No API reports the rights on a transactional id, so this sends requests that are authorized
     /// first and then always fail: their producer and their member do not exist.
-    async fn is_transaction_denied(&self, transactional_id: String) -> Result<bool, Error> {
-        // Apart from brokers, only those have this right whom no ACL restricts.
-        if write_rights::is_allowed_on_cluster(&self.context.client, Operation::ClusterAction)
-            .await?
-        {
-            return Ok(false);
-        }
+    async fn is_transaction_denied(&self, ids: &[String]) -> Result<bool, Error> {
         let client = &self.context.client;
-        // If any id may be forwarded, so may the offsets of any group.
-        if transactional_id == PROBE {
+        if !self.ignored.matches(PROBE) {
             let request = HeartbeatRequest { group_id: PROBE.to_owned(), ..Default::default() };
             let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
             if code == ErrorCode::GroupAuthorizationFailed.code() {
                 return Ok(true);
             }
         }
-        let request =
-            EndTxnRequest { transactional_id, producer_id: i64::MAX, ..Default::default() };
-        let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
-        Ok(code == ErrorCode::TransactionalIdAuthorizationFailed.code())
+        for id in ids {
+            let request = EndTxnRequest {
+                transactional_id: id.clone(),
+                producer_id: i64::MAX,
+                ..Default::default()
+            };
+            let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
+            if code == ErrorCode::TransactionalIdAuthorizationFailed.code() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -136,7 +136,9 @@ fn partitions_are_added_at_the_source_and_are_mirrored_before_the_response() {
         assert_eq!(partition_counts(pair, TOPIC), [1, 1]);
         assert_eq!(grow(&pair.standby, 3, false).await, OK);
         assert_eq!(partition_counts(pair, TOPIC), [3, 3]);
-        assert_eq!(grow(&pair.standby, 3, false).await, ErrorCode::InvalidPartitions);
+        assert_eq!(grow(&pair.source, 4, false).await, OK);
+        assert_eq!(grow(&pair.standby, 4, false).await, ErrorCode::InvalidPartitions);
+        assert_eq!(partition_counts(pair, TOPIC), [4, 4]);
     });
 }
 
