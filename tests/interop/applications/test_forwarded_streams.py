@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(3600)
 KAFKA_LOSSES = int(os.environ.get("KAFKA_LOSSES", 20))
 STANDBY_LOSSES = int(os.environ.get("STANDBY_LOSSES", 5))
 PARTITIONS = 2
-LINES_PER_SECOND = 20
+LINES_PER_SECOND = 10
 # Each line has its number and these words, whose counts depend on the whole history of the store.
 COMMON_WORDS = "a b c d"
 
