@@ -114,7 +114,8 @@ def test_franz_go_copies_exactly_once_with_a_new_client(copy_through_a_disaster,
 @pytest.mark.long
 def test_connect_source_is_exact_once_its_failed_task_is_restarted(kafka, standby, tmp_path):
     file, written = tmp_path / "source.txt", []
-    settings = {"exactly.once.source.support": "enabled", "offset.storage.topic": "connect-offsets",
+    settings = {"exactly.once.source.support": "enabled",
+                "offset.storage.topic": "connect-offsets",
                 "offset.storage.partitions": 2, "status.storage.partitions": 1,
                 "plugin.discovery": "service_load"}
 

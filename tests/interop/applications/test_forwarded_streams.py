@@ -38,7 +38,8 @@ class WordCount:
             "WordCount", cluster.bootstrap, self.state, "processing.guarantee=exactly_once_v2",
             "statestore.cache.max.bytes=0", "num.stream.threads=2", "heartbeat.interval.ms=500",
             "repartition.purge.interval.ms=5000", level="WARN")
-        lines = load.Load(cluster.bootstrap, "lines", LINES_PER_SECOND, **{"message.timeout.ms": 0})
+        lines = load.Load(cluster.bootstrap, "lines", LINES_PER_SECOND,
+                          **{"message.timeout.ms": 0})
         lines.padding, lines.sent = COMMON_WORDS, self.input.sent if self.input else 0
         self.cluster = cluster
         with self.running(command) as self.streams, lines as self.input:

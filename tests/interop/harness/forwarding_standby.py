@@ -24,7 +24,8 @@ class ForwardingStandby(harness.Heliograph):
         log = self.directory / "command.log"
         log.unlink(missing_ok=True)
         command = ["env", "-C", self.directory, self.binary.resolve(), "standby", *arguments]
-        return harness.Process(command, log, {**os.environ, "XDG_CONFIG_HOME": str(self.directory)})
+        environment = {**os.environ, "XDG_CONFIG_HOME": str(self.directory)}
+        return harness.Process(command, log, environment)
 
     def run(self, *arguments, meanwhile=lambda _: None):
         """Runs a command that must succeed, and returns its output."""
