@@ -54,6 +54,12 @@ class Shell:
         self.process.kill()
 
 
+def page(name):
+    """The text that `heliograph guide NAME` prints."""
+    (file,) = (harness.ROOT / "src/guides").rglob(f"{name}.md")
+    return file.read_text()
+
+
 def blocks(language, text):
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
