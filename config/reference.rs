@@ -1,4 +1,4 @@
-//! Renders the tables of settings as a reference in Markdown. `src/guides/settings.md` is a copy.
+//! Renders the tables of settings as Markdown. `src/guides/reference/settings.md` is a copy.
 
 use crate::broker::not_built::BROKER_NOT_BUILT;
 use crate::broker::table;
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn committed_settings_reference_is_up_to_date() {
-        let copy = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/guides/settings.md");
+        let copy = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/guides/reference/settings.md");
         golden::Golden::of(env!("CARGO_MANIFEST_DIR")).check(copy, &settings_reference());
     }
 }

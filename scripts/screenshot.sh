@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes console.png and mirror.png in src/guides/ from `heliograph demo --console`. Takes three
+# Makes console.png and mirror.png in src/guides/images/ from `heliograph demo --console`. Takes three
 # minutes after the build. HELIOGRAPH_BIN names a binary to use instead of building one. The text
 # is set in the font Inter if it is installed, and otherwise in the system's.
 set -euo pipefail
@@ -10,4 +10,4 @@ if [[ -z "${HELIOGRAPH_BIN:-}" ]]; then
     cargo build --release --locked
     export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-target}/release/heliograph"
 fi
-exec .venv/bin/python tests/interop/screenshot.py src/guides
+exec .venv/bin/python tests/interop/screenshot.py src/guides/images

@@ -1,145 +1,135 @@
-//! `heliograph guide`: prints the guides of `src/guides/`, which are built into the binary, and
-//! the references of metrics and settings.
+//! `heliograph guide`: prints the pages of `src/guides/` and the files of `config/samples/`, which
+//! `build.rs` embeds in the binary.
 
 use std::process::ExitCode;
 
+use clap::builder::PossibleValuesParser;
+
+const SUMMARY: &str = include_str!("../guides/SUMMARY.md");
+static PAGES: &[File] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
+static SAMPLES: &[File] = include!(concat!(env!("OUT_DIR"), "/samples.rs"));
+
 const EXAMPLES: &str = "\
 Examples:
-  heliograph guide cluster | less
+  heliograph guide
+  heliograph guide kafka-is-down
+  heliograph guide standby | less
+  heliograph guide alerts.yml > alerts.yml
 
 Exit codes:
-  0  the guide was printed; also --help
-  1  invalid usage";
+  0  the page or the list was printed; also --help
+  1  invalid usage, or no page has that name";
 
-/// Print a guide.
+/// Print a guide, a reference page or a sample file.
 #[derive(clap::Args, Debug)]
-#[command(after_help = EXAMPLES, arg_required_else_help = true)]
+#[command(after_help = EXAMPLES)]
 pub struct Arguments {
-    /// The guide to print
-    name: Guide,
+    /// The page or file to print. Leave it out to list them all
+    #[arg(hide_possible_values = true)]
+    #[arg(value_parser = PossibleValuesParser::new(files().map(File::name)))]
+    name: Option<String>,
 }
 
-#[derive(clap::ValueEnum, Clone, Copy, Debug)]
-enum Guide {
-    /// Build and install the archive, or the packages for Python and JavaScript tests.
-    Install,
-    /// Run a cluster for development and tests.
-    Dev,
-    /// Test Java applications, also in place of Spring's embedded Kafka.
-    Java,
-    /// Run a cluster over several processes and machines.
-    Cluster,
-    /// Replace a disk or a machine, or free a full disk.
-    Replace,
-    /// Recover a cluster from one surviving node, or from a backup.
-    Recover,
-    /// Upgrade a cluster while it serves, and roll an upgrade back.
-    Upgrade,
-    /// Run the container image in place of apache/kafka.
-    Container,
-    /// Secure a cluster with TLS, logins, ACLs and quotas.
-    Security,
-    /// Mirror topics from Kafka.
-    Mirror,
-    /// Log in to a source: secrets that rotate, Amazon MSK, and which sources have been tried.
-    Sources,
-    /// Know that a standby is ready: its state, and what applications would miss.
-    Check,
-    /// Use a topic as a queue, with share groups.
-    Queues,
-    /// Run Kafka Streams with group.protocol=streams.
-    Streams,
-    /// Migrate from Kafka, without losing or repeating a record.
-    Migrate,
-    /// Migrate from Kafka without a pause, one producer at a time.
-    Rolling,
-    /// Lose nothing in a disaster, by writing through the standby.
-    Forward,
-    /// Keep a standby for Apache Kafka: check, drill, fail over, and push back.
-    Standby,
-    /// Fail over to a standby cluster, and back.
-    Failover,
-    /// Rehearse a failover without touching the standby.
-    Drill,
-    /// Configure producers and consumers to follow a failover without a restart.
-    Clients,
-    /// Mirror from another region: socket buffers, fetch sizes and connections.
-    Distance,
-    /// Push topics and groups back to Apache Kafka after a failover.
-    PushBack,
-    /// Move applications with state, such as Flink, Debezium and Kafka Streams.
-    Applications,
-    /// Break a cluster on purpose, by hand or from a test.
-    Chaos,
-    /// Reset a test cluster, skip its timers, move leaders, and act as an older Kafka.
-    Controls,
-    /// Watch and operate a cluster in a browser.
-    Console,
-    /// Run within a memory limit, and choose one.
-    Memory,
-    /// Monitor a cluster with metrics and health checks.
-    Metrics,
-    /// Look up any broker, topic, group or mirror setting.
-    Settings,
-    /// The settings that the mirror of a real standby should have, as a file.
-    #[value(name = "standby.properties")]
-    StandbyProperties,
-    /// The settings with which Java 4.x follows a failover.
-    #[value(name = "java.properties")]
-    Java4,
-    /// The settings with which Java 3.9 follows a failover.
-    #[value(name = "java-3.9.properties")]
-    Java39,
-    /// The settings with which librdkafka follows a failover.
-    #[value(name = "librdkafka.properties")]
-    Librdkafka,
-    /// The settings with which franz-go follows a failover.
-    #[value(name = "franz-go.go")]
-    FranzGo,
+struct File {
+    /// Relative to `src/guides/` or `config/samples/`.
+    path: &'static str,
+    text: &'static str,
 }
 
-/// Prints the guide as Markdown, or the sample file.
+impl File {
+    fn name(&self) -> &'static str {
+        name_of(self.path)
+    }
+
+    fn title(&self) -> &'static str {
+        self.text.lines().next().unwrap_or_default().trim_start_matches("# ")
+    }
+}
+
+/// Prints the page as Markdown, the sample file, or the list of both.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let reference;
-    tools::say(match arguments.name {
-        Guide::Install => include_str!("../guides/install.md"),
-        Guide::Dev => include_str!("../guides/dev.md"),
-        Guide::Java => include_str!("../guides/java.md"),
-        Guide::Cluster => include_str!("../guides/cluster.md"),
-        Guide::Replace => include_str!("../guides/replace.md"),
-        Guide::Recover => include_str!("../guides/recover.md"),
-        Guide::Upgrade => include_str!("../guides/upgrade.md"),
-        Guide::Container => include_str!("../guides/container.md"),
-        Guide::Security => include_str!("../guides/security.md"),
-        Guide::Sources => include_str!("../guides/sources.md"),
-        Guide::Mirror => include_str!("../guides/mirror.md"),
-        Guide::Check => include_str!("../guides/check.md"),
-        Guide::Queues => include_str!("../guides/queues.md"),
-        Guide::Streams => include_str!("../guides/streams.md"),
-        Guide::Migrate => include_str!("../guides/migrate.md"),
-        Guide::Rolling => include_str!("../guides/rolling.md"),
-        Guide::Forward => include_str!("../guides/forward.md"),
-        Guide::Standby => include_str!("../guides/standby.md"),
-        Guide::Failover => include_str!("../guides/failover.md"),
-        Guide::Drill => include_str!("../guides/drill.md"),
-        Guide::Clients => include_str!("../guides/clients.md"),
-        Guide::Distance => include_str!("../guides/distance.md"),
-        Guide::PushBack => include_str!("../guides/push-back.md"),
-        Guide::Applications => include_str!("../guides/applications.md"),
-        Guide::Chaos => include_str!("../guides/chaos.md"),
-        Guide::Controls => include_str!("../guides/controls.md"),
-        Guide::Console => include_str!("../guides/console.md"),
-        Guide::Memory => include_str!("../guides/memory.md"),
-        Guide::Metrics => include_str!("../guides/metrics.md"),
-        Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),
-        Guide::Java4 => include_str!("../../config/samples/clients/java.properties"),
-        Guide::Java39 => include_str!("../../config/samples/clients/java-3.9.properties"),
-        Guide::Librdkafka => include_str!("../../config/samples/clients/librdkafka.properties"),
-        Guide::FranzGo => include_str!("../../config/samples/clients/franz-go.go"),
-        Guide::Settings => {
-            reference = config::settings_reference();
-            &reference
-        }
-    });
+    match files().find(|file| Some(file.name()) == arguments.name.as_deref()) {
+        Some(file) => tools::say(file.text),
+        None => tools::say(&contents()),
+    }
     ExitCode::SUCCESS
+}
+
+/// The error for an unknown name, which may be a link's target or a word to search for.
+pub fn not_found(name: &str) -> String {
+    let word = name_of(name).to_lowercase();
+    let similar: Vec<&File> = files().filter(|file| file.name().contains(&word)).collect();
+    let mentions = |page: &File| page.text.to_lowercase().matches(&word).count();
+    let mut pages: Vec<&File> = PAGES.iter().filter(|page| mentions(page) > 0).collect();
+    pages.sort_by_key(|page| std::cmp::Reverse(mentions(page)));
+    pages.truncate(5);
+    let advice = if let [file] = similar[..] {
+        format!("Did you mean `heliograph guide {}`?\n", file.name())
+    } else if pages.is_empty() {
+        String::new()
+    } else {
+        format!("These pages mention it most often:\n{}\n", rows(&pages))
+    };
+    format!(
+        "heliograph guide: no page is called '{name}'.\n{advice}\
+         Run `heliograph guide` to list all pages. In an emergency, run\n\
+         `heliograph guide kafka-is-down`."
+    )
+}
+
+fn files() -> impl Iterator<Item = &'static File> {
+    PAGES.iter().chain(SAMPLES)
+}
+
+/// Turns `reference/limits.md#memory` into `limits`. Sample files keep their extensions.
+fn name_of(link: &str) -> &str {
+    let path = link.split('#').next().unwrap_or(link);
+    path.rsplit('/').next().unwrap_or(path).trim_end_matches(".md")
+}
+
+fn contents() -> String {
+    let mut pages = Vec::from_iter(PAGES);
+    pages.sort_by_key(|page| SUMMARY.find(&format!("({})", page.path)).unwrap_or(usize::MAX));
+    let (reference, guides): (Vec<&File>, Vec<&File>) =
+        pages.into_iter().partition(|page| page.path.starts_with("reference/"));
+    let samples = Vec::from_iter(SAMPLES.iter().map(File::name));
+    let samples = Vec::from_iter(samples.chunks(3).map(|names| names.join(", ")));
+    format!(
+        "Guides:\n{}\n\nReference:\n{}\n\nSample files:\n  {}\n\n\
+         Run `heliograph guide NAME` to print one of them.\n",
+        rows(&guides),
+        rows(&reference),
+        samples.join(",\n  ")
+    )
+}
+
+fn rows(pages: &[&File]) -> String {
+    let width = PAGES.iter().map(|page| page.name().len()).max().unwrap_or_default();
+    let rows = pages.iter().map(|page| format!("  {:width$}  {}", page.name(), page.title()));
+    Vec::from_iter(rows).join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contents_follow_the_summary() {
+        let contents = contents();
+        let starts = ["  standby ", "  chaos ", "Reference:", "  settings ", "Sample files:"];
+        let lines = starts.map(|start| contents.find(&format!("\n{start}")).unwrap());
+        assert!(lines.is_sorted(), "{contents}");
+    }
+
+    #[test]
+    fn target_of_a_link_leads_to_its_page() {
+        let error = not_found("reference/settings.md#topics");
+        assert!(error.contains("Did you mean `heliograph guide settings`?"), "{error}");
+    }
+
+    #[test]
+    fn unknown_name_is_searched_for_in_the_pages() {
+        assert!(not_found("num.partitions").contains("\n  settings "));
+        assert!(!not_found("xyzzy").contains("mention"));
+    }
 }

@@ -111,9 +111,13 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Leads from a plausible guess, such as `failover` or `kafka-mirrors --status`, to `standby`.
+/// Leads from a plausible guess, such as `failover` or `kafka-mirrors --status`, to `standby`,
+/// and from an unknown guide to the right one.
 fn hint(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
     let subcommand = arguments.get(1)?.to_str()?;
+    if subcommand == "guide" {
+        return Some(guide::not_found(&error.get(ContextKind::InvalidValue)?.to_string()));
+    }
     if subcommand != "kafka-mirrors" {
         let hint = standby::hint(subcommand, &format!("command '{subcommand}'"));
         return hint.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
@@ -236,6 +240,13 @@ mod tests {
         assert!(hint_for(&["kafka-mirrors", "--status"]).unwrap().ends_with("standby status"));
         assert_eq!(hint_for(&["heliograph", "nonsense"]), None);
         assert_eq!(hint_for(&["heliograph", "drill"]), None);
+    }
+
+    #[test]
+    fn unknown_guide_gets_a_hint() {
+        let arguments = named(&["heliograph", "guide", "xyzzy"]);
+        let hint = hint(&Arguments::try_parse_from(&arguments).err().unwrap(), &arguments);
+        assert!(hint.unwrap().contains("no page is called 'xyzzy'"));
     }
 
     #[test]
