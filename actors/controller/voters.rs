@@ -29,7 +29,7 @@ const TARGETS_MAX: usize = 256;
 /// The last resort of a node without a quorum.
 pub const REBUILD_ADVICE: &str = "If most controllers have lost their disks for good, \
     'heliograph rebuild-quorum' recovers the cluster from one that is left: see 'heliograph guide \
-    recover'";
+    recovery'";
 
 /// Each voter's state, or why it is unknown.
 pub type VoterStates = BTreeMap<NodeId, Result<QuorumHelloResponse, String>>;

@@ -23,7 +23,7 @@ pub enum Error {
     /// The store does not open, or holds data that no release has written.
     #[error(
         "the metadata store in {dir} is damaged ({reason}); move the directory away and start \
-         again, and the other voters supply the metadata ('heliograph guide replace' says how the \
+         again, and the other voters supply the metadata ('heliograph guide cluster' says how the \
          node regains its vote); but restore a backup if it was the only controller"
     )]
     Corrupt {

@@ -21,7 +21,7 @@ Examples:
 
 Use this only if most controllers have lost their disks for good. Stop the node
 first, and run the command as the node's user. It shows its plan, and asks
-before it changes anything. 'heliograph guide recover' has the whole procedure.
+before it changes anything. 'heliograph guide recovery' has the whole procedure.
 
 Exit codes:
   0  the quorum is rebuilt, now or earlier; --dry-run; --help
@@ -195,7 +195,7 @@ fn next_steps(config: &BrokerConfig) -> String {
         "They become voters by themselves."
     };
     format!(
-        "Next steps ('heliograph guide recover' explains them):\n\
+        "Next steps ('heliograph guide recovery' explains them):\n\
          1. Start this node. Do not rebuild any other node.\n\
          2. Restart the nodes that are only brokers, with their data.\n\
          3. Start the other controllers with empty directories and --format. {joining} Writes \

@@ -30,7 +30,7 @@ Examples:
   KAFKA_NUM_PARTITIONS=3 heliograph server --container --check
 
 The first start needs --format, unless 'heliograph kafka-storage format' has
-run. 'heliograph guide cluster' shows how to run a cluster on three machines.
+run. 'heliograph guide production' shows how to run a cluster on three machines.
 
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random

@@ -396,7 +396,7 @@ pub fn of_full_disks(brokers: &BTreeSet<NodeId>, refuses_writes: bool) -> Option
     };
     let text = format!("{}, so {effect}", full_disks_phrase(brokers));
     Some(Subject::Disks.finding(severity, text).advise(
-        "Add disk space, or delete data as 'heliograph guide replace' describes. No restart is \
+        "Add disk space, or delete data as 'heliograph guide maintenance' describes. No restart is \
          needed.",
     ))
 }

@@ -83,7 +83,7 @@ pub enum Error {
     #[error(
         "{path} is outdated: the quorum was rebuilt without this controller. Its logs are left \
          unchanged. To rejoin, move the node's directories aside and start it with --format. If \
-         it has partitions that the cluster lacks, see 'heliograph guide recover' first"
+         it has partitions that the cluster lacks, see 'heliograph guide recovery' first"
     )]
     Superseded { path: String },
     /// The directory of a node that has seen a rebuild which its controllers have not.
