@@ -95,7 +95,7 @@ completions() {
 # and chooses the platform tag by the libraries and the version of glibc that it really needs.
 build_wheel() {
   cp -R "$root/src/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} "$notices" "$work"
-  cp "$root/src/guides/install.md" "$work/README.md"
+  cp "$root/src/guides/reference/test-api.md" "$work/README.md"
   find "$work" -name __pycache__ -prune -exec rm -r {} +
   mkdir "$work/src"
   echo 'fn main() {}' >"$work/src/main.rs"
@@ -126,7 +126,7 @@ build_npm() {
   platform=$(node -p process.platform)
   cpu=$(node -p process.arch)
   cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$notices" "$work"
-  cp "$root/src/guides/install.md" "$work/README.md"
+  cp "$root/src/guides/reference/test-api.md" "$work/README.md"
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
   cd "$work"

@@ -23,6 +23,7 @@ actionlint_version=1.7.12
 ruff_version=0.17.8
 biome_version=2.6.11
 kubernetes_version=1.34
+gradle_version=9.3.1
 tools="$root/target/tools"
 linters="$root/target/linters"
 containers="$root/target/containers"
@@ -140,7 +141,7 @@ choose() {
       choose gate
       choose wheel
       choose containers
-      add downloads actionlint
+      add downloads actionlint gradle
       other_jars='msk testcontainers'
       if on_path apt-get; then
         choose image
@@ -279,6 +280,17 @@ download_actionlint() {
   [[ $("$tools/bin/actionlint" -version 2>/dev/null) != *"$actionlint_version"* ]] || return 0
   CGO_ENABLED=0 GOBIN="$tools/bin" \
     go install "github.com/rhysd/actionlint/cmd/actionlint@v$actionlint_version"
+}
+
+# Debian's Gradle is too old. This one runs on the machine's JDK, and has a package cache of its
+# own because another micromamba may be running.
+download_gradle() {
+  local prefix="$root/target/gradle"
+  [ ! -x "$prefix/share/gradle-$gradle_version/bin/gradle" ] || return 0
+  rm -rf "$prefix"
+  CONDA_PKGS_DIRS="$prefix-cache" \
+    micromamba create -q -y --no-deps -p "$prefix" -c conda-forge "gradle=$gradle_version"
+  rm -rf "$prefix-cache"
 }
 
 download_container_tools() {

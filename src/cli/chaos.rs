@@ -186,11 +186,12 @@ mod tests {
 
     use super::*;
 
+    const GUIDE: &str = include_str!("../guides/chaos.md");
+    const FAULTS: &str = include_str!("../guides/reference/faults.md");
+
     #[test]
     fn json_commands_in_the_guide_parse() {
-        let controls = include_str!("../guides/controls.md").lines();
-        let lines = include_str!("../guides/chaos.md").lines().chain(controls);
-        let commands: Vec<&str> = lines.filter(|line| line.starts_with('{')).collect();
+        let commands: Vec<&str> = FAULTS.lines().filter(|line| line.starts_with('{')).collect();
         assert!(commands.len() > 5);
         for command in commands {
             serde_json::from_str::<chaos::Command>(command).expect(command);
@@ -205,7 +206,7 @@ mod tests {
             text += &format!("\n{help}");
         }
         assert_eq!(text.lines().find(|line| line.len() > 80), None);
-        let lines = text.lines().chain(include_str!("../guides/chaos.md").lines());
+        let lines = text.lines().chain(GUIDE.lines()).chain(FAULTS.lines());
         let examples: Vec<&str> =
             lines.filter(|line| line.trim().starts_with("heliograph chaos ")).collect();
         assert!(examples.len() > 30);

@@ -15,7 +15,7 @@ Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
 chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
 The token and the login of your own `dev --user` are found automatically.
 Each command has its own --help, and `heliograph guide chaos` explains faults.
-For reset, run-*, expire-*, add-node and move-*: `heliograph guide controls`.
+For reset, run-*, expire-*, add-node and move-*: `heliograph guide test-api`.
 
 Exit codes:
   0    done; also --help

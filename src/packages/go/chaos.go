@@ -20,7 +20,7 @@ const requestTimeout = 2 * time.Minute
 // It uses no proxy, and keeps no goroutines that a check for leaks would find.
 var httpClient = http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
-// Chaos breaks one cluster; "heliograph guide chaos" explains each fault. Commands return what they
+// Chaos breaks one cluster; "heliograph guide faults" lists each fault. Commands return what they
 // hit, such as "node/2", and fail the test if that is nothing.
 type Chaos struct{ process *process }
 

@@ -110,7 +110,7 @@ export type Effect = 'close' | 'lose_response' | { error: string | number } | { 
 /** What a command has hit, such as `['node/2']`. If that is nothing, it rejects with ChaosError. */
 export type Hit = Promise<string[]>
 
-/** Breaks one cluster. `heliograph guide chaos` explains each fault. */
+/** Breaks one cluster. `heliograph guide faults` explains each fault. */
 export interface Chaos extends Faults {
   /** Sends any command of the HTTP API. */
   command(command: string, fields?: Record<string, unknown>): Hit

@@ -1,4 +1,4 @@
-"""`heliograph chaos` against one process and several, and as the README and its guide show it."""
+"""`heliograph chaos` against one process and several, and as its guide and its reference show it."""
 
 import contextlib
 import json
@@ -11,7 +11,7 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from harness import load, segments, servers
-from harness.guides import Shell
+from harness.guides import Shell, blocks, page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(400)]
 
@@ -146,19 +146,19 @@ def test_several_processes_act_as_one_cluster():
         assert states(cluster) == ["running"] * 3 and chaos(cluster, "rules") == []
 
 
-def test_commands_in_the_readme_and_the_guide_work(tmp_path):
-    """As written, except for the ports and the length of the run."""
-    readme = (harness.ROOT / "README.md").read_text().split("\n## Break it\n")[1].split("\n## ")[0]
-    text = readme.replace("60s", "1s") + servers.run("guide", "chaos").stdout
-    dev, *blocks = [block for kind, block in re.findall(r"(?s)```(\w*)\n(.*?)```", text)
-                    if not kind]
+def test_commands_in_the_guide_and_the_reference_work(tmp_path):
+    """As written, except for the ports and the length of the runs."""
+    text = (page("chaos") + page("faults")).replace("60s --check", "1s --check")
+    dev, *commands = "".join(blocks("sh", text)).replace("\\\n", "").splitlines()
     with contextlib.closing(Shell(tmp_path)) as shell:
-        shell.run(f"export TMPDIR=$PWD; {dev.strip()} --port 0 --ready-file ready.json &")
-        harness.eventually((tmp_path / "ready.json").exists, 60, "the ready file")
-        for command in "".join(blocks).splitlines():
+        bootstrap = shell.start_dev(dev)
+        for printed in commands:
+            command = printed.replace("127.0.0.1:9092", bootstrap).replace("60s", "2s")
             output = shell.run(f"{command}\necho exit code $?")
             assert "exit code 0" in output, f"{command}\n{output}"
             assert "--check" not in command or "PASSED" in output, output
+            if "kafka-get-offsets" in command:
+                assert sum(map(int, re.findall(r"orders:\d:(\d+)", output))) == 1, output
 
 
 @pytest.mark.long

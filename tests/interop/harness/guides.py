@@ -1,6 +1,7 @@
 """Runs the commands of a guide as they are printed, on free ports."""
 
 import contextlib
+import json
 import os
 import re
 import shlex
@@ -17,6 +18,7 @@ class Shell:
     """A shell that a reader pastes one block after the other into."""
 
     def __init__(self, directory):
+        self.directory = directory
         programs = directory / "bin"
         programs.mkdir()
         (programs / "heliograph").symlink_to(harness.heliograph_binary().resolve())
@@ -36,6 +38,15 @@ class Shell:
             text = self.output_of_block()
             return "the end of a block" in text and text
         return harness.eventually(output, timeout, f"the end of\n{commands}")
+
+    def start_dev(self, command, name="dev"):
+        """Runs a `heliograph dev` command on free ports, and returns its bootstrap servers."""
+        ready = self.directory / f"{name}.json"
+        command = command.split("#")[0].strip()
+        # `heliograph chaos` looks for a cluster in TMPDIR.
+        self.run(f"export TMPDIR=$PWD; {command} --port 0 --ready-file {ready.name} &")
+        harness.eventually(ready.exists, 60, "the ready file")
+        return json.loads(ready.read_text())["bootstrap"]
 
     def output_of_block(self):
         return self.process.log.read_bytes()[self.block_start:].decode()

@@ -12,6 +12,8 @@ TESTS = harness.ROOT / "tests/interop/packages"
 EXAMPLE = harness.ROOT / "tests/interop/examples/java"
 # Keeps downloads between runs, and keeps our test builds out of the user's own repository.
 REPOSITORY = harness.ROOT / "target" / "maven"
+GRADLE_HOME = harness.ROOT / "target" / "gradle-home"
+GRADLE = harness.ROOT / "target/gradle/bin/gradle"
 SHORT_RUN = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 
@@ -54,15 +56,27 @@ def copy_example(parent, boot):
 
 
 def maven_test(project, *options):
-    """Runs `mvn test` with neither cargo nor heliograph at hand, and returns its output."""
+    """Runs `mvn test`, and returns its output."""
+    return run_build(project, shutil.which("mvn"), "-B", "-ntp", "-Dsurefire.timeout=300", *options)
+
+
+def gradle_test(project):
+    """Runs `gradle test`, and returns its output."""
+    assert GRADLE.exists(), "run scripts/setup.sh long"
+    return run_build(project, GRADLE, "--no-daemon", f"--gradle-user-home={GRADLE_HOME}",
+                     "--warning-mode=fail", f"-Dorg.gradle.jvmargs={' '.join(SHORT_RUN)}")
+
+
+def run_build(project, *command):
+    """Runs the tests of a project with neither cargo nor heliograph at hand."""
     path = [directory for directory in os.get_exec_path()
             if not any(shutil.which(name, path=directory) for name in ["cargo", "heliograph"])
             or shutil.which("sh", path=directory)]
     environment = {**os.environ, "HELIOGRAPH_BIN": "", "PATH": ":".join(path),
                    "XDG_CACHE_HOME": str(project / "cache"), "MAVEN_OPTS": " ".join(SHORT_RUN)}
-    done = subprocess.run([shutil.which("mvn"), "-B", "-ntp", f"-Dmaven.repo.local={REPOSITORY}",
-                           "-Dsurefire.timeout=300", *options, "test"], cwd=project, text=True,
-                          env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    (project / "maven.log").write_text(done.stdout)
+    done = subprocess.run([*command, f"-Dmaven.repo.local={REPOSITORY}", "test"], cwd=project,
+                          text=True, env=environment, stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT)
+    (project / "build.log").write_text(done.stdout)
     assert done.returncode == 0, done.stdout[-10_000:]
     return done.stdout

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import harness
 import pytest
+from harness import guides
 from confluent_kafka import TopicPartition
 from harness.certificates import STORE_PASSWORD, Issuer
 from harness.confluent import consume, consumer, produce, write_read_and_commit
@@ -327,8 +328,8 @@ def test_compose_file_of_a_mirrored_pair_fails_over(engine):
 
 
 def test_commands_of_the_guide_fail_the_mirrored_pair_over(engine):
-    guide = (harness.ROOT / "src" / "guides" / "container.md").read_text()
-    (commands,) = [block for block in guide.split("```") if "export COMPOSE_FILE" in block]
+    guide = guides.page("container")
+    (commands,) = [block for block in guides.blocks("sh", guide) if "export COMPOSE_FILE" in block]
     done = subprocess.run(["bash", "-exc", commands], cwd=harness.ROOT, input="", text=True,
                           capture_output=True, timeout=240)
     assert done.returncode == 0 and "MIRRORING" in done.stdout, done.stdout + done.stderr

@@ -1,7 +1,7 @@
 """The tests in examples/ pass, each run by the tools of its own language.
 
 Those in Python and JavaScript use our packages from their sources; test_release.py installs them.
-The one in Java downloads Spring Boot, so it is a long test of test_java_packages.py.
+Those for Maven and Gradle download libraries, so they are long tests of test_java_packages.py.
 """
 
 import os

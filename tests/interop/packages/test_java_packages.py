@@ -1,5 +1,5 @@
 """The JUnit extension from its sources; and in long tests both Maven artifacts as users get them,
-with the example and the guide. The assertions in Java are in java/ and spring/."""
+with the examples and the guide. The assertions in Java are in java/ and spring/."""
 
 import json
 import re
@@ -11,11 +11,11 @@ from xml.etree import ElementTree
 
 import harness
 import pytest
-from harness import java_packages, package_sources
+from harness import guides, java_packages, package_sources
 
 pytestmark = pytest.mark.mirroring
 
-GUIDE = (harness.ROOT / "src" / "guides" / "java.md").read_text()
+GUIDE = guides.page("develop")
 PARALLEL = [f"-Djunit.jupiter.execution.parallel.{setting}" for setting in [
     "enabled=true", "mode.default=concurrent", "config.strategy=fixed",
     "config.fixed.parallelism=4"]]
@@ -86,18 +86,17 @@ def test_artifacts_have_sources_javadoc_licences_and_standalone_poms(installed):
     assert "META-INF/THIRD-PARTY-NOTICES.txt" in names("heliograph-junit/*/*[0-9].jar")
     (pom,) = installed.glob("heliograph-junit/*/*.pom")
     assert re.findall("<artifactId>(.*)<", pom.read_text())[1:] == ["junit-jupiter-api"]
-    assert set(re.findall("<version>(.*)<", GUIDE)) == {pom.parent.name}
+    versions = re.findall(r"heliograph-\w+(?::|</artifactId>\s*<version>)([\d.]+)", GUIDE)
+    assert set(versions) == {pom.parent.name}
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("boot", ["3.5.16", "4.2.0"])
-def test_example_and_guide_pass_with_the_binary_of_the_jar(installed, boot, tmp_path):
+def test_spring_example_passes_with_the_binary_of_the_jar(installed, boot, tmp_path):
     project = java_packages.copy_example(tmp_path, boot)
     tests = project / "src/test/java"
     shutil.copytree(java_packages.TESTS / "spring", tests / "example", dirs_exist_ok=True)
-    (block,) = re.findall(r"(?s)```java\n(import .*?)```", GUIDE)
-    (tests / "OrdersTest.java").write_text(block)
 
     # Both JVMs find the cache of the binary empty.
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -106,4 +105,29 @@ def test_example_and_guide_pass_with_the_binary_of_the_jar(installed, boot, tmp_
             "-Dmaven.test.failure.ignore", f"-Dfixed.port={harness.free_ports(1)[0]}",
             f"-Dtaken.port={taken.getsockname()[1]}")
     check_reports(project / "target/surefire-reports", printed, passed=8, failed=2, refused=1)
+    assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_maven_project_of_the_guide_passes(installed, tmp_path):
+    (tmp_path / "src/test/java").mkdir(parents=True)
+    for language, file in [("xml", "pom.xml"), ("java", "src/test/java/OrdersTest.java")]:
+        (block,) = guides.blocks(language, GUIDE)
+        (tmp_path / file).write_text(block)
+    assert "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in java_packages.maven_test(tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_gradle_example_matches_the_guide_and_passes(installed, tmp_path):
+    project = shutil.copytree(package_sources.EXAMPLES / "gradle", tmp_path / "project",
+                              ignore=shutil.ignore_patterns("build", ".gradle"))
+    for language, file in [("kotlin", "build.gradle.kts"),
+                           ("java", "src/test/java/OrdersTest.java")]:
+        _comment, code = (project / file).read_text().split("\n\n", 1)
+        assert guides.blocks(language, GUIDE) == [code]
+    printed = java_packages.gradle_test(project)
+    assert "PASSED" in printed
+    check_reports(project / "build/test-results/test", printed, passed=1, failed=0)
     assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]

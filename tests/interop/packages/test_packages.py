@@ -1,7 +1,6 @@
 """The Python and the npm package, from their sources: what test_scenarios.py leaves out."""
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -9,6 +8,7 @@ from pathlib import Path
 
 import harness
 import pytest
+from harness import guides
 from confluent_kafka import Producer
 from harness import package_sources
 
@@ -111,9 +111,9 @@ def test_javascript_api_tests_pass(tmp_path):
                    timeout=140, check=True)
 
 
-def test_example_of_the_readme_passes(tmp_path):
-    (example,) = re.findall(r"(?s)```python\n(.*?)```", (harness.ROOT / "README.md").read_text())
-    (tmp_path / "test_readme.py").write_text(f"import confluent_kafka, pytest\n{example}")
+def test_example_of_the_guide_passes(tmp_path):
+    (example,) = guides.blocks("python", guides.page("develop"))
+    (tmp_path / "test_orders.py").write_text(example)
     done = subprocess.run([sys.executable, "-m", "pytest", "-p", "heliograph.pytest_plugin"],
                           cwd=tmp_path, env=package_sources.environment(), text=True,
                           capture_output=True, timeout=90)

@@ -13,13 +13,14 @@ from pathlib import Path
 
 import harness
 import pytest
+from harness.guides import page
 from harness.package_sources import EXAMPLES
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]
 
 REQUIREMENTS = harness.ROOT / "tests" / "interop" / "requirements.txt"
 NOTICES = "THIRD-PARTY-NOTICES.txt"
-GUIDE = (harness.ROOT / "src" / "guides" / "install.md").read_text()
+GUIDE = "".join(map(page, ["develop", "install", "test-api"]))
 
 
 def run(*command, **options):

@@ -2,7 +2,6 @@
 and kafka-broker-api-versions. The long tests run them against Apache Kafka too, and compare their
 output with that of Kafka's own tools on the same cluster."""
 
-import contextlib
 import re
 import signal
 import subprocess
@@ -11,7 +10,6 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from harness import eventually
-from harness.guides import Shell
 from harness.tools import Tools
 
 pytestmark = pytest.mark.timeout(300)
@@ -375,15 +373,3 @@ def test_output_equals_that_of_kafkas_tools(request, cluster, unique, tmp_path):
 def test_consumer_shares_a_group_with_kafkas_tool(heliograph, unique, tmp_path, protocol, leader):
     share_a_topic(Tools(heliograph), Tools(heliograph, java=True), unique, tmp_path,
                   (protocol, protocol), leader)
-
-
-def test_commands_of_the_readme_write_and_read_a_topic(tmp_path):
-    readme = (harness.ROOT / "README.md").read_text()
-    section = readme.split("\n## A cluster on your machine\n")[1].split("\n## ")[0]
-    _, commands = re.findall(r"(?s)```\n(.*?)```", section)
-    with harness.Heliograph() as cluster, contextlib.closing(Shell(tmp_path)) as shell:
-        commands = commands.replace("127.0.0.1:9092", cluster.bootstrap)
-        output = shell.run(f"trap 'echo command failed' ERR\n{commands}")
-    assert "command failed" not in output, output
-    assert sorted(re.findall(r"(?m)^\d$", output)) == ["1", "2", "3"], output
-    assert re.search(r"(?m)^shop +orders ", output), output

@@ -4,7 +4,7 @@
         producer = Producer(cluster.client_config())
         cluster.chaos.crash("leader:orders-0")
 
-`heliograph guide install` describes this package and its pytest fixtures.
+`heliograph guide test-api` describes this package and its pytest fixtures.
 """
 
 from .chaos import Chaos

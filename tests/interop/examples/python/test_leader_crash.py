@@ -1,6 +1,6 @@
 """A producer survives the crash of its partition's leader.
 
-With Heliograph's wheel installed (`heliograph guide install`):
+With Heliograph's wheel installed (`heliograph guide develop`):
 pip install pytest confluent-kafka && pytest
 """
 

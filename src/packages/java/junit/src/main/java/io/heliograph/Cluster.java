@@ -17,7 +17,7 @@ import java.util.UUID;
  * A running cluster on free ports of 127.0.0.1, with its data in a temporary directory. It ends at
  * {@link #close}, or with this JVM, even if that is killed. Threads may share it.
  *
- * <p>{@code heliograph guide controls} explains {@link #reset} and the other controls. They return
+ * <p>{@code heliograph guide test-api} explains {@link #reset} and the other controls. They return
  * once their work is done, with what they hit.
  */
 public final class Cluster implements AutoCloseable {
