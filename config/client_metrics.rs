@@ -13,7 +13,7 @@ pub const CLIENT_METRICS_KEYS: &[Key] = &[
         .valid(Valid::Between(100, 3_600_000))
         .stored(),
     Key::new("match", List, Some(""), "The clients that report, as selector=pattern.").stored(),
-    Key::new("metrics", List, Some(""), "Prefixes of the metrics that they report.").stored(),
+    Key::new("metrics", List, Some(""), "Prefixes of the metrics that clients report.").stored(),
 ];
 
 /// The properties of a client that the setting `match` can refer to.

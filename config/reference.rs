@@ -30,8 +30,9 @@ dynamic can be changed while the cluster runs, with `heliograph kafka-configs`.
 ";
 
 const BROKERS_NOT_BUILT: &str = "\
-These settings of Apache Kafka are not built. At a start they are ignored with a warning, or
-refused if that could lose data or open access:
+Heliograph does not implement the following settings of Apache Kafka. A node
+ignores them with a warning. If ignoring one could lose data or weaken security,
+the node refuses to start.
 ";
 
 const TOPICS: &str = "\
@@ -49,7 +50,11 @@ Set them with `heliograph kafka-configs --entity-type groups`.
 const MIRRORS: &str = "\
 ## Mirrors
 
-Set them in the file that `heliograph kafka-mirrors --mirror-config` names.
+A mirror copies topics from a source, such as your Kafka, to the standby. Put
+its settings in the file that you pass to `heliograph standby create --from` or
+`heliograph kafka-mirrors --mirror-config`. The defaults below apply to
+`kafka-mirrors`. `standby create` starts from the safer values that
+`heliograph guide standby.properties` prints.
 ";
 
 const CLIENT_METRICS: &str = "\
@@ -59,7 +64,7 @@ Set them with `heliograph kafka-configs --entity-type client-metrics`. As in a K
 telemetry plugin, subscriptions (KIP-714) are stored, but clients are not asked for their metrics.
 ";
 
-const NOT_BUILT: &str = "These are not built, and accept only their defaults:\n";
+const NOT_BUILT: &str = "These settings are not implemented, and accept only their defaults:\n";
 
 /// Every broker, topic, group and mirror setting with its type, default and meaning.
 pub fn settings_reference() -> String {
@@ -109,7 +114,7 @@ fn notes(key: &Key) -> Vec<String> {
     let inherited = (!key.synonyms.is_empty())
         .then(|| format!("The brokers' default: {}.", quoted(key.synonyms)));
     let stored = (key.function == Function::Stored)
-        .then(|| "It is accepted, but has no effect here.".to_owned());
+        .then(|| "Heliograph accepts it, but it has no effect.".to_owned());
     [valid_values(key.valid), inherited, stored].into_iter().flatten().collect()
 }
 
@@ -119,7 +124,9 @@ fn broker_notes(key: &Key) -> Vec<String> {
     match key.scope {
         Scope::ReadOnly => {}
         Scope::ClusterWide => notes.push("Dynamic.".to_owned()),
-        Scope::ClusterDefault => notes.push("Only dynamic, and only for all brokers.".to_owned()),
+        Scope::ClusterDefault => {
+            notes.push("Set it with `kafka-configs --broker-defaults`.".to_owned())
+        }
     }
     notes
 }

@@ -83,8 +83,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new("log.cleaner.threads", Int, Some("1"), "Logs that are compacted at a time.")
-        .valid(Valid::Between(1, 64)),
+    Key::new(
+        "log.cleaner.threads",
+        Int,
+        Some("1"),
+        "The number of logs that can be compacted at the same time.",
+    )
+    .valid(Valid::Between(1, 64)),
     Key::new(
         "log.cleanup.policy",
         List,
@@ -97,7 +102,8 @@ pub(super) const KEYS: &[Key] = &[
         "log.retention.bytes",
         Long,
         Some("-1"),
-        "Bytes kept per partition at least: older segments are deleted. -1 keeps all.",
+        "Old segments are deleted as long as the partition keeps at least this many bytes; -1 \
+         means no limit.",
     )
     .cluster_wide(),
     Key::new(

@@ -74,8 +74,8 @@ pub(super) const KEYS: &[Key] = &[
         "offsets.topic.replication.factor",
         Short,
         Some("3"),
-        "Replicas of __consumer_offsets. If it is unset, a cluster of fewer combined nodes gets \
-         one on each broker.",
+        "Replication factor of __consumer_offsets. If it is unset and the cluster has fewer than \
+         three nodes, each both broker and controller, every node gets a replica.",
     )
     .at_least(1),
     Key::new(

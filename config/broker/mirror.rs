@@ -53,8 +53,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.fetch.max.bytes",
         Int,
         Some("1048576"),
-        "Bytes requested per partition of a source. Unless it is set, it grows \
-         with the distance.",
+        "Bytes that a mirror requests per partition. If it is unset, the size grows with the \
+         round-trip time to the source.",
     )
     .at_least(1),
     Key::new(
@@ -68,8 +68,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.fetch.response.max.bytes",
         Int,
         Some("10485760"),
-        "Bytes requested per response of a source. Unless it is set, it adapts \
-         to the distance.",
+        "Bytes that a mirror requests per fetch response. If it is unset, the size adapts to the \
+         round-trip time to the source.",
     )
     .at_least(1),
     Key::new(
@@ -91,8 +91,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.num.replica.fetchers",
         Int,
         Some("1"),
-        "Fetchers for each source broker of a mirror. Unless it is set, a distant broker gets \
-         up to 8.",
+        "The number of fetchers that a mirror runs for each source broker. If it is unset, the \
+         mirror uses up to 8 when the round-trip time is long.",
     )
     .valid(Valid::Between(1, 64)),
     Key::new(

@@ -43,8 +43,8 @@ pub(super) const KEYS: &[Key] = &[
         "queued.max.request.bytes",
         Long,
         Some("-1"),
-        "Memory for one user's requests at which its sockets are no longer read; -1 is 256 MiB. \
-         A memory limit may lower it.",
+        "The broker stops reading a user's requests while they occupy this much memory; -1 means \
+         256 MiB. A memory limit may lower the value.",
     )
     .at_least(-1),
     Key::new(

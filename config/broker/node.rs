@@ -30,7 +30,7 @@ pub(super) const KEYS: &[Key] = &[
         "config.providers",
         List,
         Some(""),
-        "Providers that resolve placeholders in a server's settings at its start.",
+        "Providers that resolve placeholders in the settings when the server starts.",
     ),
     Key::new(
         "controlled.shutdown.enable",
@@ -57,15 +57,15 @@ pub(super) const KEYS: &[Key] = &[
         "log.dirs",
         List,
         None,
-        "The directory of partition logs. Several directories are not built.",
+        "The directory of partition logs. Only one directory is supported.",
     )
     .valid(Valid::NotEmpty),
     Key::new(
         "memory.limit.bytes",
         Long,
         Some("-1"),
-        "Memory for the whole process, of which every buffer gets a share; -1 follows the limit \
-         of the container (cgroup). If both are set, the smaller applies.",
+        "The memory limit of the whole process, from which all buffers are sized. With -1, the \
+         container's (cgroup) limit is used. If both limits are set, the smaller applies.",
     )
     .at_least(-1),
     Key::new(

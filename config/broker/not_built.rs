@@ -20,7 +20,7 @@ const fn key(name: &'static str, kind: Kind, default: Option<&'static str>) -> K
 
 /// A setting that Kafka can change at run time, and that is harmless to ignore.
 const fn tuning(name: &'static str, kind: Kind, default: Option<&'static str>) -> Key {
-    Key::new(name, kind, default, "Tunes Apache Kafka.").stored().cluster_wide()
+    Key::new(name, kind, default, "A tuning setting of Apache Kafka.").stored().cluster_wide()
 }
 
 /// Sorted by name.

@@ -20,15 +20,16 @@ pub(super) const KEYS: &[Key] = &[
         AUTO_JOIN,
         Boolean,
         Some("false"),
-        "Whether a controller makes itself a voter when it starts, in place of an earlier one \
-         with its node id if there is one.",
+        "Whether a controller makes itself a voter when it starts. It replaces any earlier voter \
+         that has the same node id.",
     ),
     Key::new(
         BOOTSTRAP_SERVERS,
         List,
         Some(""),
-        "Controllers to ask for the quorum, as host:port each; instead of \
-         controller.quorum.voters. A controller that names only itself creates a cluster.",
+        "Controllers through which this node finds the quorum, as a list of host:port. Use it \
+         instead of controller.quorum.voters. A controller that lists only itself creates a new \
+         cluster.",
     ),
     Key::new(
         VOTERS,

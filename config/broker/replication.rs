@@ -26,7 +26,8 @@ pub(super) const KEYS: &[Key] = &[
         Long,
         UNLIMITED,
         "Bytes per second that a broker fetches for the replicas in \
-         follower.replication.throttled.replicas. In-sync replicas count, but never wait.",
+         follower.replication.throttled.replicas. Traffic of in-sync replicas counts towards the \
+         limit, but is never delayed.",
     )
     .at_least(0)
     .cluster_wide(),
@@ -35,7 +36,8 @@ pub(super) const KEYS: &[Key] = &[
         Long,
         UNLIMITED,
         "Bytes per second that a broker sends to followers from the replicas in \
-         leader.replication.throttled.replicas. In-sync followers count, but never wait.",
+         leader.replication.throttled.replicas. Traffic of in-sync followers counts towards the \
+         limit, but is never delayed.",
     )
     .at_least(0)
     .cluster_wide(),
@@ -43,8 +45,8 @@ pub(super) const KEYS: &[Key] = &[
         LOG_DIRS_RATE,
         Long,
         UNLIMITED,
-        "Limits moves between the log directories of a broker. A broker has only one, so there \
-         is nothing to limit; kafka-reassign-partitions sets and deletes this all the same.",
+        "Has no effect, because a broker has only one log directory. It is accepted because \
+         kafka-reassign-partitions sets it.",
     )
     .at_least(0)
     .cluster_wide(),

@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
         "sasl.login.callback.handler.class",
         Kind::String,
         None,
-        "Kafka's OAuthBearerLoginCallbackHandler, which is used without it too.",
+        "Not needed: a node logs in as Kafka's OAuthBearerLoginCallbackHandler does.",
     ),
     Key::new(
         "sasl.mechanism.controller.protocol",
@@ -112,7 +112,8 @@ pub(super) const KEYS: &[Key] = &[
         "ssl.principal.mapping.rules",
         Kind::String,
         Some("DEFAULT"),
-        "Maps a certificate's subject to a user: RULE:pattern/replacement/[LU] or DEFAULT each.",
+        "Rules that map a certificate's subject to a user. Each rule is \
+         RULE:pattern/replacement/[LU] or DEFAULT.",
     ),
     Key::new("ssl.protocol", Kind::String, Some("TLSv1.3"), "The newest TLS version to use.")
         .valid(Valid::OneOf(&["TLSv1.3", "TLSv1.2", "TLS"])),

@@ -31,7 +31,7 @@ const DELIVERY_LIMIT: Key = Key::new(
     "share.delivery.count.limit",
     Int,
     Some("5"),
-    "How often a record is delivered to a share group before it is given up.",
+    "Maximum number of attempts to deliver a record to a share group.",
 )
 .at_least(2)
 .from_broker(&["group.share.delivery.count.limit"]);
@@ -247,8 +247,8 @@ pub(super) const KEYS: &[Key] = &[
         "share.coordinator.state.topic.replication.factor",
         Short,
         Some("3"),
-        "Replicas of __share_group_state. If it is unset, a cluster of fewer combined nodes gets \
-         one on each broker.",
+        "Replication factor of __share_group_state. If it is unset and the cluster has fewer \
+         than three nodes, each both broker and controller, every node gets a replica.",
     )
     .at_least(1),
     Key::new(

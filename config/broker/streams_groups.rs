@@ -129,8 +129,13 @@ pub(crate) const INTERNAL: [&str; 3] =
     [RECOVERY_LAG.name, WARMUP_REPLICAS.name, TASK_OFFSET_INTERVAL.name];
 
 const fn bound(name: &'static str, default: &'static str, lowest: i64) -> Key {
-    Key::new(name, Int, Some(default), "A bound for the setting of a single streams group.")
-        .at_least(lowest)
+    Key::new(
+        name,
+        Int,
+        Some(default),
+        "Limits the value to which a streams group may set the corresponding group setting.",
+    )
+    .at_least(lowest)
 }
 
 /// The settings of a broker.

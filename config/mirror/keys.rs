@@ -64,15 +64,16 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.acl.include",
         List,
         Some(""),
-        "ACLs to copy: *, or resourceType;resourceName;operation;permissionType;principal each.",
+        "The ACLs to copy from the source. Use * for all, or list filters of the form \
+         resourceType;resourceName;operation;permissionType;principal.",
     ),
     Key::new(
         BOOTSTRAP_PORT,
         Int,
         None,
-        "A port on every broker for the bootstrap.servers of clients. It leads to the source \
-         until a stop redirects them here. Brokers on one host count up from it; 0 picks free \
-         ports.",
+        "A port on every broker that clients can use in bootstrap.servers. It sends clients to \
+         the source until a failover redirects them to the standby. Brokers on the same host use \
+         consecutive ports; 0 picks free ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
     Key::new(
@@ -86,24 +87,25 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.deletion.delay.ms",
         Long,
         Some("0"),
-        "How long deletions at the source wait before they apply here: moves of its log start, \
-         and settings that keep less. A pause or a stop within that time keeps the records.",
+        "How long the standby waits before it deletes records that the source has deleted, or \
+         copies a setting that keeps fewer records. To keep the records, pause the mirror or \
+         fail over within that time.",
     )
     .valid(Valid::Between(0, i64::MAX)),
     Key::new(
         FAILOVER_AFTER,
         Int,
         Some("0"),
-        "Stops all topics once the source has not responded to any broker for this long, if no \
-         client is known to use the source directly. At least 2000, or 0 for never. It needs \
-         mirror.writes=forward.",
+        "The standby fails over automatically once the source has not responded to any broker \
+         for this long. It does not do so if a client is known to use the source directly. Use \
+         at least 2000, or 0 for never. Requires mirror.writes=forward.",
     )
     .at_least(0),
     Key::new(
         FAILOVER_DISARMED,
         Boolean,
         Some("false"),
-        "Suspends mirror.failover.after.ms, for maintenance of the source.",
+        "Suspends automatic failover, for example during maintenance of the source.",
     ),
     Key::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
     Key::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
@@ -114,8 +116,9 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.follow.truncation",
         Boolean,
         Some("false"),
-        "Whether records that the source has lost are truncated here at once, even all of them. \
-         Otherwise their partition keeps them, and is FAILED until an operator decides.",
+        "If true, the standby at once deletes records that the source has lost, even a whole \
+         partition's. If false, the partition keeps the records, and is FAILED until an operator \
+         decides.",
     ),
     Key::new(
         "mirror.groups.exclude",
@@ -135,47 +138,51 @@ pub(crate) const MIRROR: &[Key] = &[
         AFTER_RECORDS,
         Boolean,
         Some("false"),
-        "Whether the offsets of groups are copied only once the records that were written before \
-         them are here. Otherwise an application can skip input whose output a failover has lost.",
+        "If true, a group's offset is copied only once the standby has all records that were \
+         written before the offset was committed. If false, a failover can lose an application's \
+         output while its input counts as processed.",
     ),
     Key::new(
         "mirror.groups.sync.interval.ms",
         Int,
         Some("1000"),
-        "How often the offsets of groups are copied; less often if that would take more than a \
-         tenth of the time. The brokers' mirror.metadata.refresh.interval.ms applies if it is \
-         shorter.",
+        "How often the offsets of groups are copied. If copying is slow, the interval grows so \
+         that copying takes at most a tenth of the time. The brokers' \
+         mirror.metadata.refresh.interval.ms applies if it is shorter.",
     )
     .valid(Valid::Between(100, i32::MAX as i64)),
     Key::new(
         "mirror.local.retention",
         Boolean,
         Some("false"),
-        "Whether this cluster's retention applies before a stop too, so that a copy can keep less \
-         than its source. The source's retention.ms and retention.bytes are then not copied.",
+        "Whether the standby applies its own retention while it mirrors a topic, so that it can \
+         keep less than the source. The source's retention.ms and retention.bytes are then not \
+         copied.",
     ),
     Key::new(
         "mirror.keep.tombstones",
         Boolean,
         Some("false"),
-        "Whether compaction keeps the tombstones that were written since a stop, until the topic \
-         is started again or the mirror is deleted. A push-back cannot delete keys without them.",
+        "Whether compaction keeps tombstones that were written after a failover, until the topic \
+         is mirrored again or the mirror is deleted. A failback needs them to delete the same \
+         keys on the source.",
     ),
     Key::new(
         OFFSET_TOPICS,
         List,
         Some(""),
-        "Topics in which applications such as Kafka Connect keep their positions, as regular \
-         expressions. They wait for the other records, as the offsets of groups do. Needs \
-         mirror.groups.sync.after.records.",
+        "Topics in which applications such as Kafka Connect store their positions, as regular \
+         expressions. A position is copied only once the standby has the records that were \
+         written before it. Requires mirror.groups.sync.after.records.",
     )
     .valid(Valid::Regex),
     Key::new(
         "mirror.replication.factor",
         Int,
         None,
-        "Replicas of the topics that the mirror creates. Without it, the brokers' \
-         default.replication.factor if that is set, or else up to three.",
+        "Replication factor of the topics that the mirror creates. The default is the brokers' \
+         default.replication.factor if that is set, and otherwise one replica per broker, up to \
+         three.",
     )
     .valid(Valid::Between(1, i16::MAX as i64)),
     Key::new(
@@ -198,17 +205,18 @@ pub(crate) const MIRROR: &[Key] = &[
         "mirror.pid.reset",
         String,
         Some("always"),
-        "When a stopped partition gets the control record that expires the source's producers: \
-         always at the stop, or on-write with its first write. Applications that wait for the \
-         record at a partition's last offset need on-write.",
+        "After a failover, each partition gets a control record that expires the source's \
+         producers. With always, it is added at once. With on-write, it is added only when an \
+         application writes to the partition. Use on-write if an application waits to read a \
+         partition's last offset.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
     Key::new(
         MIRROR_WRITES,
         String,
         Some("refuse"),
-        "What happens to writes to a topic that is not stopped: refuse them, or forward them to \
-         the source. A forwarded write with acks=all is acknowledged once both clusters have it.",
+        "Whether the standby refuses writes to a mirrored topic, or forwards them to the source. \
+         A forwarded write with acks=all is acknowledged once both clusters have it.",
     )
     .valid(Valid::OneOf(&["refuse", "forward"])),
     Key::new(
@@ -244,8 +252,8 @@ pub(crate) const MIRROR: &[Key] = &[
         STOPPED_PATTERNS,
         List,
         Some(""),
-        "The patterns that stops have removed from mirror.topics.include, and that no start has \
-         added again. A failback restores them.",
+        "The patterns that were removed from mirror.topics.include when mirroring was stopped. \
+         Heliograph maintains this list, so that a failback can restore them.",
     ),
     Key::new(
         TRANSACTIONAL_IDS,
@@ -267,7 +275,8 @@ pub(crate) const MIRROR: &[Key] = &[
         "sasl.client.callback.handler.class",
         String,
         None,
-        "Amazon MSK's handler for a login with IAM, which works without it too.",
+        "Amazon MSK's callback handler for IAM. A login with IAM also works without this \
+         setting.",
     ),
     Key::new(
         "sasl.jaas.config",
@@ -280,8 +289,8 @@ pub(crate) const MIRROR: &[Key] = &[
         "sasl.login.callback.handler.class",
         String,
         None,
-        "Kafka's OAuthBearerLoginCallbackHandler for OAUTHBEARER, which is used without it too, \
-         or Amazon MSK's IAMOAuthBearerLoginCallbackHandler.",
+        "For OAUTHBEARER: Kafka's OAuthBearerLoginCallbackHandler, which is the default, or \
+         Amazon MSK's IAMOAuthBearerLoginCallbackHandler.",
     ),
     java_only("sasl.login.class", None),
     Key::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in.").valid(
@@ -316,14 +325,14 @@ pub(crate) const MIRROR: &[Key] = &[
         "ssl.cipher.suites",
         List,
         None,
-        "Cipher suites to offer; all secure ones without it.",
+        "Cipher suites to offer; by default all secure ones.",
     )
     .valid(Valid::OneOf(CIPHER_SUITES)),
     Key::new(
         "ssl.enabled.protocols",
         List,
         None,
-        "TLS versions to offer: TLSv1.2 and TLSv1.3 without it.",
+        "TLS versions to offer; by default TLSv1.2 and TLSv1.3.",
     )
     .valid(Valid::OneOf(&["TLSv1.2", "TLSv1.3"])),
     Key::new(

@@ -230,7 +230,8 @@ pub(crate) const TOPIC: &[Key] = &[
         "retention.bytes",
         Long,
         Some("-1"),
-        "Bytes kept per partition at least: older segments are deleted. -1 keeps all.",
+        "Old segments are deleted as long as the partition keeps at least this many bytes; -1 \
+         means no limit.",
     )
     .from_broker(&["log.retention.bytes"]),
     Key::new(

@@ -40,7 +40,7 @@ pub struct Arguments {
         display_order = 100
     )]
     http: Vec<JsonApi>,
-    /// Client properties: the stores for https, and the login of `run --check`
+    /// Client properties with the TLS settings for HTTPS, and the login for `run --check`
     #[arg(long, global = true, value_name = "FILE", display_order = 100)]
     command_config: Option<PathBuf>,
     /// Print JSON, one value per line

@@ -43,17 +43,19 @@ The demo runs the commands create, status, failover and failback of `heliograph
 standby`, and checks the data itself. A producer and a consumer follow the
 failover through the standby's bootstrap port. Your own standbys are not used.
 
-Without --source, it runs two clusters of three nodes in this process. The first
-plays Kafka, and all its nodes crash. With --source, it creates two topics and a
-group named heliograph-demo-* on that Kafka, cuts its own links to it (nothing
-there crashes), and deletes the topics at the end.
+Without --source, the demo runs two clusters of three nodes in this process. The
+first cluster stands in for Kafka, and the demo crashes all its nodes.
+
+With --source, the demo creates two topics and a group named heliograph-demo-*
+on your Kafka. It simulates the outage by cutting its own connections, so your
+Kafka keeps running. It deletes the topics at the end.
 
 With --console, nothing is broken or checked for you. Both clusters keep running
 with a mirror, producers and a consumer group, until Ctrl-C.
 
 Exit codes:
-  0    every promise was kept; Ctrl-C with --console; also --help
-  1    a promise was broken or could not be checked, or the demo failed or was
+  0    every check passed; Ctrl-C with --console; also --help
+  1    a check failed or could not be completed, or the demo failed or was
        interrupted (the reason is on standard error)
   130  stopped immediately by a second Ctrl-C";
 
@@ -62,7 +64,7 @@ const INTERRUPTED: &str = "interrupted";
 /// The name that `standby create` gives to the first mirror of a cluster.
 const MIRROR: &str = "main";
 
-/// Create a standby, lose Kafka, fail over, fail back, and check every promise.
+/// Demonstrate a standby, a failover and a failback, and check the data.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {

@@ -59,8 +59,8 @@ const QUIET_START: Duration = Duration::from_secs(1);
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
-    /// Number of nodes: by default as many as --dir holds, or 3. Topics get min(3, nodes) replicas
-    /// by default
+    /// Number of nodes. By default, topics get one replica per node, up to 3 [default: 3, or the
+    /// number of nodes stored in --dir]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: Option<u16>,
@@ -71,8 +71,8 @@ pub struct Arguments {
     /// interface. Without --user, anyone can connect
     #[arg(long, value_name = "HOST", value_parser = parse_host)]
     listen: Option<String>,
-    /// Name or address by which clients reach this machine. By default that of --listen, or the
-    /// machine's name for 0.0.0.0
+    /// Name or address by which clients reach this machine [default: the --listen address, or the
+    /// host name if that is 0.0.0.0]
     #[arg(long, value_name = "NAME", value_parser = parse_host)]
     advertise: Option<String>,
     /// Add a listener for containers, which know this machine as NAME. Ports count up from PORT,
@@ -86,8 +86,8 @@ pub struct Arguments {
     /// Use TLS on every listener, with a generated CA and certificates
     #[arg(long)]
     tls: bool,
-    /// Add a user for PLAIN and SCRAM; can be repeated. Every listener then needs a login, and the
-    /// console and the chaos API a token
+    /// Add a user for PLAIN and SCRAM; can be repeated. Clients must then log in, and the console
+    /// and the chaos API require a token
     #[arg(long = "user", value_name = "NAME:PASSWORD")]
     users: Vec<String>,
     /// Enforce ACLs. The first --user is a super user
@@ -96,14 +96,14 @@ pub struct Arguments {
     /// Id of the first node; the others count up from it
     #[arg(long, value_name = "ID", default_value_t = 1)]
     first_node_id: u16,
-    /// Keep the data in this directory. By default it goes to a temporary one, deleted at exit,
-    /// whose metadata is not synced to disk
+    /// Keep the data in this directory. Without this option, the data is deleted at exit, and
+    /// metadata is not synced to disk
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
     /// Kafka broker setting for every node; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Refuse settings that have no effect here, instead of ignoring them with a warning
+    /// Refuse settings that have no effect in Heliograph, instead of ignoring them with a warning
     #[arg(long)]
     strict: bool,
     /// Create this topic before the cluster is ready, unless it exists; can be repeated
@@ -112,8 +112,8 @@ pub struct Arguments {
     /// Offer clients only the API versions and features of this Kafka release, 3.6 to 4.4
     #[arg(long, value_name = "RELEASE")]
     kafka_version: Option<KafkaRelease>,
-    /// Stop at the end of standard input. Give it a pipe, and the cluster ends with its parent
-    /// process, even if that is killed
+    /// Stop when standard input closes. If the input is a pipe from the parent process, the
+    /// cluster stops even when the parent is killed
     #[arg(long)]
     until_stdin_closes: bool,
     /// Write bootstrap, cluster_id, http, console, nodes and ready_ms to this JSON file once the
@@ -137,8 +137,8 @@ pub struct Arguments {
     /// Properties of the mirror, such as TLS and the login at the source
     #[arg(long, value_name = "FILE", requires = "mirror_from")]
     mirror_config: Option<PathBuf>,
-    /// Open a port for clients that leads to --mirror-from until 'kafka-mirrors --stop
-    /// --redirect-clients'. The other nodes count up from it; 0 picks free ports
+    /// Open a port that sends clients to the --mirror-from cluster until you run 'kafka-mirrors
+    /// --stop --redirect-clients'. The other nodes use the following ports; 0 picks free ports
     #[arg(long, value_name = "PORT", requires = "mirror_from")]
     bootstrap_port: Option<u16>,
     /// How nodes talk to each other: inside the process, or over sockets as between machines

@@ -34,8 +34,9 @@ Examples:
       --topics 'orders.*' --keep --port 19092
 
 The drill copies the standby's topics to a temporary cluster on this machine,
-fails that over, compares records and group offsets, and writes and reads. The
-standby is only read, and keeps mirroring. See heliograph guide drill.
+and performs a failover on that cluster. It then compares records and group
+offsets, and tests that clients can write and read. The standby is not changed,
+and keeps mirroring. See `heliograph guide standby`.
 
 Exit codes:
   0    the drill passed; also --dry-run and --help
@@ -88,11 +89,11 @@ pub struct Arguments {
     /// Leave the temporary cluster up for applications until Ctrl-C, on 127.0.0.1
     #[arg(long)]
     keep: bool,
-    /// Its port [default: a free one]
+    /// The port of the temporary cluster [default: a free port]
     #[arg(long, value_name = "PORT", requires = "keep")]
     port: Option<u16>,
-    /// Add a user for PLAIN and SCRAM; can be repeated. Without one, anybody on this machine can
-    /// read the cluster of --keep. Required if --command-config has a login
+    /// Add a PLAIN and SCRAM user to the temporary cluster; can be repeated. With --keep and no
+    /// user, anybody on this machine can read the data. Required if --command-config has a login
     #[arg(long = "user", value_name = "NAME:PASSWORD", requires = "keep")]
     users: Vec<String>,
 }

@@ -27,7 +27,7 @@ Exit codes:
   0  the quorum is rebuilt, now or earlier; --dry-run; --help
   1  invalid usage or settings, a refusal, or a failure";
 
-/// Recover a cluster from one surviving controller, or from the backup of one.
+/// Recover a cluster from one surviving controller, or from a controller's backup.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
@@ -46,8 +46,8 @@ pub struct Arguments {
     /// Agree to the plan without being asked
     #[arg(long)]
     yes: bool,
-    /// The number of this rebuild in the life of the cluster, from 1; default: the directory's
-    /// next. A directory that has reached it is left unchanged
+    /// 1 for the cluster's first rebuild, 2 for its second, and so on. If the data directory has
+    /// already reached this number, nothing is changed [default: the next number]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     generation: Option<u8>,
 }

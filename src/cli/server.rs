@@ -29,8 +29,9 @@ Examples:
   heliograph server server.properties --override http.listener=:9404
   KAFKA_NUM_PARTITIONS=3 heliograph server --container --check
 
-The first start needs --format, unless 'heliograph kafka-storage format' has
-run. 'heliograph guide production' shows how to run a cluster on three machines.
+Add --format the first time that you start a node, unless you have already run
+`heliograph kafka-storage format`. To run a cluster on three machines, see
+`heliograph guide production`.
 
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random
@@ -54,22 +55,22 @@ pub struct Arguments {
     /// Run as the container image does. Without FILE, the settings come from KAFKA_* variables
     #[arg(long)]
     container: bool,
-    /// Write the settings from those variables to a properties file, and exit
+    /// Write the settings from the KAFKA_* variables to a properties file, and exit
     #[arg(long, value_name = "FILE", requires = "container")]
     #[arg(conflicts_with_all = ["files", "check"])]
     write_settings: Option<PathBuf>,
     /// Setting that overrides those of every file; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
     overrides: Vec<(String, String)>,
-    /// Format directories that are empty. Leave it out after the first start: a disk that is not
-    /// mounted looks empty too
+    /// Format empty data directories. Use this only the first time that you start a node, because
+    /// a disk that is not mounted also looks empty
     #[arg(long)]
     format: bool,
     /// Refuse settings that would be ignored, instead of naming them in a warning
     #[arg(long)]
     strict: bool,
-    /// Validate the settings, their certificates and whose directories they name, change nothing,
-    /// and exit
+    /// Validate the settings and certificates, check that the data directories belong to these
+    /// nodes, and exit without changing anything
     #[arg(long)]
     check: bool,
     /// Write bootstrap, cluster_id, nodes and ready_ms to this JSON file once the nodes are ready

@@ -19,12 +19,16 @@ Examples:
   heliograph standby failover
   heliograph standby failback
 
-If Kafka is down now, run `heliograph standby failover`. On a machine that did
-not create the standby, add --on with its address or client properties file.
+If Kafka is down now, run `heliograph standby failover`. The steps fit on one
+screen: `heliograph guide kafka-is-down`.
 
-Every change shows what it will do, and asks first. If a command is interrupted,
-run it again. The standby is a Heliograph cluster: for a trial, start one with
-`heliograph dev`. The whole story is in `heliograph guide standby`.
+The standby is a Heliograph cluster that keeps a copy of Kafka. To set one up,
+see `heliograph guide standby`. The machine on which you ran `create` remembers
+both clusters. On any other machine, add --on with the standby's address or
+client properties file.
+
+Each command shows what it will change, and asks for confirmation. If a command
+is interrupted, run it again.
 
 Environment:
   HELIOGRAPH_STANDBY_ON    the default for --on
@@ -41,8 +45,9 @@ Examples:
   heliograph standby drill
   heliograph standby drill --since 1h --report drill.html
 
-The drill copies the standby to a temporary cluster on this machine, and fails
-that over. The standby is only read. `heliograph drill` has more options.
+The drill copies the standby to a temporary cluster on this machine, and
+performs the failover on that cluster. It does not change the standby.
+`heliograph drill` has more options.
 
 Exit codes:
   0    the drill passed; also a dry run
@@ -66,7 +71,7 @@ enum Command {
     Failover(failover::Arguments),
     Switchover(switchover::Arguments),
     Failback(failback::Arguments),
-    /// Suspend automatic failover, for Kafka's maintenance
+    /// Suspend automatic failover while you do maintenance on Kafka
     Disarm(arming::Arguments),
     /// Allow automatic failover again
     Arm(arming::Arguments),
@@ -76,7 +81,7 @@ enum Command {
 #[derive(clap::Args)]
 #[command(after_help = DRILL_HELP)]
 struct DrillArguments {
-    /// Leave out older records: a duration such as 1h, a time, or latest
+    /// Copy only the records since this point: a duration such as 1h, a time, or latest
     #[arg(long, value_name = "POSITION", default_value_t)]
     since: StartPosition,
     /// The HTML report; the JSON is saved beside it [default: drill-NAME-TIME.html]
@@ -88,7 +93,7 @@ struct DrillArguments {
     /// Print the report as one line of JSON, and the text on standard error
     #[arg(long)]
     json: bool,
-    /// Accepted as by the other commands. A drill changes nothing, so it never asks
+    /// Has no effect, because a drill never asks for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

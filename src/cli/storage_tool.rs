@@ -28,8 +28,8 @@ for a new 'log.dirs' beside an existing 'metadata.log.dir'.
 
 Exit codes:
   0  success; also --help
-  1  invalid usage or settings, or a directory that is foreign, already
-     formatted (format) or not formatted (info)";
+  1  invalid usage or settings, or a directory that belongs to another node or
+     cluster, is already formatted (format), or is not formatted (info)";
 
 /// Format and describe a node's storage.
 #[derive(clap::Args, Debug)]
@@ -68,7 +68,8 @@ struct FormatArguments {
     /// Let this controller create the cluster as its only voter
     #[arg(short, long)]
     standalone: bool,
-    /// Let this node join a cluster that others create, or those in controller.quorum.voters
+    /// Let this node join a cluster that other controllers create, such as those in
+    /// controller.quorum.voters
     #[arg(short = 'N', long, conflicts_with = "standalone")]
     no_initial_controllers: bool,
     /// Ignored with a warning: Heliograph has formats of its own

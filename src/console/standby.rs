@@ -106,7 +106,8 @@ pub async fn change(
                 "The switchover is cancelled, unless it has just finished.",
             ),
             false => StandbyOutcome::failure(
-                "This console runs no switchover of that standby. Cancel it where it was begun.",
+                "This console is not running a switchover of that standby. Cancel the switchover \
+                 in the console or terminal where it was started.",
                 Vec::new(),
             ),
         }));
@@ -241,9 +242,10 @@ impl Takeover {
             None if stopped.is_drain_abandoned() => {
                 StandbyOutcome::failure(wording::switchover::ABANDONED, failures)
             }
-            Some(_) | None => {
-                StandbyOutcome::failure("The move to the standby has had errors.", failures)
-            }
+            Some(_) | None => StandbyOutcome::failure(
+                "Errors occurred during the move to the standby.",
+                failures,
+            ),
         };
         StandbyOutcome {
             report: stopped.report.as_ref().map(LossReport::from),

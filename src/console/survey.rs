@@ -158,7 +158,7 @@ pub fn abridged(problems: Vec<String>) -> Vec<String> {
 /// The broker that the console works through.
 pub fn best_broker(console: &Console) -> Result<Arc<Broker>, Error> {
     internal_client::best_broker(console.chaos.cluster()).ok_or_else(|| {
-        let why = "no broker is running in this process: start one, or use another's console";
+        let why = "no broker is running in this process: start one, or use another node's console";
         ErrorKind::Failed.because(why)
     })
 }

@@ -47,8 +47,9 @@ Quotas of users and clients:
 Quotas of ips:
   connection_creation_rate  connections per second, on each broker
 
-A change takes effect at once. A mirror with a new address connects to it.
-Log levels apply to all nodes in the broker's process, until that ends.
+A change takes effect at once. If you change a mirror's bootstrap.servers, the
+mirror connects to the new address. Log levels apply to all nodes in the
+broker's process, and are reset when that process restarts.
 
 Exit codes:
   0  done; also --describe of a topic, group or broker that does not exist
@@ -67,7 +68,7 @@ pub struct Arguments {
     /// Change settings of an entity
     #[arg(long)]
     alter: bool,
-    /// With --describe: also those that were not set at run time
+    /// With --describe: also show settings that were not changed at run time
     #[arg(long)]
     all: bool,
     /// topics, brokers, broker-loggers, client-metrics, groups, mirrors, users, clients or ips;

@@ -73,7 +73,8 @@ pub struct Arguments {
     /// Read all topics that match a regular expression
     #[arg(long, value_name = "PATTERN", group = "topics", alias = "whitelist")]
     include: Option<String>,
-    /// Begin with the first record instead of the next, unless the group has an offset
+    /// Start with the oldest record instead of waiting for new ones, unless the group has a
+    /// committed offset
     #[arg(long)]
     from_beginning: bool,
     /// The consumer group to join

@@ -37,7 +37,7 @@ retry.backoff.ms.
 
 A key goes to the same partition as with Kafka's Java producer. A write is
 retried for two minutes, without duplicates if acks is all. The tool stops at
-the first record that cannot be written, and says how many were.
+the first record that cannot be written, and reports how many it has written.
 
 Exit codes:
   0    every line was written

@@ -71,7 +71,7 @@ pub struct Arguments {
     /// Delete groups with their offsets
     #[arg(long, group = "action", requires = "groups")]
     delete: bool,
-    /// Move the offsets of groups; without --execute, only show where to
+    /// Change the offsets of groups. Without --execute, only show the new offsets
     #[arg(long, group = "action", requires = "groups")]
     reset_offsets: bool,
     /// Delete a group's offsets for topics that it no longer reads

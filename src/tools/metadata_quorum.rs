@@ -66,7 +66,7 @@ enum Action {
         #[arg(long, conflicts_with = "status")]
         human_readable: bool,
     },
-    /// Make the running controller of --command-config a voter
+    /// Make a running controller a voter; pass its properties file as --command-config
     AddController {
         /// Print the change without contacting the cluster
         #[arg(long)]

@@ -43,15 +43,15 @@ Each topic is spread over all running brokers, and each partition over as many
 racks as possible. The plan counts replicas, not bytes. --drain moves only the
 replicas of the brokers that it names, which may be down.
 
-Without --drain, internal topics such as __consumer_offsets also get the
-replicas that they lack since the cluster has grown: as many as the brokers'
-settings say, or 3 if those say 1.
+Without --drain, the command also adds replicas to internal topics, such as
+__consumer_offsets, that were created when the cluster was smaller. It uses the
+replication factor from the brokers' settings, or 3 if that factor is 1.
 
 After Ctrl-C, started moves go on and stay throttled. Run the command again to
 finish, or with --cancel. Either way it removes the replication throttles.
 
 Exit codes:
-  0  everything has moved or can move, nothing had to, or --cancel is done
+  0  all moves are done or cancelled, or none was needed; also a valid dry run
   1  invalid usage, no valid plan, something cannot move, or no response";
 
 /// Spread partitions evenly over the brokers, or empty a broker.
@@ -64,10 +64,11 @@ pub struct Arguments {
     #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',')]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     drain: Vec<i32>,
-    /// Bytes per second and broker for the moving partitions [default: no limit]
+    /// Limit the replication of moving partitions, in bytes per second on each broker [default: no
+    /// limit]
     ///
-    /// Their ordinary replication counts too: choose more than what they receive, times their
-    /// replication factor.
+    /// The limit includes the ordinary replication of these partitions. Set it higher than their
+    /// write rate multiplied by their replication factor.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
     throttle: Option<i64>,
     /// Print every move, and change nothing

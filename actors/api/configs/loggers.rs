@@ -28,7 +28,7 @@ pub(crate) fn describe(context: &RequestContext, node: &str) -> Result<Vec<Descr
         read_only: false,
         sensitive: false,
         kind: Kind::String,
-        documentation: "A log level of all nodes in this node's process, until that ends.",
+        documentation: "The log level of all nodes in this process. A restart resets it.",
         synonyms: Vec::new(),
     });
     Ok(described.collect())

@@ -13,10 +13,10 @@ pub enum Action {
     /// Make actors panic, which counts towards restart limits
     #[command(after_help = help::KILL)]
     Panic(Actors),
-    /// Hold the mailboxes of actors
+    /// Make actors stop handling messages until `resume`
     #[command(after_help = help::PAUSE)]
     Pause(Actors),
-    /// End a pause
+    /// Let paused actors continue
     #[command(after_help = help::PAUSE)]
     Resume(Actors),
     /// End a node like kill -9; nobody notifies the controller
@@ -34,7 +34,7 @@ pub enum Action {
     /// Suspend a node: its sockets stay open, but it is silent
     #[command(after_help = help::NODES)]
     Freeze(Node),
-    /// End a freeze
+    /// Let a frozen node continue
     #[command(after_help = help::NODES)]
     Thaw(Node),
     /// Silently cut a link to a node, to clients or to a source
@@ -75,7 +75,7 @@ pub enum Action {
     /// Add a rule that fails, delays or drops client requests
     #[command(after_help = help::RULES)]
     Inject(Box<Injection>),
-    /// Wait until a rule has hit its requests
+    /// Wait until a rule has affected enough requests
     #[command(after_help = help::RULES)]
     Await {
         /// The name that `inject` printed
@@ -106,7 +106,8 @@ pub enum Action {
     /// Delete all topics, groups and mirrors of a dev cluster
     #[command(after_help = help::RESET)]
     Reset {
-        /// Confirm the deletion, also in a --dir; to remove only faults, use undo --all
+        /// Confirm that the data is to be deleted, even if it is stored in a --dir. To remove only
+        /// the faults, use undo --all
         #[arg(long = "delete-data", required = true)]
         _delete_data: bool,
     },

@@ -29,10 +29,10 @@ Examples:
   heliograph chaos tree 'node/*/partition/orders-*' --watch";
 
 pub const KILL: &str = "\
-`kill` does not count towards restart limits: the actor always returns.
-`panic` does. The 11th panic in a minute takes a partition offline for 30 s.
-Fetchers and mirrors have no limit. For all others, the 6th in 30 s fails the
-supervisor, or at the top of the tree the node.
+After `kill`, an actor is always restarted. After `panic`, restart limits apply.
+A partition that panics 11 times in a minute goes offline for 30 s. Fetchers and
+mirrors have no limit. If any other actor panics 6 times in 30 s, its supervisor
+fails too. If that supervisor is the root of the tree, the node fails.
 
 Examples:
   heliograph chaos kill node/2/partition/orders-0
@@ -73,8 +73,8 @@ Examples:
 
 pub const NODES: &str = "\
 The process and its HTTP ports stay up, and a node returns on its old ports.
-A name such as leader:orders-0 soon means another node: to start or thaw the
-node that was hit, use the id that was printed, or `all`.
+To start or thaw the node again, use the id that the command printed, or `all`.
+Do not use a name such as leader:orders-0, because the leader will have changed.
 
 Examples:
   heliograph chaos crash leader:orders-0
@@ -85,8 +85,8 @@ Examples:
 
 pub const LINKS: &str = "\
 A node is an id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all.
-`all` means all nodes, without their clients. A cut can move a leader: heal it
-by the ids that were printed.
+`all` means all nodes, but not their clients. To heal a link, use the ids that
+`cut` printed, because the leader may have changed since.
 
 Examples:
   heliograph chaos cut 2                      # from all other nodes
@@ -108,8 +108,9 @@ Examples:
   heliograph chaos disk all ok";
 
 pub const RULES: &str = "\
-A request must match every filter of a rule. Each process counts for itself, so
-over several processes a rule with a count needs --node.
+A rule affects only requests that match all its filters. If the cluster runs in
+several processes, a rule with a count also needs --node, because each process
+counts separately.
 
 Examples:
   heliograph chaos inject Produce --error NOT_ENOUGH_REPLICAS --count 3
@@ -119,9 +120,9 @@ Examples:
   heliograph chaos remove lost-commit";
 
 pub const UNDO: &str = "\
-Returns once each partition has a leader and its full ISR. If one process has
-all its replicas, as in `dev`, the preferred one leads again, unless
-auto.leader.rebalance.enable is false.
+The command returns once each partition has a leader and all its replicas are in
+sync. If one process hosts all the replicas, as in `dev`, the preferred replica
+becomes the leader again, unless auto.leader.rebalance.enable is false.
 
 Examples:
   heliograph chaos undo --all
@@ -152,8 +153,9 @@ Examples:
   heliograph chaos expire-transactions";
 
 pub const MOVES: &str = "\
-A move returns once the node serves. If it has no replica of the partition, it
-gets that of the old leader. A new node has no partitions. Only in `dev`.
+move-leader and move-coordinator return once the node serves requests. If the
+node has no replica of the partition, the old leader's replica is moved to it. A
+new node has no partitions at first. These commands work only in `dev`.
 
 Examples:
   heliograph chaos add-node

@@ -28,7 +28,7 @@ const EXIT_VIOLATION: u8 = 2;
 #[derive(clap::Args, Debug)]
 #[group(id = "run")]
 pub struct Arguments {
-    /// Chooses the steps [default: random, and printed]
+    /// The seed from which the random steps are chosen [default: random, and printed]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// How long to go on

@@ -28,8 +28,8 @@ export function failbackCard(mirror) {
   return card("Failback", { note: `Step ${current + 1} of ${STEPS.length}` },
     h("div.prose",
       h("ol.steps", STEPS.map(step)),
-      h("p", "The command tells you when to stop and start your applications. If it is not " +
-        "running any more, continue it:"),
+      h("p", "The command tells you when to stop and start your applications. If it was " +
+        "interrupted, run it again:"),
       standbyCommand(mirror, "failback")));
 }
 

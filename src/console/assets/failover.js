@@ -50,8 +50,8 @@ export function openRedirect(mirror) {
   };
   openDialog(() => ({
     title: `Redirect the clients of ${mirror}`,
-    body: h("p", "The bootstrap port will lead to the standby. If Kafka is still running, it " +
-      "keeps the clients that are connected to it."),
+    body: h("p", "The bootstrap port will send clients to the standby. Clients that are still " +
+      "connected to Kafka stay there until you restart them."),
     actions: [button("Cancel", closeDialog), button("Redirect", redirect, { kind: "primary" })],
   }));
 }
@@ -151,8 +151,8 @@ function switchoverForecast(mirror, { ok, headline, lines, check }) {
     kafkaDownBanner(mirror) || banner({ label: headline, ...look }),
     blockers.length > 0 && h("div.card.bare", findings(blockers)),
     paragraphs(lines),
-    check && h("p", "It cannot see a producer that is idle, or a consumer that joins no group, " +
-      "such as Flink's. Stop those before you begin."),
+    check && h("p", "The switchover cannot detect an idle producer, or a consumer that does " +
+      "not join a group, such as a Flink job. Stop such applications before you begin."),
   ];
 }
 

@@ -44,7 +44,7 @@ export function nodeActions({ path, uptime_ms, frozen }) {
     action(words(command), effect, { command, node }, done, path, tone);
   const cut = (label, effect, to, subject) =>
     action(label, effect, { command: "cut", from: node, to }, "Cut", subject);
-  if (uptime_ms === null) return [simple("start", "On its old ports.", "Started", "info")];
+  if (uptime_ms === null) return [simple("start", "Uses the same ports as before.", "Started", "info")];
   const crash = simple("crash", "Like kill -9. It stays down until you start it.", "Crashed");
   if (frozen) return [simple("thaw", "Ends the freeze.", "Thawed", "info"), crash];
   return [
@@ -64,7 +64,7 @@ function actorActions({ path, paused }, cluster) {
   const cut = { command: "cut", from: `mirror:${mirror}`, to: "source" };
   return [
     simple("kill", "Its supervisor restarts it.", "Killed"),
-    simple("panic", "Like a kill, but repeated panics escalate.", "Caused a panic in"),
+    simple("panic", "Like Kill, but counts towards restart limits.", "Caused a panic in"),
     paused
       ? simple("resume", "Delivers the messages that were held.", "Resumed", "info")
       : simple("pause", "Holds its messages until you resume it.", "Paused"),

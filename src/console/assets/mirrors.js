@@ -15,7 +15,7 @@ import {
 import { failoverCards, standbyCommand } from "./report.js";
 import { Paging, loaded, problems, table } from "./table.js";
 import {
-  address, badge, button, card, empty, facts, heading, link, status,
+  address, badge, button, card, empty, facts, heading, link, notice, status,
 } from "./widgets.js";
 
 const TONES = { MIRRORING: "good", PAUSING: "warn", PAUSED: "warn", FAILED: "bad", STOPPED: null };
@@ -110,8 +110,13 @@ function lastSync({ name, last_success_ms, last_error }, now) {
 function overview(mirror, cluster) {
   // Without its source, everything else fails too, and the banner has said why.
   const isExplained = mirror.protection?.cause === "source-down";
-  return [banner(stateOf(mirror)), switchoverNotice(mirror, cluster), diagram(mirror, cluster),
-    !isExplained && problems(mirror.problems)];
+  return [banner(stateOf(mirror)), outageNotice(mirror), switchoverNotice(mirror, cluster),
+    diagram(mirror, cluster), !isExplained && problems(mirror.problems)];
+}
+
+function outageNotice(mirror) {
+  return hasLostSource(mirror) && notice("info", "Is Kafka down?", "To see what to do, run ",
+    h("code.chip", "heliograph guide kafka-is-down"));
 }
 
 function cards(mirror, cluster, now) {
@@ -163,7 +168,7 @@ function partitionTable(partitions, mirror) {
     ["Partition", (row) => row.partition, "number"],
     ["State", (row) => [state(row), row.reason && h("p.note.wrapped", row.reason)]],
     ["Offset on Kafka", (row) => count(row.source_offset), "number"],
-    ["Offset here", (row) => count(row.destination_offset), "number"],
+    ["Offset on standby", (row) => count(row.destination_offset), "number"],
     ["Lag", (row) => (isLowerBound(row) ? "at least " : "") + count(row.lag), "number"],
     ["Behind by", (row) => delay(isLowerBound(row) ? null : row.lag_ms), "number"]);
 }

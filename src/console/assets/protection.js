@@ -64,7 +64,7 @@ export function isReturning({ failback }) {
 export function stateOf(mirror) {
   const { protection, lag, failback } = mirror;
   if (!protection) {
-    const text = "No broker has described this mirror in time.";
+    const text = "No broker has reported the state of this mirror in time.";
     return { label: "State unknown", text, tone: "warn", symbol: "question" };
   }
   const { state, cause, reason, headline, since_ms, behind_ms } = protection;
@@ -123,7 +123,7 @@ export function statesCard(states) {
 }
 
 export function checkAge({ checked_ms, source_error }) {
-  const failure = source_error ? ` It cannot be compared now: ${source_error}` : "";
+  const failure = source_error ? ` The clusters cannot be compared now: ${source_error}` : "";
   return sentence(checked_ms === null
     ? `Never compared with Kafka.${failure}`
     : `Compared with Kafka ${ago(now() - checked_ms)}.${failure}`);

@@ -27,8 +27,8 @@ export function recordsCard(topic) {
     });
     const read = query.data?.partitions_read;
     const note = partition === null && read < total
-      ? `From ${count(read)} of ${count(total)} partitions. Enter a number to see another.`
-      : `${from ? "Oldest" : "Newest"} first, including those of aborted and open transactions`;
+      ? `From ${count(read)} of ${count(total)} partitions. Enter a partition to see any other.`
+      : `${from ? "Oldest" : "Newest"} first, including records of aborted and open transactions`;
     // New records would push away the one that the user is about to open or select.
     const hold = () => (choice.follow = false);
     const hint = from ? `Try an earlier ${start}.` : "New ones appear here.";

@@ -80,8 +80,8 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
       h("p", "The bootstrap port now leads to the standby. Clients that use it keep their ",
         h("code", "bootstrap.servers"), ":"),
       copyable(bootstrap_port, "the address"),
-      h("p.note", "Restart clients that are still connected to Kafka. For those that " +
-        "follow by themselves, see ", h("code", "heliograph guide clients")),
+      h("p.note", "Restart clients that are still connected to Kafka. To learn which " +
+        "clients move without a restart, run ", h("code", "heliograph guide clients")),
     ];
   }
   return [
@@ -99,9 +99,9 @@ function nextStep(mirror, { source_can_mirror }) {
   return [
     h("p", "To return to Kafka once it works, run:"),
     standbyCommand(mirror, "failback"),
-    h("p.note", "Keep this mirror until then: it records up to where both clusters are equal."),
-    source_can_mirror && h("p.note", "The other cluster could also mirror this one. See ",
-      h("code", "heliograph guide failover")),
+    h("p.note", "Do not delete this mirror. The failback needs the offsets that it stores."),
+    source_can_mirror && h("p.note", "The source could also mirror the standby. See ",
+      h("code", "heliograph guide kafka-mirrors")),
   ];
 }
 

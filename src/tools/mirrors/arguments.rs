@@ -41,84 +41,96 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --push-back --mirror standby --mirror-config source.properties --drain
 
-source.properties needs at least bootstrap.servers, the source's addresses.
+A mirror copies topics from a source cluster to a destination cluster.
+source.properties needs at least bootstrap.servers, the source's addresses. For
+disaster recovery, `heliograph standby` is simpler and safer than this tool.
 
-Patterns are Java's regular expressions without look-around and back-references.
-A started pattern discovers new topics until --stop is given it, or '.*'.
+Selecting topics:
+Patterns are Java regular expressions without look-around or back-references.
+The mirror also copies new topics that match a pattern. To end that, pass the
+same pattern, or '.*', to --stop.
 
-On another implementation of KIP-1279, --dry-run, --export, --from, --drain and
---redirect-clients are refused, and a topic that exists starts only with
---discard-local-records.
+Starting to mirror:
+--start never deletes records unless you add --discard-local-records. Without
+that option, it starts nothing if a topic on the destination has:
+  - records that the source never had, or has lost;
+  - old records that the source has deleted, but the destination would keep;
+  - a compacted log that must be emptied and copied again.
+In the first two cases, --export saves the records as lines of JSON, with
+headers, keys and values in base64. The topic becomes read-only first, and
+nothing is deleted until the file is complete. Both options also work for a
+partition that is FAILED because the source has lost records.
 
---start never discards a record unasked. Nothing is started if a topic has
-records that the source does not have; or old ones that the source has deleted,
-and that retention here would keep; or a compacted log that must be emptied and
-copied again. --export writes a line of JSON for each record of the first two
-kinds, with headers, key and value in base64; the topic takes no writes from
-then on, and no record is discarded before the file is complete. Both options
-also apply to a partition that is FAILED because its source has lost records.
+Checking a mirror:
+--check compares the topics, groups, settings, users, ACLs and quotas of both
+clusters, using the mirror's login. The brokers repeat this every 30 seconds. If
+the source is down, --check and --stop --dry-run show the last result.
 
---check has the brokers compare topics, groups, settings, users, ACLs and quotas
-with the source's, using the mirror's own login. They also do so every 30
-seconds, and keep the last result for --check and --stop --dry-run to show when
-the source is gone. See heliograph guide check.
+--verify compares the records of both clusters, batch by batch. The column
+EXPIRED counts offsets that one cluster has already deleted. A copy that only
+lags is reported as EQUAL. A copy that lacks the source's oldest offsets is
+PARTIAL. With --complete, both count as different.
 
---stop works without the source. Afterwards it queries the source for a second
-at most. RECORDS-LOST is exact only if that succeeds, no write is seen, and the
-partition was MIRRORING until this stop, and so is known to match the source;
-otherwise it says 'at least', or is '?'. Like LAG it counts offsets, including
-those of transaction markers and of records that compaction has removed. It adds
-the records of open transactions, which a stop aborts. Warnings say how many
-offsets retention will delete now that it applies, and name the producers whose
-transaction is committed in one partition and aborted in another.
+Failing over:
+--stop works while the source is down. It aborts open transactions. It warns if
+retention will now delete records, or if a transaction is committed in one
+partition and aborted in another.
 
---stop --drain is for a planned cutover. It waits until the source's partitions
-have not grown for --quiet-period, are copied completely, and have no open
-transactions and no group members. Whatever is unknown counts as active. Then it
-copies the groups' offsets once more, and stops. It cannot see idle producers:
-make sure that they have ended. Groups in mirror.groups.exclude do not count.
-Nor do writes that the mirror forwards: they are held for a moment at the end.
-It also waits for groups whose members here prevent the copy of their offsets.
-It fails at once if the source is below its min.insync.replicas, because records
-written there with acks=1 cannot be copied. LAG and RECORDS-LOST then say
-'at least'.
+The column RECORDS-LOST counts the offsets that were not copied, plus the
+records of the aborted transactions. Like LAG, it includes transaction markers
+and offsets that compaction has removed. The number is exact only if the
+partition was MIRRORING, and the source responds within a second and shows no
+new writes. Otherwise the column says 'at least' or '?'.
 
---redirect-clients turns the port that the mirror's setting
-mirror.bootstrap.port opens for clients, if the command succeeds for every
-topic. Nothing else does. With --drain, the port refuses connections until the
-stop, or until the drain fails. A source that is alive keeps the clients that
-are connected to it; --describe says if it has grown since the stop.
+Moving on purpose:
+Stop your producers yourself, because the tool cannot detect an idle producer.
+Then run --stop --drain. It waits until it can confirm all of the following:
+  - The source's partitions have not grown for --quiet-period. Forwarded writes
+    do not count, and are held briefly at the end.
+  - Every record is copied, and no transaction is open.
+  - The topics' consumer groups have no members on the source. Groups in
+    mirror.groups.exclude do not count.
+  - No consumer on the destination keeps its group's offsets from being copied.
+It then copies the groups' offsets once more, and makes the topics writable. It
+fails at once if the source has fewer in-sync replicas than min.insync.replicas,
+because records written with acks=1 cannot be copied in that state.
 
---verify compares what both clusters have of each partition, batch by batch. Its
-columns are the equal offsets, those that one side has already deleted
-(EXPIRED), and the number of records that compaction has removed on one side.
-A copy that is only behind is EQUAL, and one that lacks the source's oldest
-offsets is PARTIAL. With --complete, both count as different.
+Redirecting clients:
+The setting mirror.bootstrap.port opens a port that sends clients to the source.
+This tool changes where the port sends them only if you add --redirect-clients,
+and the command succeeds for every topic. While --drain waits to redirect
+clients, the port refuses connections. Clients that are connected to a running
+source stay there. --describe shows whether they still write to it.
 
-After --delete, the source can no longer mirror the topics back and discard only
-what differs, because the mirror knew up to where both are equal. Nor can they
-be pushed back.
+Going back:
+Do not --delete a mirror if you may want to go back. It stores the offsets up to
+which both clusters are equal. Without them, --push-back is impossible, and a
+mirror in the opposite direction cannot keep the records that both clusters
+have.
 
---push-back is the way back to a source that cannot mirror, such as Apache
-Kafka. It deletes nothing there, and can be killed and repeated from any machine
-without duplicates. With --drain it leaves the topics read-only here, until
---start mirrors them again or --stop allows writes. Its dry run exits with 1 if
-the run would be refused. Details: heliograph guide push-back.
+--push-back copies new records to a source that cannot mirror, such as Apache
+Kafka. It deletes nothing on the source. If it is interrupted, run it again on
+any machine: no record is copied twice. With --drain, the topics stay read-only
+on the destination. Run --start to mirror them again, or --stop to allow writes.
+A dry run exits with 1 if the real run would be refused.
 
-With the mirror setting mirror.writes=forward, mirror topics accept writes and
-forward them to the source. See heliograph guide forward for disasters, and
-heliograph guide rolling for a migration without a pause.
+Other implementations of KIP-1279:
+If the destination is not Heliograph, the tool refuses --dry-run, --export,
+--from, --drain and --redirect-clients. To mirror a topic that already exists on
+such a destination, you must add --discard-local-records.
 
-Step by step: heliograph guide migrate, heliograph guide failover.
+See also `heliograph guide kafka-mirrors`, `heliograph guide push-back` and
+`heliograph guide migrate`.
 
 Exit codes:
   0  success for every topic; also --help, --version, and --watch after Ctrl-C
-  1  invalid usage, a refused request, a failed topic (one line each on standard
-     error), no response, records that --start would discard, a stop still
-     running after 30 s without --wait, or Ctrl-C during --wait (both continue);
-     Ctrl-C or --timeout during --drain (nothing is stopped), a source below its
-     minimum ISR (likewise), or a write to it between the drain and the stop
-  2  --verify has found a difference, or --check a blocker";
+  1  failure; the reason is on standard error. This includes:
+     - --start would have to delete records
+     - --stop took over 30 s without --wait; the cluster continues the work
+     - --wait was interrupted; the cluster continues the work
+     - --drain was interrupted or timed out; the topics are still mirrored
+     - a client wrote to the source just after --drain had finished waiting
+  2  --verify found a difference, or --check found a blocker";
 
 /// Create cluster mirrors and manage mirrored topics.
 #[derive(clap::Args, Default)]
@@ -146,10 +158,10 @@ pub struct Arguments {
     /// Resume mirroring paused topics
     #[arg(long)]
     pub(super) resume: bool,
-    /// Retry FAILED partitions now; gives no consent to discard records
+    /// Retry FAILED partitions now. This does not allow the mirror to discard records
     #[arg(long, hide_short_help = true)]
     pub(super) recover: bool,
-    /// Delete a mirror whose topics are all stopped (see below about failing back)
+    /// Delete a mirror whose topics are all stopped. Keep it if you may want to fail back
     #[arg(long)]
     pub(super) delete: bool,
     /// List all mirrors
@@ -164,32 +176,34 @@ pub struct Arguments {
     /// Compare mirrored topics with their source
     #[arg(long, hide_short_help = true)]
     pub(super) verify: bool,
-    /// Write the records produced here since the stop to the source, and move the groups there
+    /// Copy the records that were written since the failover back to the source, together with the
+    /// groups' offsets
     #[arg(long, hide_short_help = true)]
     pub(super) push_back: bool,
-    /// Let --push-back give up equal offsets, which is much faster with many small transactions
+    /// With --push-back: allow records to get different offsets on the source. This is much faster
+    /// with many small transactions
     #[arg(long, hide_short_help = true)]
     pub(super) shift_offsets: bool,
-    /// Whose offsets --push-back keeps for groups that have committed on both clusters
+    /// With --push-back: the cluster whose offsets are kept if a group has committed on both
     #[arg(long, hide_short_help = true, value_name = "CLUSTER")]
     pub(super) prefer_offsets: Option<ClusterName>,
-    /// Let --push-back go on without these topics, which have changed since the stop but are in no
-    /// mirror or not in --topics; names, comma-separated
+    /// With --push-back: continue without these topics (names, comma-separated). Use it for topics
+    /// that have changed since the failover, but are not in a mirror or not in --topics
     #[arg(long, hide_short_help = true, value_name = "LIST")]
     pub(super) leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     pub(super) mirror: Option<String>,
-    /// Properties of the connection to the source; required with --create, --verify, --push-back
-    /// and --export alone
+    /// Properties of the connection to the source. Required with --create, --verify and
+    /// --push-back, and when --export is the only action
     #[arg(long, value_name = "FILE")]
     pub(super) mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
     /// --resume, --recover, --describe and --verify
     #[arg(long, visible_alias = "topic", value_name = "LIST")]
     pub(super) topics: Option<String>,
-    /// Topic names or regular expressions that --start leaves out, comma-separated; topics that
-    /// the mirror already has by a pattern are stopped
+    /// With --start: topic names or regular expressions to leave out, comma-separated. If a
+    /// pattern has already added such a topic to the mirror, its mirroring stops
     #[arg(long, value_name = "LIST")]
     pub(super) exclude: Option<String>,
     /// Print the result of --describe, --check, --verify, --stop or --dry-run as one line of JSON
@@ -198,32 +212,34 @@ pub struct Arguments {
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
     #[arg(long, hide_short_help = true)]
     pub(super) watch: bool,
-    /// Let --describe show only FAILED partitions
+    /// With --describe: show only FAILED partitions
     #[arg(long, hide_short_help = true)]
     pub(super) failed: bool,
-    /// Where --start begins to copy topics that are new here: earliest, latest, a duration such as
-    /// 1h, or a time such as 2026-12-23T21:00:00Z [default: mirror.start.position]
+    /// With --start: where to begin copying topics that the destination does not have yet. Use
+    /// earliest, latest, a duration such as 1h, or a time such as 2026-12-23T21:00:00Z [default:
+    /// mirror.start.position]
     #[arg(long, hide_short_help = true, value_name = "POSITION")]
     pub(super) from: Option<config::StartPosition>,
     /// Show what --start or --stop would create, discard or miss, without doing it
     #[arg(long, hide_short_help = true)]
     pub(super) dry_run: bool,
-    /// Let --start discard the records that --dry-run counts
+    /// With --start: delete records that only the destination has. Use --dry-run to see how many
     #[arg(long, hide_short_help = true)]
     pub(super) discard_local_records: bool,
-    /// Save records to this new file: with --start, those that --discard-local-records discards;
-    /// alone or with --push-back, those that only the source has
+    /// Save the records that only the source has to this new file (alone or with --push-back).
+    /// With --start, save the records that --discard-local-records deletes
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     pub(super) export: Option<PathBuf>,
-    /// Let --start wait until all topics have caught up with the source, and --stop until all are
-    /// writable; then sum up
+    /// Wait until all topics have caught up (with --start) or are writable (with --stop), and
+    /// print a summary
     #[arg(long, hide_short_help = true)]
     pub(super) wait: bool,
-    /// Let --stop first wait until the source's clients have left and everything is copied;
-    /// implies --wait. Let --push-back wait for this cluster's clients, and end their writes
+    /// With --stop: first wait until clients have stopped using the source and everything is
+    /// copied; implies --wait. With --push-back: wait until clients have stopped using the
+    /// destination, and make its topics read-only
     #[arg(long, hide_short_help = true)]
     pub(super) drain: bool,
-    /// Let the mirror's bootstrap port lead clients to this cluster (with --stop), or to the
+    /// Make the mirror's bootstrap port send clients to the destination (with --stop), or to the
     /// source again (with --start)
     #[arg(long, hide_short_help = true)]
     pub(super) redirect_clients: bool,
@@ -232,11 +248,11 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true)]
     pub(super) quiet_period: Option<Duration>,
-    /// Give up --drain after this long, and stop nothing [default: no limit]
+    /// With --drain: give up after this long, without stopping the mirror [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true)]
     pub(super) timeout: Option<Duration>,
-    /// Let --verify report offsets that only the source has as a difference
+    /// With --verify: report offsets that only the source has as a difference
     #[arg(long, hide_short_help = true)]
     pub(super) complete: bool,
     /// MB per second that --verify reads from each cluster [default: 20], or that --push-back

@@ -14,11 +14,13 @@ Examples:
   heliograph standby disarm
   heliograph standby arm
 
-Disarm the standby before maintenance that stops all of Kafka, or the link to
-it. A rolling restart does not need that. The standby stays disarmed through
-restarts and deployments, and you can still fail over by hand.
+Run disarm before maintenance that stops all of Kafka, or that cuts the network
+between the clusters. You do not need it for a rolling restart. Automatic
+failover stays off until you run arm, even if the standby is restarted or
+redeployed. You can still fail over by hand.
 
-After arm, the standby must see Kafka working before it can fail over by itself.
+After you run arm, automatic failover resumes once the standby has seen Kafka
+working.
 
 Exit codes:
   0  it is done, or there was nothing to do; also a dry run

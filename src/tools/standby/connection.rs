@@ -28,7 +28,7 @@ const FROM_VARIABLE: &str = "HELIOGRAPH_STANDBY_FROM";
 #[command(next_display_order = 100)]
 #[group(id = "connection")]
 pub struct Options {
-    /// The standby cluster: HOST:PORT, or a client properties file [default: the remembered one]
+    /// The standby cluster: HOST:PORT, or a client properties file [default: as given to `create`]
     #[arg(long, value_name = "STANDBY", value_parser = Endpoint::parse)]
     on: Option<Endpoint>,
     /// The name of the standby and of its mirror; needed only if there are several

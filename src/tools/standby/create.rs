@@ -38,19 +38,23 @@ Examples:
   heliograph standby create --forward
   heliograph standby create --forward --failover-after 30s
 
-A properties file is that of a Java client, with bootstrap.servers. The standby
-stores the settings in the file for Kafka, and its brokers log in with them. Any
-certificate files that it names must be on those brokers too. The file may also
-have settings of the mirror; see heliograph guide settings.
+A properties file has the settings of a Java client, including
+bootstrap.servers. The standby stores the settings from the --from file, and
+uses them to log in to Kafka. If that file names certificate files, put them on
+every broker of the standby. The file may also contain mirror settings: see
+`heliograph guide settings`.
 
-The standby copies topics with their settings, the offsets of groups, quotas and
-ACLs, and later topics too. Kafka does not reveal passwords, so you create the
-users yourself. To change a standby, run the command again: options that you
-leave out keep their values, and no topic is stopped or started again.
+The standby copies topics, topic settings, group offsets, quotas and ACLs. It
+also copies topics that are created later. Kafka does not reveal passwords, so
+you must create the users on the standby yourself.
 
-A deployment, such as the Helm chart, adds --unattended. Then the command
-changes nothing, and succeeds, while the standby has failed over, fails back or
-is paused, and while Kafka is down, unless the standby has no topics yet.
+To change a standby, run this command again. Options that you leave out keep
+their values. The command never stops or restarts the mirroring of a topic.
+
+Use --unattended in deployment scripts, as the Helm chart does. The command then
+succeeds without changing anything if the standby is paused, has failed over or
+is failing back. It does the same while Kafka is down, provided that the standby
+already has topics.
 
 Exit codes:
   0  the standby exists, even if it is NOT READY; also a dry run
@@ -74,7 +78,7 @@ librdkafka does not. Flink's prepared transactions are not protected. The login 
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub struct Arguments {
-    /// Kafka: HOST:PORT, or a client properties file [default: the remembered one]
+    /// Kafka: HOST:PORT, or a client properties file [default: as given to `create`]
     #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
     from: Option<Endpoint>,
     /// Topic names or regular expressions, comma-separated [default: all topics]
@@ -83,19 +87,20 @@ pub struct Arguments {
     /// Regular expressions for topics to leave out, comma-separated
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
-    /// Leave out older records: a duration such as 1h, a time such as 2026-12-23T21:00:00Z, or
-    /// latest
+    /// Copy only the records since this point: a duration such as 1h, a time such as
+    /// 2026-12-23T21:00:00Z, or latest
     #[arg(long, value_name = "POSITION")]
     since: Option<StartPosition>,
     /// Let applications write through the standby, so that a disaster loses none of their records
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", hide_possible_values = true)]
     forward: Option<bool>,
-    /// Fail over without a person once Kafka has been silent for this long: a duration such as
-    /// 30s, or off. It needs --forward
+    /// Fail over automatically once Kafka has not responded for this long: a duration such as 30s,
+    /// or off. Requires --forward
     #[arg(long, value_name = "TIME", value_parser = parse_failover_after)]
     failover_after: Option<Duration>,
-    /// Open a port for clients on the standby, which leads to Kafka until a failover
+    /// Open a port on the standby for your clients' bootstrap.servers. It sends clients to Kafka
+    /// before a failover, and to the standby afterwards
     #[arg(long, value_name = "PORT")]
     bootstrap_port: Option<u16>,
     /// Whether to copy Kafka's ACLs [default: true if both clusters check ACLs]
@@ -105,7 +110,8 @@ pub struct Arguments {
     /// Copy a secured Kafka even to a standby that is open to everybody
     #[arg(long)]
     force: bool,
-    /// For deployments: do not ask, do not wait for the copy, and skip the change in an outage
+    /// For deployment scripts: do not ask for confirmation, do not wait for the copy, and change
+    /// nothing during an outage
     #[arg(long)]
     unattended: bool,
     #[command(flatten)]

@@ -41,29 +41,30 @@ Examples:
 The command has four steps, and tells you when to stop and start applications:
   1. It saves the records that only Kafka has to a file in this directory.
   2. It copies the new records to Kafka, while your applications keep running.
-  3. It makes the standby read-only, and moves the groups.
+  3. It makes the standby read-only, and copies the groups' offsets to Kafka.
   4. It makes the standby follow Kafka again.
-It deletes nothing on Kafka. If it is interrupted, run it again, on any machine:
-no record is copied twice. Topics that were created on the standby since the
-failover are created on Kafka too. Changed users, ACLs and settings are listed,
-but not copied.
+The command deletes nothing on Kafka. If it is interrupted, run it again on any
+machine: no record is copied twice. Topics that were created on the standby
+since the failover are created on Kafka too. If you changed users, ACLs or
+settings on the standby, the command lists them, but does not copy them.
 
 Exit codes:
   0  the standby follows Kafka again; also a dry run
   1  it failed; it is safe to run the command again
   3  it was refused or not confirmed";
 
-/// Return to Kafka with all new records, and be its standby again
+/// Go back to Kafka with all new records, and resume mirroring
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub struct Arguments {
-    /// Kafka: HOST:PORT, or a client properties file [default: the remembered one]
+    /// Kafka: HOST:PORT, or a client properties file [default: as given to `create`]
     #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
     from: Option<Endpoint>,
     /// Topics that stay on the standby, and are no longer mirrored; names, comma-separated
     #[arg(long, value_name = "LIST")]
     leave_behind: Option<String>,
-    /// New topics to take to Kafka, although they do not match the --topics of `create`
+    /// Also copy these new topics to Kafka, although they do not match the --topics option of
+    /// `create`
     #[arg(long, value_name = "LIST")]
     take_along: Option<String>,
     #[command(flatten)]

@@ -30,12 +30,15 @@ Examples:
   heliograph standby failover
   heliograph standby failover --on standby.properties --dry-run
 
-The command needs only the standby. It says what the standby lacks, and asks. It
-refuses while Kafka still serves every partition: use switchover then, which
-loses nothing. No verdict of status can prevent it.
+The command shows what the standby is missing, and asks for confirmation. It
+works without Kafka, and even if the status is NOT READY. It refuses to run
+while Kafka still serves every partition. In that case, use
+`heliograph standby switchover`, which loses nothing.
 
-Afterwards, restart your applications with the standby's address, and keep them
-away from Kafka until you run failback.
+Afterwards, restart your applications with the standby's address. Do not let
+them use Kafka again until `heliograph standby failback` tells you to.
+
+For all the steps, see `heliograph guide kafka-is-down`.
 
 Exit codes:
   0  the topics are writable on the standby; also a dry run

@@ -31,13 +31,13 @@ Examples:
   heliograph standby status
   heliograph standby status --on standby.properties --watch
 
-The verdict is READY, NOT READY, FAILED OVER or FAILING BACK. It never prevents
-a failover. This command works while Kafka is down.
+The status is READY, NOT READY, FAILED OVER or FAILING BACK. You can fail over
+even if the status is NOT READY. This command also works while Kafka is down.
 
 Exit codes:
   0  READY
   1  invalid usage, or the standby does not respond or refuses the request
-  2  any other verdict";
+  2  any other status";
 
 /// Show whether you could fail over now, and how to fix each problem
 #[derive(clap::Args)]

@@ -22,10 +22,12 @@ Examples:
   heliograph standby switchover
   heliograph standby switchover --timeout 30m
 
-The command waits until your applications have left Kafka, and the standby has
-every record and every group's offset. Only then does it make the topics
-writable. It cannot see a producer that is idle, or a consumer that joins no
-group, such as Flink's: stop those yourself.
+The command waits until your applications have stopped using Kafka, and the
+standby has every record and every group's offsets. Only then does it make the
+topics writable on the standby.
+
+Stop all your applications yourself. The command cannot detect an idle producer,
+or a consumer that does not join a group, such as a Flink job.
 
 Exit codes:
   0  the topics are writable on the standby; also a dry run

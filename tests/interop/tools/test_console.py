@@ -200,6 +200,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         button(page, "Pause").click()
         expect(row(page, "copied")).to_contain_text("Paused")
         expect(card(page, "Overview")).to_contain_text("NOT READY since")
+        expect(card(page, "Overview")).not_to_contain_text("kafka-is-down")
         assert produce(source, "copied", *[{"value": "during"}] * 7) == []
         expect(page.get_by_role("img", name="Lag in records 7")).to_be_visible()
         button(page, "Resume").click()
@@ -212,6 +213,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(page.get_by_text("Healthy")).to_have_count(0)
     card(page, "State of the mirrors").get_by_role("link").click()
     expect(page.get_by_role("group", name="Kafka")).to_contain_text("Unavailable")
+    expect(card(page, "Overview")).to_contain_text("heliograph guide kafka-is-down")
     button(page, "Switch over…").click()
     dialog = page.get_by_role("dialog")
     expect(first_statement(dialog)).to_contain_text("a switchover cannot finish")

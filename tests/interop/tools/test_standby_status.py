@@ -31,6 +31,11 @@ def test_help_fits_80_columns(run):
         assert "Exit codes:" in text and not too_wide(text), text
 
 
+def test_help_points_to_the_page_for_an_outage(run):
+    for command in [], ["failover"]:
+        assert "`heliograph guide kafka-is-down`" in run(*command, "--help").finish()
+
+
 @pytest.mark.long
 @pytest.mark.timeout(400)
 def test_status_of_1000_topics_fits_one_screen_whatever_their_problems(run):

@@ -31,14 +31,14 @@ use crate::standby::paste::Paste;
 #[derive(clap::Args)]
 #[group(id = "push")]
 pub struct Options {
-    /// Let records get other offsets on Kafka. This needs fewer rights, and is much faster with
-    /// many small transactions
+    /// Allow records to get different offsets on Kafka than on the standby. This needs fewer
+    /// permissions, and is much faster with many small transactions
     #[arg(long)]
     shift_offsets: bool,
     /// If a group has committed on both clusters, leave its offsets on Kafka as they are
     #[arg(long)]
     keep_kafka_offsets: bool,
-    /// Go on even though both clusters have registered schemas
+    /// Continue even though schemas were registered on both clusters since the failover
     #[arg(long)]
     force: bool,
 }
