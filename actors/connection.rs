@@ -102,7 +102,9 @@ pub enum Error {
     #[error("its topics have become mirror topics")]
     Displaced,
     /// The principal or address has its share of the node's connections.
-    #[error("the client has its share of connections; a higher limit of open files admits more")]
+    #[error(
+        "the client has its share of connections; raise the limit of open files to admit more"
+    )]
     TooManyConnections,
     /// A new connection's write would have to wait until it times out.
     #[error(transparent)]

@@ -422,7 +422,7 @@ impl NodeState {
         };
         if tokio::time::timeout(STOP_DEADLINE, ordered).await.is_err() {
             let node = self.host.node_id();
-            tracing::warn!(%node, "the stop took too long: ending at once");
+            tracing::warn!(%node, "the shutdown took too long: ending at once");
         }
         self.end_at_once().await;
     }

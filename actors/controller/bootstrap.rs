@@ -106,8 +106,8 @@ fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
             false => "'controller.quorum.voters'",
         };
         return Some(format!(
-            "{source} lists the nodes {:?} on controller {voter}, and {own_founders:?} here: make \
-             it the same on all nodes",
+            "{source} lists the nodes {:?} on controller {voter}, and {own_founders:?} on this \
+             node: make it the same on all nodes",
             state.founders
         ));
     }
@@ -119,8 +119,8 @@ fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
     }
     (state.cluster_id != host.identity.cluster_id).then(|| {
         format!(
-            "the cluster id is {} on controller {voter}, and {} here: give all controllers the \
-             same CLUSTER_ID, or none",
+            "the cluster id is {} on controller {voter}, and {} on this node: give all \
+             controllers the same CLUSTER_ID, or none",
             state.cluster_id.as_deref().unwrap_or("not set"),
             host.identity.cluster_id.as_deref().unwrap_or("not set")
         )

@@ -29,11 +29,11 @@ pub async fn run(
     while consensus.is_outdated() {
         if last_call.elapsed() >= DEADLINE {
             return Err(format!(
-                "the metadata store in {store} is outdated: its directory was damaged or replaced \
-                 by an older copy, and for {} s no other voter has supplied what is missing. \
-                 Start the other voters. If they are outdated too, restore the newest copies of \
-                 their metadata directories; or, to continue without the missing topics and \
-                 settings, remove {} here and the same file on the others",
+                "the metadata store in {store} is outdated: its directory was damaged or \
+                 replaced by an older copy, and for {} s no other voter has supplied what is \
+                 missing. Start the other voters. If they are outdated too, restore the newest \
+                 copies of their metadata directories; or, to continue without the missing \
+                 topics and settings, remove {} on this node and the same file on the others",
                 DEADLINE.as_secs(),
                 progress.display()
             ));
@@ -59,8 +59,9 @@ pub async fn watch_for_divergence(
     Err(format!(
         "this node and the active controller have committed different metadata: a voter was \
          restored from an older copy, and helped to elect a controller that lacks changes. To \
-         give those up, move {store} and {} away and start the node again; its partitions are \
-         kept. If most voters have ended like this, do that on the others instead",
+         give those changes up, move {store} and {} away and start the node again; its \
+         partitions are kept. If most voters have exited with this message, do that on the other \
+         voters instead",
         progress.display()
     ))
 }
@@ -117,6 +118,6 @@ mod tests {
         consensus.shutdown().await;
         let consensus = start(&older, &progress).await;
         let why = run(&consensus, "/metadata", Path::new(PROGRESS), || false).await.unwrap_err();
-        assert!(why.contains("remove /metadata-progress here"), "{why}");
+        assert!(why.contains("remove /metadata-progress on this node"), "{why}");
     }
 }

@@ -48,7 +48,9 @@ fn check_node_id(host: &Host, leader: &QuorumHelloResponse) -> Result<(), String
         && config.voters.is_empty()
         && host.instance_id().is_nil()
     {
-        return Err(format!("'node.id' is {node}, as on a controller: change it"));
+        return Err(format!(
+            "'node.id' is {node}, but a controller has that id too: give this node another one"
+        ));
     }
     Ok(())
 }

@@ -226,11 +226,11 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
     let needed = (lost.len() + newest.voters.len() / 2 + 1).saturating_sub(newest.voters.len());
     (needed > 0 && !lost.is_empty()).then(|| {
         format!(
-            "the metadata directories of {}: these run with new ones, which leaves no majority of \
-             the voters. Keep the other voters running. Restore 'metadata.log.dir' (by default \
-             'log.dirs') on exactly {needed} of them, because more old copies could outvote newer \
-             metadata. The rest rejoin with their new disks once a leader is elected. No log is \
-             deleted meanwhile. {REBUILD_ADVICE}",
+            "the metadata directories of {}: these controllers run with new directories, which \
+             leaves no majority of the voters. Keep the other voters running. Restore \
+             'metadata.log.dir' (by default 'log.dirs') on exactly {needed} of them, because \
+             more old copies could outvote newer metadata. The rest rejoin with their new disks \
+             once a leader is elected. No log is deleted meanwhile. {REBUILD_ADVICE}",
             lost.join(" and ")
         )
     })

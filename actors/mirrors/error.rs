@@ -110,7 +110,7 @@ pub enum Error {
     GroupNotCopyable { group: String, remedy: &'static str },
     #[error("group {group}: {difference}")]
     GroupSettingDiffers { group: String, difference: String },
-    #[error("group {group} has no coordinator here")]
+    #[error("group {group} has no coordinator on this cluster")]
     NoLocalCoordinator { group: String },
     #[error("some groups have no coordinator on this cluster")]
     LocalCoordinatorsOffline,

@@ -86,8 +86,9 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
     if !ordinary.is_empty() {
         let names = some_of(&ordinary);
         problems.push(format!(
-            "new topics at the source are not mirrored, because others with their names exist \
-             here; exclude them, or delete those here, which loses their records: {names}"
+            "new topics at the source are not mirrored, because the standby has other topics \
+             with their names; exclude them, or delete the standby's topics, which loses their \
+             records: {names}"
         ));
     }
     let lacking = image.active_topics(mirror).filter_map(|topic| {

@@ -38,7 +38,7 @@ impl PartitionState {
                 "not leading: the log lost records, and no other replica has taken over. If none \
                  returns, stop the node and restore the file from a backup, or give up the \
                  records: start an unclean election of another replica, or remove \
-                 lost-records-checkpoint, which lists the logs that lack some"
+                 lost-records-checkpoint, which lists the logs that have lost records"
             );
         }
         if registration.leader == Some(me) {

@@ -22,9 +22,10 @@ pub enum Error {
     },
     /// The store does not open, or holds data that no release has written.
     #[error(
-        "the metadata store in {dir} is damaged ({reason}); move the directory away and start \
-         again, and the other voters supply the metadata ('heliograph guide cluster' says how the \
-         node regains its vote); but restore a backup if it was the only controller"
+        "the metadata store in {dir} is damaged ({reason}). If this node is the only controller, \
+         restore a backup. Otherwise move the directory away and start the node again, and the \
+         other voters supply the metadata ('heliograph guide cluster' says how the node regains \
+         its vote)"
     )]
     Corrupt {
         /// The metadata directory.

@@ -51,9 +51,10 @@ pub enum Error {
     TopicIdInUse { topic_id: TopicId, used_by: TopicName },
     /// The name exists here under another id.
     #[error(
-        "Topic '{topic}' exists here with id {here}, but the source's has id {source_id}. The \
-         records here may be their last copy. To keep them, mirror it to another cluster; \
-         otherwise save those you need, then delete the topic here."
+        "Topic '{topic}' exists on this cluster with id {here}, but the source's has id \
+         {source_id}. This cluster may have the last copy of its records. To keep them, mirror \
+         the source's topic to another cluster. Otherwise save the records that you need, and \
+         then delete the topic on this cluster."
     )]
     InconsistentTopicId { topic: String, here: TopicId, source_id: TopicId },
     /// A name that no topic can have.
@@ -101,7 +102,7 @@ pub enum Error {
     /// A client's command that is not allowed on a mirror topic.
     #[error(
         "Topic '{topic}' belongs to mirror '{mirror}' and is {state}: {command} is refused until \
-         it is stopped there."
+         the topic is stopped in that mirror."
     )]
     MirrorTopic {
         topic: TopicName,
@@ -164,9 +165,7 @@ pub enum Error {
     #[error("Topic '{topic}' belongs to no mirror.")]
     TopicInNoMirror { topic: TopicName },
     /// A stopped topic cannot be paused.
-    #[error(
-        "Topic '{topic}' is being stopped, or is stopped: nothing is copied that could be paused."
-    )]
+    #[error("Topic '{topic}' is being stopped, or is stopped, so it cannot be paused.")]
     MirrorTopicStopped { topic: TopicName },
     /// Only a paused topic can be resumed.
     #[error("Topic '{topic}' is stopped, not paused: start it to mirror it again.")]

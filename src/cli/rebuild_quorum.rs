@@ -173,7 +173,7 @@ fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
             Recovery::InSync => format!("\nNode {node} was in sync with {share}."),
             Recovery::Behind => format!(
                 "\nNode {node} will lead {share} without having been in sync, as is usual after \
-                 a clean stop. Their newest records may be missing:"
+                 a clean shutdown. Their newest records may be missing:"
             ),
             Recovery::Shared => format!("\nNode {node} shares {share} with those brokers:"),
             Recovery::OnBrokers => format!("\nOnly those brokers have {share}:"),

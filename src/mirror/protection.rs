@@ -15,8 +15,8 @@ use crate::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
 /// Begins the problem of a topic whose new leader may lack records that had been copied.
-pub const SURVIVOR_LEADS: &str = "the last in-sync replica was lost and the most complete other \
-    one took over, so records may be missing unless they were copied again";
+pub const SURVIVOR_LEADS: &str = "the last in-sync replica was lost and the most complete \
+    remaining replica took over, so records may be missing unless they were copied again";
 
 /// How often a [`Timeline`] is renewed while nothing changes.
 const RENEWAL_MS: i64 = 60_000;
@@ -50,19 +50,22 @@ pub enum Cause {
 impl Cause {
     pub(crate) const fn phrase(self) -> &'static str {
         match self {
-            Cause::NoTopics => "it has no topics",
+            Cause::NoTopics => "nothing is mirrored yet",
             Cause::Stopping => "a failover is in progress",
             Cause::SourceDown => "its source cannot be used",
             Cause::Failed => "partitions have failed",
-            Cause::Offline => "partitions have no working leader here",
+            Cause::Offline => "partitions have no working leader on the standby",
             Cause::DiskFull => "topics are not being copied, because disks are full",
             Cause::SourceSilent => "the source does not respond to fetches",
             Cause::Paused => "topics are paused",
             Cause::PartlyStopped => "some topics are stopped, and no longer copied",
             Cause::CatchingUp => "the copy has not caught up yet",
-            Cause::SourceInUse => "its source has been written to since, and nothing is copied",
+            Cause::SourceInUse => {
+                "the source has been written to since the failover, and those records are not \
+                 copied"
+            }
             Cause::PushedBack => {
-                "it has been pushed back since; --start makes this cluster the standby again"
+                "it has been pushed back since; run --start to make this cluster the standby again"
             }
         }
     }

@@ -352,14 +352,17 @@ pub fn of_partitions(
 fn of_cause(cause: Cause) -> Finding {
     let finding = Subject::Copy.finding(Severity::Blocker, cause.phrase());
     match cause {
-        Cause::Failed => {
-            finding.advise("kafka-mirrors --describe says why.").with_remedy(Remedy::RecoverTopics)
-        }
+        Cause::Failed => finding
+            .advise("To see why, run kafka-mirrors --describe.")
+            .with_remedy(Remedy::RecoverTopics),
         Cause::Paused => finding
             .advise("If your applications have left the source, fail over instead of resuming.")
             .with_remedy(Remedy::ResumeTopics),
         Cause::PartlyStopped => finding
-            .advise("Start them again or, if they have moved here, set mirror.topics.exclude.")
+            .advise(
+                "Start them again. If they have moved to the standby for good, add them to \
+                 mirror.topics.exclude.",
+            )
             .with_remedy(Remedy::StartTopics),
         Cause::NoTopics
         | Cause::Stopping
@@ -407,7 +410,8 @@ pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let is_stale = sync.last_success_ms < 0 || now_ms - sync.last_success_ms >= BEHIND_MAX_MS;
     let error = sync.last_error.as_ref().filter(|error| !error.starts_with(OFFSETS_WAIT));
     let is_failing = error.is_some() && sync.errors > SYNC_ERRORS_MAX;
-    let text = "the copy of offsets keeps failing, so groups would resume in the wrong place";
+    let text =
+        "copying the offsets of groups keeps failing, so groups would resume in the wrong place";
     (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
 }
 
@@ -418,8 +422,8 @@ pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
         sync.last_error.as_deref().filter(|remarks| remarks.starts_with(OFFSETS_WAIT))?;
     let age_ms = (sync.last_success_ms >= 0).then(|| now_ms - sync.last_success_ms);
     let age = match age_ms {
-        Some(age_ms) => format!("the offsets here are {} s old", age_ms / 1_000),
-        None => "no copy of the offsets is on record".to_owned(),
+        Some(age_ms) => format!("the offsets on the standby are {} s old", age_ms / 1_000),
+        None => "the offsets of groups are not known to have been copied".to_owned(),
     };
     let is_stale = age_ms.is_none_or(|age_ms| age_ms >= BEHIND_MAX_MS);
     let severity = if is_stale { Severity::Blocker } else { Severity::Warning };
@@ -438,7 +442,7 @@ pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
     };
     let text = format!("{records} written to the source directly");
     let finding = Subject::Writes.finding(Severity::Warning, text).advise(
-        "A disaster can lose the newest records of such producers: give them this cluster's \
+        "A disaster can lose the newest records of such producers, so give them the standby's \
          address.",
     );
     let names = forwarding.direct_writers.iter().map(ToString::to_string).collect();
@@ -462,7 +466,13 @@ fn of_copy(protection: &Protection) -> Finding {
                 BEHIND_WARNING_MS..BEHIND_MAX_MS => Severity::Warning,
                 BEHIND_MAX_MS.. => Severity::Blocker,
             };
-            (severity, format!("the lag is {lag}, or up to {} s", behind_ms / 1_000 + 1))
+            (
+                severity,
+                format!(
+                    "the lag is {lag}, so the standby is up to {} s behind",
+                    behind_ms / 1_000 + 1
+                ),
+            )
         }
     };
     Subject::Copy.finding(severity, text)

@@ -8,8 +8,8 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerEpoch, TimestampMs};
 
 /// Part of the reason of a partition that has failed because its start would remove records.
-pub const START_REFUSED_ADVICE: &str =
-    "--stop makes the topic writable again, --start with --discard-local-records removes them";
+pub const START_REFUSED_ADVICE: &str = "run --stop to make the topic writable again, or --start \
+    with --discard-local-records to remove these records";
 
 /// A number of clients' records: control records never count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,7 +86,10 @@ impl StartRemoval {
     pub fn phrases(&self) -> Vec<String> {
         let kinds = [
             (self.local, "that the source does not have would be truncated"),
-            (self.deleted_at_source, "that the source has deleted would be deleted here too"),
+            (
+                self.deleted_at_source,
+                "that the source has deleted would be deleted on this cluster too",
+            ),
             (self.copied_again, "would be removed and copied again"),
         ];
         let kinds = kinds.into_iter().filter(|(records, _)| records.count > 0);

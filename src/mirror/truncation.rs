@@ -36,8 +36,8 @@ impl LogFacts {
 }
 
 /// Why a truncation has emptied the log.
-pub(crate) const STARTS_OVER: &str = "compaction here had read what was truncated, so everything \
-                                      is copied again from the start";
+pub(crate) const STARTS_OVER: &str = "the truncated records had already been used for \
+    compaction, so the whole partition is copied again";
 
 /// Where a cluster's copy of a partition ended. Stops are ordered by their leader epochs, also
 /// across clusters: a copy raises its epoch above its source's before it changes its log.

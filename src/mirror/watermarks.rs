@@ -110,8 +110,8 @@ fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<&'static s
             Some("which is not mirrored yet; if it should not be, add it to mirror.topics.exclude")
         }
         (_, CopyProgress::NameTaken) => Some(
-            "which is never mirrored, because a topic with its name exists here; start that \
-             topic, or add it to mirror.topics.exclude",
+            "which is never mirrored, because a topic with its name exists on the standby; start \
+             that topic, or add it to mirror.topics.exclude",
         ),
         (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some("which is not MIRRORING"),
         (Watermark::Unknown, _) => Some("whose end the source does not report"),

@@ -94,7 +94,7 @@ pub enum Error {
         after: Duration,
     },
     /// The peer supports no version of this API that this version of Heliograph supports.
-    #[error("{peer} does not support {key:?} in any version known here.")]
+    #[error("{peer} does not support {key:?} in any version that Heliograph knows.")]
     Unsupported {
         /// The peer's address.
         peer: String,

@@ -119,7 +119,8 @@ fn explain(error: &rustls::Error) -> String {
         // A renewed issuer often keeps its name: then only the signature is wrong.
         && matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature)
     {
-        "no trusted certificate has signed the peer's: add the issuer's to the truststore"
+        "no trusted certificate has signed the peer's certificate: add the issuer's certificate \
+         to the truststore"
             .to_owned()
     } else if let rustls::Error::AlertReceived(alert) = error
         && REFUSED_CERTIFICATE.contains(alert)

@@ -203,8 +203,8 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     if !had_topics {
         return Ok(deleted);
     }
-    let note = "Its source can no longer mirror topics back and discard only what differs: to \
-                fail back, delete them there first.";
+    let note = "Its source can no longer find out which records both clusters share. To mirror \
+                the topics back, you must first delete them at the source.";
     let notes = vec![note.to_owned()];
     Ok(Printout { notes, ..deleted })
 }

@@ -7,13 +7,15 @@ use mirror::bootstrap::BootstrapTarget;
 
 use crate::text::some_of;
 
-const LIVE_SOURCE: &str = "Warning: the source is alive. It keeps the clients that are connected \
-    to it, and takes their writes, which are not copied. Restart those clients, or shut it down.";
+const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connected to it stay \
+                           there, and their writes are not copied. Restart those clients, or \
+                           shut the source down.";
 
 const UNCHECKED: &str = "Warning: the bootstrap port could not be checked. Run --describe.";
 
-const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, unless the \
-    source has mirrored the topics back: it does not know their sequences and leader epochs.";
+const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, because the \
+    source does not know their sequence numbers and leader epochs. That is not needed if the \
+    source has mirrored the topics back.";
 
 /// A line for each port.
 pub fn lines(description: &Description) -> Vec<String> {
@@ -51,7 +53,7 @@ pub fn note(note: &PortNote) -> String {
             format!("Warning: the bootstrap port is unusable on {problem}")
         }
         PortNote::ReadOnlyTopics(topics) => format!(
-            "Warning: redirected clients cannot write to running topics: {}",
+            "Warning: redirected clients cannot write to topics that are still mirrored: {}",
             some_of(topics)
         ),
         PortNote::WritableInBothClusters(topics) => format!(
@@ -63,7 +65,7 @@ pub fn note(note: &PortNote) -> String {
 
 fn not_redirected(target: &str, action: &str, was_requested: bool) -> String {
     let remedy = match was_requested {
-        true => "It turns only if the command succeeds for every topic.".to_owned(),
+        true => "Clients are redirected only if the command succeeds for every topic.".to_owned(),
         false => format!("To move them, run {action} with --redirect-clients."),
     };
     format!("The bootstrap port still leads clients to {target}. {remedy}")

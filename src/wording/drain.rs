@@ -53,7 +53,7 @@ fn partition_clause(activity: &PartitionActivity) -> String {
         PartitionActivity::OnlyAtSource => "that the next sync will add",
         PartitionActivity::SourceEndUnknown => "whose end the source did not report",
         PartitionActivity::SourceFollowersBehind => "whose followers at the source are behind",
-        PartitionActivity::NewLeader => "with a new leader here",
+        PartitionActivity::NewLeader => "with a new leader on the standby",
         PartitionActivity::OpenTransaction => "with open transactions",
     };
     clause.to_owned()
@@ -76,8 +76,8 @@ fn groups(activity: GroupActivity, names: &str) -> String {
         }
         GroupActivity::ConnectWorkers => format!(
             "workers of Kafka Connect, in the groups: {names}. Shut the workers down. The source \
-             does not reveal their topics: if these groups use none of the drained ones, \
-             {EXCLUDE}."
+             does not reveal which topics they use. If these groups use none of the topics that \
+             you are moving, {EXCLUDE}."
         ),
         GroupActivity::MembersWithoutOffsets => format!(
             "groups with members, but without offsets in these topics: {names}. If they read \
@@ -135,7 +135,7 @@ mod tests {
             (partition(0, PartitionActivity::Behind), "not caught up: a 0"),
             (not_mirroring("PAUSED", None), "PAUSED instead of MIRRORING: a 0"),
             (Activity::NewTopics(vec!["b".into()]), "next sync will start: b"),
-            (partition(0, PartitionActivity::NewLeader), "with a new leader here: a 0"),
+            (partition(0, PartitionActivity::NewLeader), "with a new leader on the standby: a 0"),
             (partition(0, PartitionActivity::Written), "partitions that are written to: a 0"),
             (partition(0, PartitionActivity::WrittenDirectly), "directly: a 0"),
             (Activity::DirectProducers([7].into()), "producers that write to the source: id 7"),

@@ -30,11 +30,14 @@ fn line(row: &PartitionRow, gaps: &Gaps) -> String {
         _ => format!("gaps of {} between {first} and {last}", plural(offsets, "offset")),
     };
     let groups = match gaps.groups.as_deref() {
-        None => "kafka-consumer-groups --describe shows which groups have yet to cross it".into(),
-        Some([]) => "No group has yet to cross it".to_owned(),
+        None => "kafka-consumer-groups --describe shows which groups are before the gap".into(),
+        Some([]) => "All groups have passed the gap".to_owned(),
         Some(groups) => {
             let names = Vec::from_iter(groups.iter().map(String::as_str));
-            format!("These groups have yet to cross it, and will miss them: {}", some_of(&names))
+            format!(
+                "These groups have not passed the gap yet, and will miss those records: {}",
+                some_of(&names)
+            )
         }
     };
     format!(
@@ -60,7 +63,7 @@ mod tests {
         let behind = Some(vec!["billing".to_owned()]);
         let found = lines(&[with_gaps(0, 10, behind), row("a", 1, 0), with_gaps(2, 4, None)]);
         assert!(found[0].starts_with("a-0 has a gap at offsets 10 to 19:"), "{found:?}");
-        assert!(found[0].ends_with("will miss them: billing."), "{found:?}");
+        assert!(found[0].ends_with("will miss those records: billing."), "{found:?}");
         assert!(found[1].starts_with("a-2 has gaps of 4 offsets between 10 and 19:"), "{found:?}");
         assert!(found[1].contains("kafka-consumer-groups"), "{found:?}");
     }

@@ -31,27 +31,28 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{noun} {}: {text}", some_of(topics))
         }
         Note::GroupsRewound(distances) => format!(
-            "Warning: the start {sets} back groups that have read further on this cluster, so \
-             that they read records again: {}.",
+            "Warning: starting the topics {sets} back groups that have read further on this \
+             cluster, so that they read records again: {}.",
             rewound_groups(distances)
         ),
         Note::RewindsUnknown(errors) => {
             let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
-            format!("Warning: it is not known which groups the start {sets} back: {errors}.")
+            format!("Warning: it is not known which groups this command {sets} back: {errors}.")
         }
         Note::RecordsDiscarded(preview) => {
             format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
         }
         Note::ReadOnlyAgain(name) => format!(
-            "Topic {name} was stopped and is read-only again: records written here since then \
-             are discarded unless the source has them (recordsTruncated in --describe --json)."
+            "Topic {name} was stopped and is read-only again. Records that were written to it in \
+             the meantime are discarded unless the source has them (recordsTruncated in \
+             --describe --json)."
         ),
         Note::DiscoveryDeferred => {
             "This cluster looks for matching topics at its next sync.".to_owned()
         }
         Note::RunningTopicsExcluded(topics) => format!(
             "Running topics match --exclude: {}. Those that were not started by name {are} \
-             stopped, and take writes here.",
+             stopped, which makes them writable on this cluster.",
             topics.join(", ")
         ),
         Note::PatternsRemoved(removed) => {
@@ -68,10 +69,12 @@ fn line(note: &Note, mode: Mode) -> String {
         Note::DrainWaited(period) => {
             format!("The drain has waited for {}.", drain::quiet_period(period))
         }
-        Note::ForwardedWritesHeld => "Forwarded writes were held for the stop.".to_owned(),
+        Note::ForwardedWritesHeld => {
+            "Forwarded writes were held back while the topics were being stopped.".to_owned()
+        }
         Note::RareWrites(partitions) => format!(
-            "Warning: writes to {} were further apart than the drain has waited. Make sure that \
-             their producers have left the source.",
+            "Warning: writes to {} are so rare that the drain may have missed a producer. Make \
+             sure that all producers have left the source.",
             partition_list(partitions)
         ),
         Note::Port(note) => bootstrap::note(note),
@@ -127,6 +130,6 @@ mod tests {
     #[test]
     fn rare_writes_name_their_partitions() {
         let note = Note::RareWrites(vec![TopicPartition::new("a", 0)]);
-        assert!(line(&note, Mode::Real).contains("writes to a 0 were further apart"));
+        assert!(line(&note, Mode::Real).contains("writes to a 0 are so rare"));
     }
 }

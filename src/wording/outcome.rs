@@ -45,11 +45,12 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         }
         OperationError::Blocked(previews, policy) => return obstacles(previews, *policy),
         OperationError::ExistingTopics(topics) => {
-            let why = "Nothing was started: this cluster is not Heliograph, and cannot say \
-                       which records a start would discard. It may be all of them. To start \
-                       anyway, add --discard-local-records.";
-            let existing =
-                topics.iter().map(|topic| format!("Topic {topic} already exists here."));
+            let why = "Nothing was started: this cluster is not Heliograph, and cannot say which \
+                       records --start would discard. It may be all of them. To start anyway, \
+                       add --discard-local-records.";
+            let existing = topics
+                .iter()
+                .map(|topic| format!("Topic {topic} already exists on this cluster."));
             return existing.chain([why.to_owned()]).collect();
         }
         OperationError::DrainRefused => "Nothing was stopped.".to_owned(),
@@ -65,13 +66,13 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
                  replicas back, and drain again."
             ),
             None => format!(
-                "Nothing was stopped. Cannot drain {}. Bring its replicas back and drain \
-                 again, or give those records up with --stop without --drain.",
+                "Nothing was stopped. Cannot drain {}. Bring the source's replicas back and \
+                 drain again. To give those records up instead, run --stop without --drain.",
                 min_isr::problem(partitions).unwrap_or_default()
             ),
         },
         OperationError::StopPending(cause) => format!(
-            "The stop is recorded and continues by itself, but {}; --describe shows its \
+            "The failover is recorded and continues by itself, but {}; --describe shows its \
              state.",
             why_pending(cause)
         ),
@@ -88,8 +89,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
 
 pub(crate) fn source_ahead(topics: &[String]) -> String {
     format!(
-        "The source has records past the earlier stop of {}. Unless it has mirrored them from \
-         here, they are missing here.",
+        "The source has newer records in these stopped topics: {}. They are missing on this \
+         cluster, unless the source has mirrored them from this cluster.",
         some_of(topics)
     )
 }

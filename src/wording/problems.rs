@@ -43,7 +43,7 @@ pub fn all(description: &Description) -> Vec<String> {
         if !stale.is_empty() {
             let places = places_of(&stale);
             let when = last_heard(&stale);
-            lines.push(format!("Mirror {mirror}, {places}: the source was last heard {when}"));
+            lines.push(format!("Mirror {mirror}, {places}: the source last responded {when}"));
         }
     }
     lines
@@ -111,9 +111,9 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
     let grown = Vec::from_iter(rows.iter().filter(|row| row.source_growth.is_some()));
     let records = grown.iter().filter_map(|row| row.source_growth).reduce(i64::saturating_add)?;
     Some(format!(
-        "{}: the source has grown by {} beyond what was known at the stop, and nothing copies \
-         that. If its producers should write here, restart them or shut the source down; this \
-         figure is shown only while the source responds",
+        "{}: the source has grown by {} beyond what was known at the failover, and those records \
+         are not copied. If its producers should write to this cluster, restart them or shut the \
+         source down. This figure is shown only while the source responds",
         places_of(&grown),
         plural(records, "record")
     ))
@@ -127,7 +127,7 @@ fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
         (
             PushPhase::ReadOnly,
             "read-only for a push-back that is not complete; --push-back --drain completes it, \
-             and --stop allows writes here again",
+             and --stop makes the topics writable again",
         ),
         (
             PushPhase::Finished,
@@ -178,7 +178,7 @@ pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
     affected.into_iter().map(line).collect()
 }
 
-/// Completes "the source was last heard". Brokers forget that time when they restart.
+/// Completes "the source last responded". Brokers forget that time when they restart.
 pub fn last_heard(rows: &[&PartitionRow]) -> String {
     let times = || rows.iter().map(|row| row.source_heard_ms);
     match (times().min(), times().max()) {

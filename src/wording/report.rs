@@ -53,13 +53,16 @@ pub fn details(report: &Report) -> Vec<String> {
         lines.push(format!("The source could not be checked: {error}"));
     }
     if report.source.is_unconfirmed {
-        lines.push("It did not answer again in time, and may still be written to.".to_owned());
+        lines.push(
+            "The source did not answer again in time, and may still be written to.".to_owned(),
+        );
     }
     let stale = report.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
     let stale: Vec<&PartitionRow> = stale.collect();
     if !stale.is_empty() {
         lines.push(format!(
-            "For {}, the source was last heard {}. Later records there are not counted.",
+            "For {}, the source last responded {}. Records that it received later are not \
+             counted.",
             places_of(&stale),
             problems::last_heard(&stale)
         ));
@@ -70,8 +73,8 @@ pub fn details(report: &Report) -> Vec<String> {
         let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
         if truncated > 0 {
             lines.push(format!(
-                "Topic {topic}: at some earlier time, mirroring truncated {} here to agree \
-                 with the source. A stop truncates nothing.",
+                "Topic {topic}: at some earlier time, mirroring truncated {} on this cluster to \
+                 agree with the source. A failover truncates nothing.",
                 plural(truncated, "record")
             ));
         }
@@ -88,9 +91,9 @@ fn uncompared_line(report: &Report) -> Option<String> {
     let offsets: i64 = rows.iter().map(|row| past_copy(row, &report.source)).sum();
     (offsets > 0).then(|| {
         format!(
-            "The stop came before {} had been compared with the source. This cluster has {} \
-             past the copy there. Unless they were pushed or mirrored back to the source, up \
-             to that many more records are lost.",
+            "The failover came before {} had been compared with the source. In those partitions, \
+             this cluster has {} after the last mirrored record. Unless these were pushed or \
+             mirrored back to the source, up to that many more records are lost.",
             places_of(&rows),
             plural(offsets, "offset")
         )
@@ -99,8 +102,8 @@ fn uncompared_line(report: &Report) -> Option<String> {
 
 fn forwarding_line(report: &Report) -> Option<String> {
     report.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
-    let text = "Every forwarded write that was acknowledged with acks=all is here. Only \
-                others can be missing, such as direct writes to the source.";
+    let text = "Every forwarded write that was acknowledged with acks=all is on the standby. \
+                Only other writes can be missing, such as direct writes to the source.";
     report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0)).then(|| text.to_owned())
 }
 
@@ -111,9 +114,9 @@ fn rewind_line(report: &Report) -> Option<String> {
     let rewinds: Vec<String> = rewinds.collect();
     (!rewinds.is_empty()).then(|| {
         format!(
-            "New records get the offsets of any lost ones, so applications that store their \
-             own offsets, such as Spark, may skip them. If they had read further at the \
-             source, rewind {} before they read here (rewindOffset in --json).",
+            "New records get the offsets of any lost ones, so applications that store their own \
+             offsets, such as Spark, may skip records. If such an application had read further \
+             at the source, rewind {} before it reads from the standby (rewindOffset in --json).",
             some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
         )
     })
@@ -126,7 +129,7 @@ fn aborted_line(report: &Report, topic: &str, losses: &[Loss]) -> Option<String>
     }
     let ids = ids.iter().map(i64::to_string).reduce(|all, id| format!("{all}, {id}"))?;
     let is_over = losses[0].row.is(MirroringState::Stopped);
-    let aborted = if is_over { "aborted" } else { "the stop would abort" };
+    let aborted = if is_over { "aborted" } else { "the failover would abort" };
     let records: Count = losses.iter().map(|loss| loss.aborted).sum();
     Some(format!(
         "Topic {topic}: {aborted} the open transactions of producer ids {ids}, with {}. \
@@ -143,12 +146,15 @@ fn expiry_warnings(report: &Report) -> impl Iterator<Item = String> {
         let is_over = losses[0].row.is(MirroringState::Stopped);
         let when = match is_over {
             true => "at once",
-            false => "first: at the source, or here once the mirror excludes the setting",
+            false => {
+                "first: at the source, or on the standby after adding the setting to \
+                 mirror.topic.properties.exclude"
+            }
         };
         (records.minimum() > 0).then(|| {
             format!(
-                "retention applies to topic {topic} from the stop on, and deletes {}. To \
-                 keep them, raise retention.ms or retention.bytes {when}.",
+                "retention applies to topic {topic} once it is writable, and deletes {}. To keep \
+                 them, raise retention.ms or retention.bytes {when}.",
                 plural(records, "old record")
             )
         })
@@ -165,8 +171,8 @@ pub fn loss_warnings(report: &Report) -> Vec<String> {
         let lacks = format!("lacks {} of the source", plural(records, "record"));
         match (is_first_copy, records.minimum()) {
             (false, 0) if is_empty && records == Count::Unknown => Some(format!(
-                "Warning: topic {topic} is empty here, and it is not known whether the source \
-                 had records."
+                "Warning: topic {topic} is empty on the standby, and it is not known whether the \
+                 source had records."
             )),
             (false, 0) => None,
             (false, _) => Some(format!("Warning: topic {topic} {lacks}.")),
@@ -187,8 +193,8 @@ pub fn warnings(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     if !growing.is_empty() {
         lines.push(format!(
-            "the source is still being written to: {}. Move its producers here: nothing is \
-             copied after a stop.",
+            "the source is still being written to: {}. Move its producers to the standby, \
+             because nothing is copied after a failover.",
             some_of(&growing)
         ));
     }
@@ -209,9 +215,9 @@ pub fn warnings(report: &Report) -> Vec<String> {
     let short = report.starting_later();
     if !short.is_empty() {
         lines.push(format!(
-            "the source still has older records that were deleted here or never copied, and \
-             are not counted as lost: {}. Only a new copy, after deleting the topic here, \
-             brings them back.",
+            "the source still has older records that were deleted on the standby or never \
+             copied, and are not counted as lost: {}. The standby gets them only if you delete \
+             its topic and mirror it again.",
             places_of(&short)
         ));
     }
@@ -238,8 +244,8 @@ fn removal_warnings(removals: &Removals) -> Vec<String> {
         let producer = torn.producer_id;
         let is = if torn.is_certain { "is" } else { "may be" };
         format!(
-            "a transaction of producer id {producer} {is} torn by the stop: committed in {}, \
-             and aborted in {}. If its application repeats it, the committed part is there \
+            "a transaction of producer id {producer} {is} torn by the failover: committed in {}, \
+             and aborted in {}. If its application repeats it, the committed part is stored \
              twice; if not, the aborted part is missing.",
             some_of(&torn.committed_in),
             some_of(&torn.aborted_in)

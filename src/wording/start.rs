@@ -31,8 +31,8 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
     let topic = &outcome.topic;
     let deleted = (deleted.minimum() > 0).then(|| {
         format!(
-            "Topic {topic} has {} that the source has deleted, and that its retention here would \
-             keep.",
+            "Topic {topic} has {} that the source has deleted, and that its retention on this \
+             cluster would keep.",
             plural(deleted, "old record")
         )
     });
@@ -66,11 +66,11 @@ fn local_records(preview: &TopicPreview) -> Option<String> {
 
 fn ways_out() -> Vec<String> {
     [
-        "Nothing was started, because that would discard them. The ways out:",
-        "  --push-back                            write those since a stop to the source",
+        "Nothing was started, because that would discard these records. Your choices are:",
+        "  --push-back                            copy the new records to the source",
         "  --discard-local-records                start, and discard them",
         "  --discard-local-records --export FILE  first save those that the source lacks",
-        "  --stop                                 write here again if a topic is FAILED",
+        "  --stop                                 make a FAILED topic writable again",
     ]
     .map(str::to_owned)
     .to_vec()

@@ -38,8 +38,8 @@ pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
                 format!("The last sync found no offsets of consumer groups to copy in {topics}.")
             }
             _ => format!(
-                "No copy of consumer groups' offsets is on record for {topics}. A restart clears \
-                 that record, but not the offsets."
+                "It is not known when the offsets of consumer groups were last copied for \
+                 {topics}. Brokers forget that time when they restart, but they keep the offsets."
             ),
         }
     });
@@ -77,8 +77,8 @@ mod tests {
             offset_copies(&[copied, row("b", 0, 0), unread]),
             [
                 "The last sync found no offsets of consumer groups to copy in c.",
-                "No copy of consumer groups' offsets is on record for b. A restart clears that \
-                 record, but not the offsets.",
+                "It is not known when the offsets of consumer groups were last copied for b. \
+                 Brokers forget that time when they restart, but they keep the offsets.",
                 "The offsets of consumer groups in a are as of 2026-12-23T21:04:05Z."
             ]
         );

@@ -44,7 +44,7 @@ enum Refusal {
     Assignment,
     #[error(
         "A mirror that forwards writes has this name in its patterns, but the topic was deleted \
-         here. Create it at the source, and add it with kafka-mirrors --start."
+         on this cluster. Create it at the source, and add it with kafka-mirrors --start."
     )]
     DeletedHere,
 }
@@ -307,7 +307,10 @@ impl Progress {
             let message = match row.code() {
                 _ if self.awaited.contains_key(row.name) => {
                     *row.code = timed_out;
-                    format!("The source has the change, but mirror '{mirror}' not yet. {advice}")
+                    format!(
+                        "The source has the change, but mirror '{mirror}' has not copied it yet. \
+                         {advice}"
+                    )
                 }
                 ErrorCode::TopicAuthorizationFailed => {
                     format!(

@@ -49,11 +49,11 @@ const CONTENT_KEYS: [&str; 9] = [
 
 /// The settings that trust the source with more than records, and what it then does.
 const TRUSTING_KEYS: [(&str, &str); 5] = [
-    (ACL_INCLUDE, "decides who has rights here"),
-    (QUOTAS_INCLUDE, "decides which quotas apply here"),
+    (ACL_INCLUDE, "decides who has rights on this cluster"),
+    (QUOTAS_INCLUDE, "decides which quotas apply on this cluster"),
     (BOOTSTRAP_PORT, "gets clients' passwords"),
     (MIRROR_WRITES, "gets clients' records, under the mirror's login"),
-    (TRANSACTIONAL_IDS, "lets clients here fence its own producers"),
+    (TRANSACTIONAL_IDS, "lets clients of this cluster fence its own producers"),
 ];
 
 /// The settings that decide which offsets a mirror commits.
@@ -319,7 +319,7 @@ impl Change<'_> {
         let kept = self.unnamed_keys().find(|key| is_secret(key) && is_set(self.after, key.name));
         if let Some(key) = kept.filter(|_| self.affects_connection()) {
             return Some(format!(
-                "Otherwise, a change of the connection must replace or delete '{}'.",
+                "Without that right, a change of the connection must replace or delete '{}'.",
                 key.name
             ));
         }

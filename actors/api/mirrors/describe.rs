@@ -203,7 +203,7 @@ async fn report(
     if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
         // The advice that follows the cause no longer applies.
         let cause = failure.split(';').next().unwrap_or_default();
-        described.reason = Some(format!("mirroring had failed before the stop: {cause}"));
+        described.reason = Some(format!("mirroring had failed before the failover: {cause}"));
         described.attempt = -1;
     }
     let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));

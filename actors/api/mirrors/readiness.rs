@@ -42,7 +42,8 @@ use crate::request::context::RequestContext;
 /// A check lists at most this many problems of topics. A description lists all of them.
 const TOPIC_PROBLEMS_MAX: usize = 5;
 
-const ONLY_HERE: &str = "topics here are in no mirror, so their writes are not forwarded";
+const ONLY_HERE: &str =
+    "topics on the standby are in no mirror, so their writes are not forwarded";
 
 /// Why the clusters could not be compared just now.
 #[derive(Debug, thiserror::Error)]
@@ -192,9 +193,9 @@ fn has_blocker(findings: &[Finding], subject: Subject) -> bool {
 /// A blocker if this cluster could not carry out a stop now.
 fn obstacle_to_stop(host: &Host, image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
     let text = if !host.has_quorum_leader() {
-        "this cluster has no active controller, so it could not fail over"
+        "the standby has no active controller, so it could not fail over"
     } else if mirror_coordinator(image, mirror).is_none() {
-        "no broker here coordinates the mirror, so it could not fail over"
+        "no broker of the standby coordinates the mirror, so it could not fail over"
     } else {
         return None;
     };
@@ -237,7 +238,7 @@ fn missing_coordinators(
     Subject::Transactions
         .finding(
             Severity::Blocker,
-            "a failover needs transaction coordinators that are missing here",
+            "a failover needs transaction coordinators that are missing on the standby",
         )
         .advise(format!(
             "Bring these brokers back: {brokers}. If you cannot, {last_resort}. Raise \
@@ -279,7 +280,10 @@ fn too_few_replicas(host: &Host, image: &raft::MetadataImage, mirror: &str) -> O
         })
     });
     Subject::Copy
-        .finding(Severity::Blocker, "topics have too few replicas in sync here to accept writes")
+        .finding(
+            Severity::Blocker,
+            "topics have too few replicas in sync on the standby to accept writes",
+        )
         .advise("Restart the nodes that are down, or lower min.insync.replicas.")
         .about(affected.map(|topic| topic.name.as_str()))
 }
@@ -309,7 +313,8 @@ fn closed_topics(
 ) -> Option<Finding> {
     let sync = described.syncs.iter().find(|sync| sync.name == Step::Acls.name())?;
     sync.last_error.as_ref()?;
-    let text = "the source's ACLs cannot be copied, so only super users may use these topics here";
+    let text = "the source's ACLs cannot be copied, so only super users may use these topics on \
+                the standby";
     let mut remedies = of_source.iter().filter_map(|finding| finding.remedy);
     let remedy = remedies.find(|remedy| *remedy == Remedy::AllowCluster);
     let pending = image.acls.pending_topics(&described.mirror_name);
@@ -327,7 +332,7 @@ fn partial_copies(image: &raft::MetadataImage, described: &DescribedMirror) -> O
         });
         is_late || !image.suspends_retention(topic.id)
     });
-    let text = "topics may lack older records, by their start position or local retention";
+    let text = "topics may lack older records, because of their start position or local retention";
     Subject::Topics.finding(Severity::Warning, text).about(partial.map(|topic| &topic.topic_name))
 }
 

@@ -373,7 +373,8 @@ fn refusal_of(error: &SourceError) -> StartError {
             return StartError::new(
                 ErrorCode::BrokerNotAvailable,
                 "the source cluster does not answer: check that it is running and that the \
-                 mirror's bootstrap.servers and security.protocol fit it, then start again",
+                 mirror's bootstrap.servers and security.protocol are correct, and then run the \
+                 command again",
             );
         }
         // Here it means that the mirror's actor is gone.

@@ -12,8 +12,8 @@ use super::{is_writable, wait_for_desired};
 use crate::api::admin;
 use crate::request::context::RequestContext;
 
-const ENDS_PUSH_BACK: &str = "a stop ends the push-back, and allows writes here. Make sure that \
-                              no application runs on the source.";
+const ENDS_PUSH_BACK: &str = "stopping the topic ends the push-back, and allows writes on the \
+    standby. Make sure that no application runs on the source.";
 
 /// Handles a StopMirrorTopics request.
 pub async fn standard(

@@ -22,16 +22,17 @@ use crate::mirrors::sync_status::TopicStatus;
 pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
 
 const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
-    its delete.retention.ms, so it may keep deleted keys and serve aborted records as committed; \
-    to copy it again, delete it here and start it again";
+                            its delete.retention.ms, so it may keep deleted keys and serve \
+                            aborted records as committed; to copy it again, delete it on this \
+                            cluster and start it again";
 
 const STILL_OUT_OF_TOUCH: &str = "it is compacted and has been out of touch with the source for \
     longer than its delete.retention.ms, so it may keep deleted keys, and serve aborted records \
     as committed if copying continues";
 
-const OWES_PUSHED_OFFSETS: &str = "groups that have read it here cannot resume until the mirror \
-    has copied the offsets that the push-back gave them; start the topic if it is stopped, and \
-    fix any problem of the sync of group offsets";
+const OWES_PUSHED_OFFSETS: &str = "groups that have read this topic on the standby cannot resume \
+    until the mirror has copied the offsets that the push-back gave them; start the topic if it \
+    is stopped, and fix any problem of the sync of group offsets";
 
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
@@ -123,21 +124,24 @@ fn group_problems(status: &TopicStatus) -> Vec<String> {
     // Their offsets are higher here only because they were raised to the log's start.
     let ahead = status.groups_ahead.iter().filter(|name| !behind.contains_key(*name));
     let kinds = [
-        (&status.groups_in_use, "offsets were not copied for groups that had members here"),
+        (
+            &status.groups_in_use,
+            "offsets were not copied for groups that had members on the standby",
+        ),
         (
             &ahead.cloned().collect(),
-            "groups have read further here than at the source; unless they have moved here, \
-             reset their offsets or they will skip records",
+            "groups have read further on the standby than at the source; unless they have moved \
+             to the standby, reset their offsets or they will skip records",
         ),
         (
             &status.groups_vanished,
-            "the source no longer reports the offsets of some groups, which keep them here until \
-             they expire",
+            "the source no longer reports the offsets of some groups; the standby keeps those \
+             offsets until they expire",
         ),
         (
             &status.groups_at_log_start,
-            "some groups begin at the log start here and will read all records again, because \
-             their offsets wait for records that have not been copied",
+            "some groups begin at the log start on the standby and will read all records again, \
+             because their offsets wait for records that have not been copied",
         ),
     ];
     let problems = kinds.into_iter().filter_map(|(groups, text)| {

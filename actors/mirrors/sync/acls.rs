@@ -90,9 +90,14 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     let denials = ["denial is", "denials are"];
     let acls = ["ACL is", "ACLs are"];
     let notes = [
-        (missing, denials, "not copied, so users may have more rights here: add *;*;*;DENY"),
+        (
+            missing,
+            denials,
+            "not copied, so users may have more rights on the standby: add *;*;*;DENY to \
+             mirror.acl.include",
+        ),
         (late, denials, "on stopped topics, and not copied"),
-        (invalid, acls, "valid at the source but not here, and not copied"),
+        (invalid, acls, "valid at the source but not on the standby, and not copied"),
         (kept, acls, "gone at the source, and kept for stopped topics"),
     ];
     let notes = notes.into_iter().filter(|(count, ..)| *count > 0);

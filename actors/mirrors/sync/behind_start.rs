@@ -69,7 +69,7 @@ pub fn describe(groups: &BTreeMap<String, i64>) -> Option<String> {
     let counts = groups.iter().map(|(group, missing)| format!("{group} (up to {missing})"));
     let counts = abbreviate(counts)?;
     Some(format!(
-        "groups have yet to read records that are older than this copy, and cannot get them \
-         here; let them catch up at the source before a failover: {counts}"
+        "groups have yet to read records that are older than this copy, and cannot get them from \
+         the standby; let them catch up at the source before a failover: {counts}"
     ))
 }

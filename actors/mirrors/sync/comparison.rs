@@ -174,7 +174,7 @@ impl Comparer<'_> {
                 .about(too_few_partitions),
         ];
         let faults = self.missing_topics(missing).await.into_iter().chain(faults);
-        Ok(or_ok(subject, faults, "all that the mirror can see are mirrored or excluded"))
+        Ok(or_ok(subject, faults, "all topics that the mirror can see are mirrored or excluded"))
     }
 
     /// Explains why topics that match the mirror's patterns are not copied.
@@ -201,9 +201,10 @@ impl Comparer<'_> {
             blocker("topics are not copied, because the mirror's user may not read them")
                 .with_remedy(Remedy::AllowReading)
                 .about(denied.iter().map(TopicName::as_str)),
-            blocker("topics are not copied, because other topics here have their names")
+            blocker("topics are not copied, because other topics on the standby have their names")
                 .advise(
-                    "Exclude them from the mirror, or delete the topics here with their records.",
+                    "Exclude them from the mirror, or delete the standby's topics, which loses \
+                     their records.",
                 )
                 .with_remedy(Remedy::ExcludeTopics)
                 .about(taken.iter().map(TopicName::as_str)),
@@ -262,7 +263,10 @@ impl Comparer<'_> {
                 .advise("See mirror.groups.include and mirror.groups.exclude.")
                 .about(left_out),
             subject
-                .finding(Warning, "share groups would get other records here than at the source")
+                .finding(
+                    Warning,
+                    "share groups would get other records on the standby than at the source",
+                )
                 .advise("Compare their share.* settings, and this cluster's limits on them.")
                 .about(differing),
             subject
@@ -278,7 +282,7 @@ impl Comparer<'_> {
                 .with_remedy(Remedy::AllowGroups)
                 .about(denied),
         ];
-        Ok(or_ok(subject, faults, "none that the mirror can see is left out"))
+        Ok(or_ok(subject, faults, "no group that the mirror can see is left out"))
     }
 
     async fn settings(&self) -> Findings {

@@ -71,9 +71,13 @@ impl DelayedSettings {
         };
         let list = waiting.map(phrase).collect::<Vec<_>>().join(", ");
         let text = match is_dropped {
-            true => format!("the stop dropped settings of the source that keep less: {list}"),
+            true => format!(
+                "the failover dropped delayed settings of the source that keep fewer records: \
+                 {list}"
+            ),
             false => format!(
-                "settings of the source that keep less are waiting, and a stop drops them: {list}"
+                "settings of the source that keep fewer records are delayed, and a failover \
+                 drops them: {list}"
             ),
         };
         (!list.is_empty()).then_some(text)

@@ -252,7 +252,9 @@ pub(super) fn differences(
     let compared = if after_copy { &with_copied } else { local };
     let mut phrases = settings::differences(&decisive(compared), &decisive(at_source), false);
     for (name, value) in at_source.iter().filter(|(name, _)| !with_copied.contains_key(*name)) {
-        phrases.push(format!("{name} is {value} there, which the limits here do not allow"));
+        phrases.push(format!(
+            "{name} is {value} at the source, which the standby's limits do not allow"
+        ));
     }
     phrases
 }

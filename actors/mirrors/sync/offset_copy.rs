@@ -118,7 +118,7 @@ async fn copy(
     let remarks = join([
         long_holdup,
         sentence(skipped, "skipped", source.skipped),
-        sentence(partitions, "no offsets before the state MIRRORING", waiting),
+        sentence(partitions, "no offsets of groups before reaching the state MIRRORING", waiting),
     ]);
     let partitions = committed.incomplete;
     let groups_in_use = committed.refused;

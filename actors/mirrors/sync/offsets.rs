@@ -464,9 +464,11 @@ fn refusal(group: &str, code: ErrorCode) -> Error {
     let group = group.to_owned();
     let remedy = match code {
         ErrorCode::UnsupportedVersion => {
-            "share groups are disabled here: upgrade the feature share.version to 1"
+            "share groups are disabled on this cluster: upgrade the feature share.version to 1"
         }
-        ErrorCode::GroupIdNotFound => "a group of another type has this id here: delete that one",
+        ErrorCode::GroupIdNotFound => {
+            "a group of another type has this id on this cluster: delete that group"
+        }
         code => return Error::GroupRefused { group, code },
     };
     Error::GroupNotCopyable { group, remedy }

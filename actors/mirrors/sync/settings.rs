@@ -184,7 +184,7 @@ pub fn differences(
     {
         true => format!(
             "{name} is {there} there, and this copy deletes what the source deletes ({here} \
-                 applies only after a stop)"
+             applies only after a failover)"
         ),
         false => format!("{name} is {here} here, {there} there"),
     };
@@ -230,7 +230,7 @@ mod tests {
         ]);
         assert_eq!(differences(&ours, &theirs, false), ["retention.ms is 1 here, 2 there"]);
         let of_copy = "retention.ms is 2 there, and this copy deletes what the source deletes (1 \
-                       applies only after a stop)";
+                       applies only after a failover)";
         assert_eq!(differences(&ours, &theirs, true), [of_copy]);
     }
 

@@ -234,8 +234,8 @@ impl BootstrapPortArgs {
         let advertised = advertised.iter().find(|listener| listener.name == spec.listener.name);
         let problem = (spec.listener.protocol != spec.source_protocol).then(|| {
             format!(
-                "the source's clients use {}, but no client listener here does, so they cannot \
-                 follow a redirect",
+                "the source's clients use {}, but no client listener of the standby does, so \
+                 they cannot follow a redirect",
                 spec.source_protocol.name()
             )
         });

@@ -424,9 +424,9 @@ fn check_partition_count(topic: &TopicImage, requested: &StartMirrorTopic) -> Re
     let current = topic.partition_count();
     if requested.num_partitions > 0 && requested.num_partitions < current {
         let reason = format!(
-            "Topic '{}' has {current} partitions here, but only {} on the source. Add the \
-             missing ones there, or save what they hold here, delete the topic and start it \
-             again.",
+            "Topic '{}' has {current} partitions on this cluster, but only {} on the source. Add \
+             the missing partitions on the source. Or save their records, delete the topic on \
+             this cluster, and start it again.",
             topic.name, requested.num_partitions
         );
         return Err(Error::InvalidPartitions { reason });
@@ -456,7 +456,7 @@ fn check_restartable(
         partition: *partition,
         state: membership.state_name(),
         remedy: match membership.desired {
-            MirrorDesired::Paused => "resume the topic, or stop it before it is started",
+            MirrorDesired::Paused => "resume the topic, or stop it and then start it again",
             MirrorDesired::Stopped | MirrorDesired::Active => {
                 "wait until every partition is stopped, then start it again"
             }

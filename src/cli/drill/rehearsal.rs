@@ -159,7 +159,7 @@ impl<'a> Rehearsal<'a> {
         ));
         ensure!(
             bytes.unwrap_or(0) < free / 10 * 9,
-            "that would fill the disk: copy less with --topics or --from, or use --temp-dir"
+            "the drill would fill the disk: copy less with --topics or --from, or use --temp-dir"
         );
         Ok(())
     }

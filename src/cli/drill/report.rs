@@ -87,7 +87,9 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     ];
     let mut lines = Vec::from(always.map(str::to_owned));
     if left_out > 0 {
-        lines.push(format!("Anything about {left_out} of the mirror's topics, left out here."));
+        lines.push(format!(
+            "Anything about {left_out} of the mirror's topics, which the drill left out."
+        ));
     }
     if arguments.from != StartPosition::Earliest {
         let from = arguments.from;

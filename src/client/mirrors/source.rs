@@ -33,7 +33,7 @@ pub struct OtherCluster {
 
 /// The source has deleted the topic and created it again.
 #[derive(Debug, thiserror::Error)]
-#[error("the source has another topic of this name (id {at_source}, here {here})")]
+#[error("the source has another topic of this name (id {at_source}, but {here} on this cluster)")]
 pub struct OtherTopic {
     pub at_source: TopicId,
     pub here: TopicId,

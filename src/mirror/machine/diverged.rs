@@ -78,8 +78,8 @@ pub(super) fn refusal(offset: Offset, records: RecordCount) -> String {
     let exist = if records.count == 1 { "exists" } else { "exist" };
     format!(
         "the source's log diverges at offset {offset}, as after a power loss, a restore or an \
-         unclean election there, and {records} {exist} only here; --stop keeps \
-         them and makes the topic writable, --start --discard-local-records discards them and \
-         follows the source (add --export FILE to save them first)"
+         unclean election there, and {records} {exist} only on this cluster; to keep them and \
+         make the topic writable, run --stop. To discard them and follow the source, run --start \
+         --discard-local-records (add --export FILE to save them first)"
     )
 }

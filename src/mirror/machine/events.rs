@@ -207,10 +207,10 @@ pub enum SourceError {
     TopicDeleted,
     /// The topic exists, but with another id.
     #[error(
-        "the topic was deleted and created again at the source, its id is now {found}; this may \
-         be the last copy of the old records: --stop keeps them and makes the topic writable; to \
-         mirror the new topic, save the records that you need, and only then delete the topic \
-         here and start it again"
+        "the topic was deleted and created again at the source, its id is now {found}; this \
+         cluster may have the last copy of the old records: --stop keeps them and makes the \
+         topic writable. To mirror the new topic, save the records that you need, and only then \
+         delete the topic on this cluster and start it again"
     )]
     TopicRecreated {
         /// Its id at the source.

@@ -54,8 +54,8 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     let (own, min) = (context.lead.leader_epoch, epochs::bump_target(source_epoch));
     if !epochs::may_bump(own, min) {
         let reason = format!(
-            "the source's leader epoch {source_epoch} is too far above the one here, {own}, which \
-             is raised by at most {} and never above {}",
+            "the source's leader epoch {source_epoch} is too far above this cluster's, {own}, \
+             which is raised by at most {} and never above {}",
             epochs::JUMP_MAX,
             epochs::BUMP_MAX
         );

@@ -170,7 +170,9 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
 /// Which records keep the partition from starting, and the remedies.
 fn refusal(phrases: &[String], has_open_transaction: bool) -> String {
     let warning = match has_open_transaction {
-        true => "; both abort an open transaction whose commit may have been acknowledged",
+        true => {
+            "; both commands abort an open transaction whose commit may have been acknowledged"
+        }
         false => "",
     };
     format!("{}: {START_REFUSED_ADVICE}{warning}", phrases.join(", and "))
@@ -217,8 +219,8 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     if let Some(mirror) = facts.mirroring_from_us {
         let attempt = context.row.attempt;
         let reason = format!(
-            "mirror loop: the source's mirror \"{mirror}\" is copying this topic from here; \
-             stop it there first"
+            "mirror loop: the source's mirror \"{mirror}\" is copying this topic from this \
+             cluster; stop the topic in that mirror first"
         );
         return failed::on_error(context, attempt, &reason);
     }
@@ -241,8 +243,9 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         }
         None => {
             let reason = format!(
-                "the topic here holds {} records that never came from a mirror; save those you \
-                 need, delete the topic and start it again, or mirror another one",
+                "the topic on this cluster holds {} records that never came from a mirror; save \
+                 the records that you need, delete the topic and start it again, or mirror \
+                 another topic",
                 log.span()
             );
             failed::for_good(context, reason)

@@ -17,8 +17,8 @@ use wording::start::in_the_way;
 
 use super::printout::Printout;
 
-const FOLLOWS_DELETIONS: &str = "From then on, whatever the source deletes would be deleted here \
-                                 too, whatever the retention here is.";
+const FOLLOWS_DELETIONS: &str = "From then on, whatever the source deletes would be deleted on \
+    this cluster too, regardless of this cluster's retention.";
 
 /// Previews `--start`, with or without `--discard-local-records`.
 pub(super) async fn start(

@@ -55,7 +55,7 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
         ));
     }
     if export.has_records_copied_again {
-        let note = "Records that are copied again from the source are not among them.";
+        let note = "Records that are copied again from the source are not in the file.";
         printout.notes.push(note.to_owned());
     }
     match &export.truncation {
@@ -85,7 +85,7 @@ fn explain(error: StartError) -> anyhow::Error {
         StartError::Client(cause) => cause.into(),
         StartError::NotSavedAfterRedirect(cause) => anyhow!(
             "The export failed: {:#}\nNothing was discarded. Clients are redirected, so the \
-             topics stay read-only here. Run the command again.",
+             topics stay read-only on this cluster. Run the command again.",
             anyhow::Error::new(cause)
         ),
         StartError::NotSaved { cause, rollback } => {

@@ -212,8 +212,8 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     }
     if arguments.start && arguments.export.is_some() && !arguments.discard_local_records {
         return refuse(
-            "--export saves what --discard-local-records discards: give both, or neither to keep \
-             the records here",
+            "--export saves what --discard-local-records discards: give both options, or leave \
+             out both to keep the records",
         );
     }
     if arguments.start && arguments.export.is_some() && arguments.dry_run {

@@ -170,7 +170,8 @@ async fn show_nothing_to_do(
     // An earlier run may have been killed before it could say so.
     let instruction = start_applications(connection, failback);
     dialog.say(&format!(
-        "\nIf you have stopped applications for a failback, it is over. {instruction}"
+        "\nIf you have stopped applications for a failback, that failback is complete. \
+         {instruction}"
     ));
     Ok(())
 }
@@ -331,7 +332,8 @@ async fn follow_kafka(
     dialog.say_all(printout.failures);
     if !failback.ensure_port_is_turned(admin).await? {
         let text = "The standby follows Kafka again, but its bootstrap port still leads to the \
-                    standby. To turn it, run kafka-mirrors --start with --redirect-clients.";
+                    standby. To make it lead to Kafka, run kafka-mirrors --start with \
+                    --redirect-clients.";
         return Err(Halt::failed(&[text.to_owned()]));
     }
     Ok(printout.started)

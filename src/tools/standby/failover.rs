@@ -164,9 +164,9 @@ pub(super) async fn unless_blocked(
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
-    let message = "The topics are not writable yet, because a transaction coordinator is missing. \
-                   A stop that has begun finishes by itself once that is fixed. Then run this \
-                   command again.";
+    let message = "The topics are not writable yet, because a transaction coordinator is \
+                   missing. A failover that has begun finishes by itself once that is fixed. \
+                   Then run this command again.";
     Err(Halt::failed(&[message.to_owned()]))
 }
 

@@ -288,8 +288,8 @@ impl Status<'_> {
                 ))
             }
             Verdict::FailingBack => Some(format!(
-                "A failback has begun. Start no application on Kafka before it says so. If it is \
-                 not running any more, continue it:\n{}",
+                "A failback has begun. Do not start applications on Kafka until it tells you to. \
+                 If it is no longer running, continue it:\n{}",
                 command("failback")
             )),
         }

@@ -55,7 +55,7 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
 fn loss_without_the_source_is_a_timestamped_lower_bound() {
     let (lost, text) = report(stopped(0), &Observation::default());
     assert_eq!(lost, "at least 0");
-    assert!(text.contains("last heard at 2026-12-23T21:04:05Z"), "{text}");
+    assert!(text.contains("responded at 2026-12-23T21:04:05Z"), "{text}");
     assert_eq!(report(stopped(7), &source(&[-1])).0, "at least 7");
 }
 
@@ -135,7 +135,7 @@ fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
     let unfetched =
         PartitionRow { source_offset: -1, lag: -1, last_mirror_epoch: -1, ..stopped(100) };
     let (lost, text) = report(unfetched.clone(), &Observation::default());
-    assert!(lost == "?" && text.contains("is empty here"), "{text}");
+    assert!(lost == "?" && text.contains("is empty on the standby"), "{text}");
     let (_, text) = report(PartitionRow { copy_incomplete: true, ..stopped(7) }, &source(&[100]));
     assert!(text.contains("before its first copy was complete"), "{text}");
     let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
@@ -157,7 +157,7 @@ fn truncated_and_deleted_records_are_named() {
     let row = PartitionRow { records_truncated: 50, log_start_offset: 80, ..stopped(0) };
     let (_, text) = report(row, &source(&[100]));
     assert!(text.contains("truncated 50 records"), "{text}");
-    assert!(text.contains("older records that were deleted here"), "{text}");
+    assert!(text.contains("older records that were deleted on the standby"), "{text}");
     let (_, text) = report(stopped(0), &source(&[100]));
     assert!(!text.contains("truncated") && !text.contains("older"), "{text}");
 }
@@ -201,7 +201,7 @@ fn expired_records_and_torn_transactions_are_warnings() {
     assert_eq!(lost, "0");
     for expected in [
         "deletes 40 old records",
-        "id 7 is torn by the stop: committed in a-1, b-1, and aborted in a-0.",
+        "id 7 is torn by the failover: committed in a-1, b-1, and aborted in a-0.",
         "id 8 may be torn",
     ] {
         assert!(text.contains(expected), "{text}");

@@ -98,7 +98,7 @@ def there_and_back(kafka, standby, count, measured):
     assert lags(standby, topics) == {1}
     with measured("--check"):
         checked = cli.run("--check", "--mirror", "far").stdout
-    assert "none that the mirror can see is left out" in checked, checked
+    assert "no group that the mirror can see is left out" in checked, checked
     rows = json.loads(run("--verify", "--verify", "--json", *source))["partitions"]
     assert [row["equal"] for row in rows] == [[{"first": 0, "last": RECORDS - 1}]] * count
     run("drain", "--stop", *DRAIN, *every)

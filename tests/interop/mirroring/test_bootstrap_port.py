@@ -104,7 +104,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             assert "every topic" in notes(standby, *start, "other,typo", REDIRECT, code=1)
             preview = notes(standby, *start, other, REDIRECT, "--dry-run")
             assert "both clusters: orders" in preview and "Restart the clients" in preview
-            assert "running topics: other" in notes(standby, "--stop", *ORDERS, REDIRECT)
+            assert "still mirrored: other" in notes(standby, "--stop", *ORDERS, REDIRECT)
             assert wire.metadata(old).cluster_id == standby.cluster_id
             cli.must("--start", *ORDERS, REDIRECT, "--discard-local-records", "--export",
                      tmp_path / "saved", "--wait")

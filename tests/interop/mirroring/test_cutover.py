@@ -233,10 +233,10 @@ def test_drain_waits_for_members_that_block_the_offset_sync(source, destination,
         with mirrored.draining(tmp_path) as drain:
             wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
             notes = "".join(mirrored.json("--stop", "--dry-run")["notes"])
-            assert f"groups that had members here: {topic}" in notes
+            assert f"groups that had members on the standby: {topic}" in notes
             here.close()
             assert drain.child.wait(60) == 0, drain.tail()
-    assert "had members here" not in drain.tail()
+    assert "had members on the standby" not in drain.tail()
     with member(destination, topic, **manual) as here:
         assert here.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
 
@@ -288,7 +288,7 @@ def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destinatio
         assert row["recordsLost"] == {"exact": None, "atLeast": 0}
         assert row["sourceHeardMs"] / 1000 > began and not report["source"]["answered"]
     text = mirrored.cli.must("--describe", *mirrored.selection)
-    assert " at least 0 STOPPED" in text and "the source was last heard at 2" in text, text
+    assert " at least 0 STOPPED" in text and "the source last responded at 2" in text, text
 
 
 def test_stop_and_verify_report_what_only_the_source_has(source, destination, unique, tmp_path):
@@ -350,7 +350,7 @@ def test_drain_after_a_drill_copies_settings_and_names_what_the_drill_left(
                                       "group.id": topic})) as consumer:
         harness.eventually(
             lambda: consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 30)
-    harness.eventually(lambda: commit_to(destination, 90) or "read further here" in cli.must(
+    harness.eventually(lambda: commit_to(destination, 90) or "have read further" in cli.must(
         "--describe", *mirrored.selection), interval=1)
     source_admin = harness.admin(source.bootstrap)
     (change,) = source_admin.alter_configs(
@@ -361,7 +361,7 @@ def test_drain_after_a_drill_copies_settings_and_names_what_the_drill_left(
     done = cli.run("--stop", "--drain", *mirrored.selection)
     warnings = " ".join(done.stderr.split())
     assert done.returncode == 0 and f"they will skip records: {topic}" in warnings, done
-    assert "older records that were deleted here" in warnings, done
+    assert "older records that were deleted on the standby" in warnings, done
     harness.eventually(lambda: retention(destination) == "-1")
 
 
@@ -394,4 +394,4 @@ def test_repeated_drain_fails_only_if_the_source_has_grown(source, destination, 
     assert partition["recordsLost"] == {"exact": None, "atLeast": 0}, "not compared since the stop"
     produce(source, topic, 5)
     done = cli.run("--stop", "--drain", *mirrored.selection)
-    assert done.returncode == 1 and "past the earlier stop" in done.stderr, done
+    assert done.returncode == 1 and "in these stopped topics" in done.stderr, done

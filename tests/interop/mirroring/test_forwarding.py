@@ -207,14 +207,14 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     assert partition_counts(created) == [3, 3]
     here.delete_topics([created])[created].result(30)
     harness.eventually(lambda: partition_counts(created) == [3, 0])
-    with pytest.raises(KafkaException, match="was deleted here"):
+    with pytest.raises(KafkaException, match="was deleted on this cluster"):
         here.create_topics(new)[created].result(30)
 
     for topic in (automatic, local):
         write(destination, topic, 1)
     assert [partition_counts(topic) for topic in (automatic, local)] == [[1, 1], [0, 1]]
     assert len(load.read_all(source.bootstrap, automatic, 1)) == 1
-    assert "topics here are in no mirror" in cli.run("--check", "--mirror", stem).stdout
+    assert "topics on the standby are in no mirror" in cli.run("--check", "--mirror", stem).stdout
 
 
 @pytest.mark.long

@@ -76,7 +76,7 @@ def test_group_whose_id_is_taken_here_is_reported_with_the_remedy(trip):
     there, here = groups(trip)
     confluent.commit(trip.standby, here.name, trip.topic, [1])
     assert there.alter(3) == 0
-    harness.eventually(lambda: "another type has this id here" in " ".join(
+    harness.eventually(lambda: "another type has this id" in " ".join(
         trip.cli.run("--describe", "--mirror", trip.topic).stdout.split()))
 
 

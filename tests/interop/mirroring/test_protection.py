@@ -41,7 +41,7 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as standby:
         cli = standby.mirrors()
         cli.create("dr", source.bootstrap)
-        assert "Mirror dr is NOT READY: it has no topics." in cli.must("--describe")
+        assert "Mirror dr is NOT READY: nothing is mirrored yet." in cli.must("--describe")
         start(source, standby)
         cli.must("--pause", "--mirror", "dr", "--topics", "a,b")
         listed = cli.must("--list")

@@ -142,7 +142,7 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
         assert trip.ends() == [60]
 
     report = trip.push("--export", trip.file)
-    assert "groups will not read" in str(report["notes"]) and not total(report, "offsetsEqual")
+    assert "A group skips them" in str(report["notes"]) and not total(report, "offsetsEqual")
     assert exported(trip.file, trip.topic) == own
     trip.assert_shifted(own)
     trip.assert_groups_resume()
@@ -318,7 +318,7 @@ def test_records_deleted_during_the_outage_do_not_prevent_the_way_back(trip, sta
     trip.write(standby, 20)
     delete_records(trip.kafka, trip.topic, 10)
     delete_records(standby, trip.topic, 15)
-    assert "deleted here" in str(trip.push(*DRAIN)["notes"])
+    assert "deleted on the standby" in str(trip.push(*DRAIN)["notes"])
     trip.assert_equal()
     trip.assert_standby_again()
 

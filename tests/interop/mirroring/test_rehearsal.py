@@ -18,11 +18,11 @@ pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 SHOWN = [
     ["ready in"],
     ["Created mirror from-main", "Started 1 mirror topic", CAUGHT_UP],
-    ["Stopped mirroring for 1 topic", "last heard at 2", r"orders +0 +999 +\d+ +at least 0\n",
+    ["Stopped mirroring for 1 topic", "responded at 2", r"orders +0 +999 +\d+ +at least 0\n",
      r"rewind\s+orders-0\s+to\s+1000\s"],
     ["ready in"],
     ["Created mirror from-standby", r"(?s)1 record .*Nothing would be started",
-     "Nothing was started, because that would discard them", "--export FILE"],
+     "Nothing was started, because that would discard these records", "--export FILE"],
     [r"Saved 1 record to late.jsonl", CAUGHT_UP],
     [r"orders 0 +EQUAL +0-1500 +- +0\n", "Stopped mirroring for 1 topic", r"1500 +\d+ +0\n"],
     ["Started 1 mirror topic", CAUGHT_UP],
@@ -41,7 +41,7 @@ SHOWN_BY_FORWARDING = [
     [],
     [CAUGHT_UP, "the recovery point is zero"],
     ["(?m)^20$"],
-    ["Stopped mirroring for 1 topic", r"acknowledged\s+with\s+acks=all\s+is\s+here"],
+    ["Stopped mirroring for 1 topic", r"acknowledged\s+with\s+acks=all\s+is\s+on\s+the\s+standby"],
     ["Each record is here once"],
 ]
 

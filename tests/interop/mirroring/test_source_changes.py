@@ -149,7 +149,7 @@ def test_wiped_source_does_not_empty_the_copy(destination, unique):
             checkpoint.unlink()
         lost.restart()
         row, = cli.wait_state(mirror, topic, "FAILED", timeout=60)
-        assert " 100 records exist only here" in row["reason"], row
+        assert " 100 records exist only on this cluster" in row["reason"], row
         cli.stop(mirror, topic)
         cli.wait_state(mirror, topic, "STOPPED")
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 100
@@ -175,7 +175,7 @@ def test_records_that_the_source_lost_are_kept_until_they_are_exported(
 
         def is_decided():
             row, = cli.rows(mirror, topic)
-            return (row["recordsTruncated"] or "exist only here" in (row["reason"] or "")) and row
+            return (row["recordsTruncated"] or "exist only on" in (row["reason"] or "")) and row
         row = harness.eventually(is_decided, 90, "the divergence")
         assert (row["state"], row["recordsTruncated"]) == ("FAILED", 0), row
         assert "at offset 600," in row["reason"] and " 400 records " in row["reason"], row

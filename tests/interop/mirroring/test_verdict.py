@@ -152,7 +152,7 @@ def test_topic_whose_name_is_taken_on_the_standby(pair):
 @pytest.mark.long
 def test_missing_user_whose_name_needs_quotes(pair):
     at_source(pair.kafka, f"{USER} o'brien;$x {PASSWORD}")
-    pair.repair("cannot log in here: o'brien;$x")
+    pair.repair("cannot log in to the standby: o'brien;$x")
 
 
 @pytest.mark.long

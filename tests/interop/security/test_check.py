@@ -83,7 +83,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = mirrors(admin, "--check").stdout
         assert text.endswith("NOT READY to fail over: 2 blockers.\n"), text
-        assert "cannot log in here: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
+        assert "in to the standby: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
 
         viewer.run("mirrors --check --mirror m", "MIRROR_AUTHORIZATION_FAILED")
         admin.run("acls --add --allow-principal User:viewer --operation Describe "
@@ -107,7 +107,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         standby.kill()
         standby.restart()
         preview = mirrors(admin, "--stop --topics .* --dry-run")
-        assert preview.returncode == 0 and "cannot log in here: late" in preview.stderr, preview
+        assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
         assert "The last check against the source was " in preview.stderr
         assert "--stop still fails over" in mirrors(admin, "--check").stdout
         admin.run(f"{USER} late {PASSWORD}")

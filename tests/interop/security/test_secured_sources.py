@@ -214,7 +214,7 @@ def test_a_renewed_truststore_needs_no_restart(source, destination, issuer, uniq
     cli = destination.mirrors()
     settings = login(issuer) | {"ssl.truststore.location": trusted}
     cli.create(mirror, source.listener("SASL"), **settings)
-    assert "add the issuer's to the truststore" in refusal(destination, mirror, topic)
+    assert "add the issuer's certificate" in refusal(destination, mirror, topic)
     shutil.copy(issuer.file, trusted)
     harness.eventually(lambda: cli.start(mirror, topic), 20, "a start with the new truststore")
     cli.wait_state(mirror, topic, "MIRRORING", partitions=2, lag=0)

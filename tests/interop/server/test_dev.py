@@ -76,7 +76,7 @@ def test_corrupt_metadata_store_fails_the_start_with_advice():
         done = dev("--nodes", "1", "--port", cluster.ports[0], "--dir", cluster.directory / "data")
         directory = cluster.directory / "data" / "node-1" / "metadata"
         assert_one_sentence(done, f"the metadata store in {directory} is damaged",
-                            "move the directory away and start again", "restore a backup")
+                            "move the directory away and start the node again", "restore a backup")
 
 
 @pytest.mark.parametrize("override", ["no.such.setting=1", "log.segment.bytes=many",

@@ -216,7 +216,7 @@ def test_delete_is_refused_while_mirroring_and_later_removes_all_state(source, u
         cli.must("--stop", "--mirror", "holding", "--topics", topic, "--wait")
         deleted = cli.run("--delete", "--mirror", "holding")
         assert (deleted.returncode, deleted.stdout) == (0, "Deleted mirror holding\n")
-        assert "to fail back, delete them there first" in " ".join(deleted.stderr.split())
+        assert "first delete them at the source" in " ".join(deleted.stderr.split())
         assert cli.must("--list") == "No mirrors found\n"
         assert "holding" not in configs(destination, "--entity-type", "mirrors", "--describe")
 
@@ -307,7 +307,7 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
                                 "RECORDS-LOST"]
     # On a busy machine, the source's second response may miss the tool's deadline.
     lost = ["0"]
-    if lines[-2].startswith("It did not answer again in time"):
+    if lines[-2].startswith("The source did not answer again in time"):
         del lines[-2]
         lost = ["at", "least", "0"]
     assert lines[-2].startswith("The source is alive: it answered at 2"), lines

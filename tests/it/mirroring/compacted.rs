@@ -243,7 +243,7 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         assert_eq!(copy.resume("t").await, 0);
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
         let cause = "the source's log diverges at offset 6, as after a power loss, a restore or \
-                     an unclean election there, and 2 records exist only here";
+                     an unclean election there, and 2 records exist only on this cluster";
         assert!(row.reason.as_ref().unwrap().starts_with(cause), "{row:?}");
         assert_eq!((row.attempt, row.records_truncated), (-1, 0));
         assert_eq!(copy.log(NODE, "t"), before);

@@ -366,7 +366,7 @@ async fn offsets_that_vanish_at_the_source_are_kept_and_named(links: LinkMode) {
         delete_group(source, group).await;
     }
     let wait_until_named = async |groups: &str| {
-        let expected = format!("which keep them here until they expire: {groups}");
+        let expected = format!("keeps those offsets until they expire: {groups}");
         eventually(&expected, async || {
             let problems = standby.described_topic("t").await.problems;
             problems.iter().any(|problem| problem.ends_with(&expected))

@@ -77,7 +77,7 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
         sleep(DELAY).await;
         pair.standby_holds(&held).unwrap();
         assert_eq!(pair.copied_setting("retention.ms"), None);
-        has_problem("the stop dropped").await.unwrap();
+        has_problem("the failover dropped").await.unwrap();
     });
 }
 

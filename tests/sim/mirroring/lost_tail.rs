@@ -46,7 +46,7 @@ async fn assert_kept(pair: &Pair, held: &Records, from: i64) {
     let (reason, lost) = (row.reason.unwrap(), held.range(from..).count());
     let records_exist = if lost == 1 { "record exists" } else { "records exist" };
     let has_figures = reason.contains(&format!("at offset {from},"))
-        && reason.contains(&format!(" {lost} {records_exist} only here"));
+        && reason.contains(&format!(" {lost} {records_exist} only on this cluster"));
     assert!(has_figures, "{lost} records from offset {from} on: {reason}");
 }
 

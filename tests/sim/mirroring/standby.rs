@@ -89,7 +89,7 @@ fn repeated_switchover_fails_if_kafka_was_written_to_after_the_stop() {
         assert_eq!(trip.run_once("switchover --yes").await, None);
         trip.only_on_kafka.write_batch(&trip.pair.source).await.unwrap();
         assert_eq!(trip.run_once("switchover --yes").await.unwrap()["result"], "failed");
-        assert!(trip.last_laptop().has_shown("records past the earlier stop of t."));
+        assert!(trip.last_laptop().has_shown("records in these stopped topics: t."));
     });
 }
 

@@ -509,7 +509,7 @@ impl Story {
             let reason = row.reason.unwrap_or_default();
             if row.state == "MIRRORING" {
                 assert_eq!(deleted, 0, "a start deletes old records unasked");
-                assert!(!reason.contains("compaction here"), "a start emptied a log unasked");
+                assert!(!reason.contains("used for compaction"), "a start emptied a log unasked");
                 let is_harmless = local.iter().all(|value| partition.model.is_removable(*value));
                 assert!(is_harmless, "a start discarded records unasked: {local:?}");
                 partition.model.start(standby);

@@ -19,8 +19,8 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
-const EXISTS: &str = "The start position applies only to topics that are new here. Others \
-                      continue where their logs end.";
+const EXISTS: &str = "The start position applies only to topics that are new on this cluster. \
+                      Other topics continue where their logs end.";
 const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
 const SKIPS: &str = "Records before the start position are not copied. After a failover, groups \
                      that have not read them yet skip them.";

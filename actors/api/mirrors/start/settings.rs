@@ -128,8 +128,9 @@ impl StartSettings {
         stricter.retain(|key, there| ours.get(key).is_some_and(|it| keeps_less(key, it, there)));
         if !stricter.is_empty() {
             self.warnings.entry(topic.to_string()).or_default().push(format!(
-                "The source keeps less: {}. Older records here will be deleted by the source's \
-                 rules, even those that it never had. To keep them, change its settings.",
+                "The source keeps less: {}. Older records on this cluster will be deleted by the \
+                 source's rules, even records that the source never had. To keep them, change \
+                 the source's settings.",
                 differences(ours, &stricter, false).join("; ")
             ));
         }

@@ -54,10 +54,10 @@ impl Comparer<'_> {
             needs("ALTER", "add partitions", Remedy::AllowAddingPartitions)
                 .about(denied(Operation::Alter)),
             needs("DELETE", "delete records", Remedy::AllowDeletingRecords)
-                .advise("Kafka Streams does that in its repartition topics.")
+                .advise("Kafka Streams deletes records from its repartition topics.")
                 .about(denied(Operation::Delete)),
         ];
-        Ok(or_ok(Subject::Writes, faults, "the mirror's user may forward them to the source"))
+        Ok(or_ok(Subject::Writes, faults, "the mirror's user may forward writes to the source"))
     }
 
     /// Also removes from the source's transactional `ids` those that can be forwarded.
@@ -65,7 +65,7 @@ impl Comparer<'_> {
         let subject = Subject::Transactions;
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
             let text = "transactions are refused, because the source lacks transaction.version 2";
-            let advice = "That needs Kafka 4.0 or later, and there: kafka-features upgrade \
+            let advice = "That needs Kafka 4.0 or later. On Kafka, run: kafka-features upgrade \
                           --feature transaction.version=2.";
             return Ok(vec![subject.finding(Warning, text).advise(advice)]);
         }
@@ -83,8 +83,8 @@ impl Comparer<'_> {
             let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
                         the source to forward transactions";
             let advice = format!(
-                "If it has them only for your applications, add {PROBE} and the other ids to \
-                 mirror.check.exclude."
+                "If the user has these rights only for your applications, add {PROBE} and the \
+                 other ids to mirror.check.exclude."
             );
             let finding = subject.finding(Warning, text).advise(advice);
             Some(finding.with_remedy(Remedy::AllowForwardingTransactions))
@@ -93,7 +93,8 @@ impl Comparer<'_> {
                         may lack WRITE on them";
             matching.is_empty().then(|| subject.finding(Unknown, text))
         };
-        let text = "they are forwarded, but Flink's prepared transactions are not protected";
+        let text =
+            "transactions are forwarded, but Flink's prepared transactions are not protected";
         Ok(or_ok(subject, [fault], text))
     }
 

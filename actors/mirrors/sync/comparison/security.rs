@@ -22,7 +22,7 @@ use crate::host::Host;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect, quotas};
 
-const MISSING_USERS: &str = "SCRAM users of the source cannot log in here";
+const MISSING_USERS: &str = "SCRAM users of the source cannot log in to the standby";
 
 /// The mirror's user as the source's ACLs name it, if the settings themselves say that.
 pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {
@@ -62,24 +62,28 @@ pub fn local_findings(
         return findings;
     }
     if matches!(sasl, Some(SaslConfig::Aws(_))) {
-        let text = "applications that log in to the source with IAM cannot do so here";
+        let text = "applications that log in to the source with IAM cannot do so on the standby";
         findings.push(subject.finding(Blocker, text).advise(format!(
-            "Give them another login for this cluster, and then add {protocol} to {CHECK_EXCLUDE}."
+            "Give them another login for the standby, and then add {protocol} to {CHECK_EXCLUDE}."
         )));
     } else if !is_offered {
         let with = mechanism.map(|name| format!(" with {name}")).unwrap_or_default();
-        let text = format!("the source uses {protocol}{with}, but no listener here does");
+        let text =
+            format!("the source uses {protocol}{with}, but no listener of the standby does");
         findings.push(subject.finding(Blocker, text).advise(format!(
-            "Add one or, if applications connect differently, add {protocol} to {CHECK_EXCLUDE}."
+            "Add such a listener. If applications connect differently, add {protocol} to \
+             {CHECK_EXCLUDE}."
         )));
     } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");
-        findings.push(subject.finding(Unknown, text).advise("Try the applications' logins here."));
+        findings.push(
+            subject.finding(Unknown, text).advise("Try the applications' logins on the standby."),
+        );
     } else if mechanism.is_some()
         && image.scram.records().next().is_none()
         && !of_source.iter().any(|finding| finding.text == MISSING_USERS)
     {
-        findings.push(subject.finding(Blocker, "this cluster has no SCRAM users"));
+        findings.push(subject.finding(Blocker, "the standby has no SCRAM users"));
     }
     findings
 }
@@ -163,7 +167,8 @@ impl Comparer<'_> {
                 let denies_everyone = authorizer
                     .is_some_and(|authorizer| !authorizer.allow_everyone_if_no_acl_found)
                     && self.image.acls.iter().next().is_none();
-                let text = "the source allows everything, but here applications need ACLs";
+                let text =
+                    "the source allows everything, but applications need ACLs on the standby";
                 let severity = if denies_everyone { Blocker } else { Warning };
                 let fault = authorizer.map(|_| subject.finding(severity, text));
                 return Ok(or_ok(subject, [fault], &error.to_string()));
@@ -171,7 +176,7 @@ impl Comparer<'_> {
             response => response?,
         };
         let Some(authorizer) = authorizer else {
-            let text = "the source enforces ACLs, but here everyone may do everything";
+            let text = "the source enforces ACLs, but everyone may do everything on the standby";
             return Ok(vec![subject.finding(Warning, text).advise("Set authorizer.class.name.")]);
         };
         let all = AclRules::parse(&["*".to_owned()])?;
@@ -209,14 +214,18 @@ impl Comparer<'_> {
                 .about(names)
         };
         let faults = [
-            fault(Permission::Allow, Blocker, "ACLs that allow access are missing here"),
-            fault(Permission::Deny, Warning, "ACLs that deny access are missing here"),
+            fault(Permission::Allow, Blocker, "ACLs that allow access are missing on the standby"),
+            fault(Permission::Deny, Warning, "ACLs that deny access are missing on the standby"),
             subject
-                .finding(Warning, "topics have no ACL, so only super users can use them here")
+                .finding(
+                    Warning,
+                    "topics have no ACL, so only super users can use them on the standby",
+                )
                 .advise("Compare super.users and allow.everyone.if.no.acl.found with the source.")
                 .about(inaccessible),
-            (invalid > 0)
-                .then(|| subject.finding(Warning, "some of the source's ACLs are invalid here")),
+            (invalid > 0).then(|| {
+                subject.finding(Warning, "some of the source's ACLs are invalid on the standby")
+            }),
         ];
         Ok(or_ok(subject, faults, "none is missing"))
     }
@@ -233,7 +242,7 @@ impl Comparer<'_> {
             format!("{} of {}", quota.key, Vec::from_iter(parts).join(" with "))
         });
         let fault = Subject::Quotas
-            .finding(Warning, "quotas are missing here, or differ")
+            .finding(Warning, "quotas are missing on the standby, or differ")
             .advise("mirror.quotas.include=.* copies the missing ones.")
             .with_remedy(Remedy::CopyQuotas);
         Ok(or_ok(Subject::Quotas, [fault.about(names)], "none is missing"))
@@ -262,9 +271,11 @@ impl Comparer<'_> {
             return Err(Error::TransactionsHidden);
         }
         ids.retain(|id| !self.ignored.matches(id));
-        let fault = Subject::Transactions
-            .finding(Warning, "transactional ids are not copied")
-            .advise("Their producers must initialize again here; open transactions are aborted.");
+        let fault =
+            Subject::Transactions.finding(Warning, "transactional ids are not copied").advise(
+                "After a failover, their producers must initialize again, and open transactions \
+                 are aborted.",
+            );
         let findings = findings.into_iter().map(Some).chain([fault.about(ids)]);
         Ok(or_ok(Subject::Transactions, findings, "no transactional id is missing"))
     }

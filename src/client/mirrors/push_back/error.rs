@@ -72,7 +72,7 @@ pub enum Error {
     NoProducerIds,
     #[error("another run keeps pushing these topics back: end it first")]
     TakeoverFailed,
-    #[error("another run, or a stop, has taken over")]
+    #[error("another run, or a failover, has taken over these topics")]
     Fenced,
 
     // Comparing the logs.
@@ -81,10 +81,10 @@ pub enum Error {
          cannot be compared. Was it restored from a backup?"
     )]
     UnknownEpoch(i32),
-    #[error("the source has lost records since the push-back began. This cluster still has them")]
+    #[error("the source has lost records since the push-back began. The standby still has them")]
     SourceLostRecords,
     #[error(
-        "this cluster has lost records since the push-back began, and their offsets may now hold \
+        "the standby has lost records since the push-back began, and their offsets may now hold \
          other records"
     )]
     StandbyLostRecords,
@@ -92,7 +92,10 @@ pub enum Error {
     ForeignWriter { records: u64 },
 
     // Pushing the records.
-    #[error("topics that have changed since the stop would stay here: {}", .0.names().join(", "))]
+    #[error(
+        "topics that have changed since the failover would stay on the standby: {}",
+        .0.names().join(", ")
+    )]
     TopicsStayBehind(StayingTopics),
     #[error("cannot add partitions at the source: {0}")]
     AddPartitions(crate::Error),
@@ -119,7 +122,7 @@ pub enum Error {
     PushedRecordsMissing { from: i64 },
     #[error("cannot move a group to the source: {0}")]
     MoveGroup(crate::Error),
-    #[error("a client came back during the last step")]
+    #[error("a client came back during the last step: stop it, and run the command again")]
     ClientCameBack,
 }
 

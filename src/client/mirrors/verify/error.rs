@@ -25,7 +25,7 @@ pub enum TopicError {
     OpenHere(crate::Error),
     #[error("at the source: cannot read cleanup.policy: {0}")]
     PolicyAtSource(crate::Error),
-    #[error("here: cannot read cleanup.policy: {0}")]
+    #[error("on this cluster: cannot read cleanup.policy: {0}")]
     PolicyHere(crate::Error),
     #[error(transparent)]
     OtherTopic(#[from] OtherTopic),

@@ -26,7 +26,7 @@ pub fn all(report: &Report) -> Vec<String> {
     notes.extend(groups.iter().filter_map(held_back_note));
     notes.extend(groups.iter().filter_map(set_back_note));
     for blocked in BlockedGroups::among(groups) {
-        notes.push(format!("Not moved are the {}.", blocked_groups_text(&blocked)));
+        notes.push(format!("The push-back does not move the {}.", blocked_groups_text(&blocked)));
     }
     notes.extend(warnings.iter().map(warning_text));
     notes
@@ -67,14 +67,14 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
     let mut remark = |text: &str| remarks.push(text.to_owned());
     if let Some(reason) = partition.shift.map(shift_reason) {
         remark(&format!(
-            "offsets shift, because {reason}. Those of groups are translated, but not those that \
-             applications store elsewhere."
+            "offsets shift, because {reason}. The offsets of groups are translated, but not the \
+             offsets that applications store elsewhere."
         ));
     }
     if totals.only_at_source > 0 {
         remark(
-            "the records that only the source has stay there, but groups will not read them, \
-             unless they have yet to read earlier ones.",
+            "the records that only the source has stay there. A group skips them, unless it \
+             still has older records to read.",
         );
     }
     if partition.source_lost_mirrored_records && totals.records > 0 {
@@ -82,12 +82,13 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
     }
     if totals.only_at_source > 0 && partition.is_compacted {
         remark(
-            "an application that restores its state from this compacted topic does read the \
-             source's own records, and keeps those whose key was not written again.",
+            "an application that restores its state from this compacted topic also reads the \
+             records that only the source has. It keeps their values, unless the same key was \
+             written again on the standby.",
         );
     }
     if partition.offsets_expired > 0 {
-        remark("some offsets were deleted here before they were pushed.");
+        remark("some offsets were deleted on the standby before they were pushed.");
     }
     remarks
 }
@@ -103,7 +104,7 @@ fn topic_remarks(topic: &TopicReport) -> Vec<String> {
         remark("records get new timestamps at the source (LogAppendTime).");
     }
     if topic.partitions_here > topic.partitions_at_source {
-        remark("the partitions that were added here are added at the source.");
+        remark("the partitions that were added on the standby are added at the source.");
     }
     if topic.partitions_here < topic.partitions_at_source {
         remark("the source has more partitions, which are left as they are.");
@@ -116,7 +117,7 @@ fn group_remarks(group: &Group) -> Vec<String> {
     let mut remarks = Vec::new();
     let mut remark = |text: &str| remarks.push(text.to_owned());
     if group.is_inexact {
-        remark("may read records again, because some were removed here");
+        remark("may read records again, because some were removed from the standby");
     }
     if group.placements.values().any(|placement| placement.reads_exported) {
         remark("are behind, and so will also read exported records");
@@ -132,8 +133,8 @@ fn group_remarks(group: &Group) -> Vec<String> {
     }
     if !group.left_alone.is_empty() {
         remark(
-            "keep the source's offsets where they have not committed here, or as \
-             --prefer-offsets says",
+            "keep the source's offsets in partitions where they have not committed on the \
+             standby, or where you chose to keep them",
         );
     }
     remarks
@@ -145,8 +146,8 @@ fn unavailable_note(group: &Group) -> Option<String> {
     (count > 0).then(|| {
         format!(
             "Warning: group {} cannot get up to {} that it has not read, because the source has \
-             deleted them. It resumes at the source's oldest record in {}. If this cluster still \
-             has them, read them here before you run --start.",
+             deleted them. It resumes at the source's oldest record in {}. The standby may still \
+             have the deleted records, but only until it follows the source again.",
             group.id,
             plural(count, "record"),
             short_list(affected.map(|(id, _)| id))
@@ -163,8 +164,9 @@ fn held_back_note(group: &Group) -> Option<String> {
     (!offsets.is_empty()).then(|| {
         format!(
             "Warning: group {} is not moved forward ({}), because the source still has older \
-             records that the group had not read there, and that this cluster lacked at the \
-             stop. After those, it will read again what it has read here.",
+             records that the group had not read there, and that the standby lacked at the \
+             failover. After those records, the group will read again what it has already read \
+             on the standby.",
             group.id,
             offsets.join(", ")
         )
@@ -175,18 +177,24 @@ fn set_back_note(group: &Group) -> Option<String> {
     let offsets = group.replaced.iter().map(|(id, commit)| format!("{id}: {}", commit.offset));
     let offsets = Vec::from_iter(offsets).join(", ");
     (!offsets.is_empty()).then(|| {
-        format!("Group {} was further at the source ({offsets}), and has been set back.", group.id)
+        format!(
+            "Group {} had read further at the source ({offsets}), and has been set back.",
+            group.id
+        )
     })
 }
 
 fn warning_text(warning: &Warning) -> String {
     match warning {
         Warning::UnmirroredTopics(topics) => {
-            format!("These topics are in no mirror, and stay here: {}.", short_list(topics))
+            format!(
+                "These topics are in no mirror, and stay on the standby: {}.",
+                short_list(topics)
+            )
         }
         Warning::TombstonesNotKept(topics) => format!(
-            "Warning: mirror.keep.tombstones is not set. Keys that were deleted here longer ago \
-             than delete.retention.ms may still exist at the source, in {}.",
+            "Warning: mirror.keep.tombstones is not set. If a key was deleted on the standby \
+             more than delete.retention.ms ago, it may still exist at the source, in {}.",
             short_list(topics)
         ),
         Warning::OpenTransaction(partition) => open_transaction_advice(partition),

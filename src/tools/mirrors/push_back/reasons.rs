@@ -31,12 +31,12 @@ pub fn error_text(error: &Error, command: &Command) -> String {
         Error::UnusableTopic { topic, cause } => {
             format!("topic {topic} (leave it out with --topics): {cause}")
         }
-        Error::Fenced => "another run, or a --stop, has taken over".to_owned(),
+        Error::Fenced => "another run, or a --stop, has taken over these topics".to_owned(),
         Error::SourceLostRecords | Error::StandbyLostRecords => {
             format!("{error}; see 'heliograph guide push-back'")
         }
         Error::ForeignWriter { .. } => {
-            format!("{error}. Stop it, and run this again with --export and a new file")
+            format!("{error}. Stop that writer, and run this again with --export and a new file")
         }
         Error::TopicsStayBehind(topics) => staying_text(topics, command),
         Error::DrainTimedOut(activities) => {
@@ -93,31 +93,31 @@ fn staying_text(topics: &StayingTopics, command: &Command) -> String {
     let option = [command.options.left_behind.as_slice(), topics.names()].concat().join(",");
     match topics {
         StayingTopics::Unmirrored(_) => format!(
-            "these topics have changed here since the stop, but cannot be pushed back because \
-             they are in no mirror: {names}. A topic also leaves its mirror if it is deleted and \
-             created again. Applications would resume at the source without what they wrote to \
-             these topics, so no group is moved. Keep the applications here, or copy the topics \
-             to the source yourself and add them to the mirror's mirror.topics.exclude. To go on \
-             without them, add --leave-behind {option}"
+            "these topics have changed on the standby since the failover, but cannot be pushed \
+             back because they are in no mirror: {names}. A topic also leaves its mirror if it \
+             is deleted and created again. Applications would resume at the source without what \
+             they wrote to these topics, so no group is moved. Keep the applications on the \
+             standby, or copy the topics to the source yourself and add them to the mirror's \
+             mirror.topics.exclude. To go on without them, add --leave-behind {option}"
         ),
         StayingTopics::Unselected(_) => format!(
-            "these topics of the mirror have been written here since the stop, but --topics \
-             leaves them out: {names}. Applications would resume at the source without what \
-             they wrote to these topics, so no group is moved. Add them to --topics. To go \
-             on without them, add --leave-behind {option}"
+            "these topics of the mirror have been written to since the failover, but --topics \
+             leaves them out: {names}. Applications would resume at the source without what they \
+             wrote to these topics, so no group is moved. Add them to --topics. To go on without \
+             them, add --leave-behind {option}"
         ),
     }
 }
 
 fn conflicts_text(conflicts: &[OffsetConflict]) -> String {
     let examples = conflicts.iter().map(|OffsetConflict { group, partition, here, at_source }| {
-        format!("{group} ({partition}: {here} here, {at_source} at the source)")
+        format!("{group} ({partition}: {here} on the standby, {at_source} at the source)")
     });
     format!(
-        "These groups have committed here, and also have offsets at the source that the mirror \
-         has not copied: {}. Add --prefer-offsets standby to resume them where they are here, or \
-         --prefer-offsets source to leave those offsets at the source as they are. If the groups \
-         ran at the source only until the failover, choose standby.",
+        "These groups have committed on the standby, and also have offsets at the source that \
+         the mirror has not copied: {}. Add --prefer-offsets standby to resume them where they \
+         are on the standby, or --prefer-offsets source to leave those offsets at the source as \
+         they are. If the groups ran at the source only until the failover, choose standby.",
         short_list(examples)
     )
 }
@@ -151,8 +151,8 @@ pub fn blocked_groups_text(groups: &BlockedGroups) -> String {
     let description = match groups.obstacle {
         Obstacle::Excluded => "left out by the mirror's group patterns",
         Obstacle::Unsupported => "left out because the source serves no share groups",
-        Obstacle::MembersHere => "with members here",
-        Obstacle::StaysAtSource => "that run at the source, and have not committed here",
+        Obstacle::MembersHere => "with members on the standby",
+        Obstacle::StaysAtSource => "that run at the source, and have not committed on the standby",
         Obstacle::MembersAtSource => "with members at the source",
     };
     format!("groups {description}: {}", short_list(&groups.ids))

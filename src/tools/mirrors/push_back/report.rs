@@ -29,13 +29,13 @@ pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     if is_complete {
         output += &advice_when_complete(report, command);
     } else if is_read_only {
-        let text = "The topics are read-only here, and the push-back is not complete. Repeat it \
-                    with --drain, or make them writable again:";
+        let text = "The topics are read-only on the standby, and the push-back is not complete. \
+                    Repeat it with --drain, or make them writable again:";
         let stop = command_line(report, command, "--stop");
         output += &format!("\n{}  {stop}\n", fit(text, terminal_width()));
     } else if !command.is_dry_run && failures.is_empty() {
-        output += "\nThe topics are still writable here. Before you move the applications,\n\
-                   repeat this with --drain.\n";
+        output += "\nThe topics are still writable on the standby. Before you move the \
+                   applications,\nrepeat this command with --drain.\n";
     }
     let json = json!({
         "mirror": command.options.mirror,
@@ -144,13 +144,14 @@ pub(crate) fn mapping_text(mapping: &[(&TopicPartition, MappedRange)]) -> String
 
 fn advice_when_complete(report: &Report, command: &Command) -> String {
     let steps = if report.port_leads_here {
-        "Make this cluster the standby again, which also turns the bootstrap port.\n\
+        "Make this cluster the standby again, so that the bootstrap port leads to the\nsource. \
          Then restart the applications:"
     } else {
-        "Restart the applications on the source now: its leader epochs are lower.\n\
-         Then make this cluster the standby again:"
+        "Restart the applications on the source now. They cannot move without a restart.\nThen \
+         make this cluster the standby again:"
     };
-    let mut text = "\nThe push-back is complete, and the topics are read-only here.\n".to_owned();
+    let mut text =
+        "\nThe push-back is complete, and the topics are read-only on the standby.\n".to_owned();
     text += &format!("{steps}\n  {}\n", start_command(report, command));
     if report.partitions.iter().any(|partition| partition.is_compacted) {
         text += "If that refuses only because compacted logs must be copied again, add\n\
