@@ -34,7 +34,7 @@ const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
 
 /// Begins each problem that keeps the whole source from being used.
-pub const ITS_SOURCE: &str = "its source";
+pub const THE_SOURCE: &str = "the source";
 
 /// A cheap handle to a running mirror.
 #[derive(Debug, Clone)]
@@ -230,10 +230,10 @@ impl MirrorHandle {
         let mut problems = Vec::new();
         if let Some(since) = self.shared.unreachable_since() {
             let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
-            problems.push(format!("{ITS_SOURCE} has not answered for {seconds} s"));
+            problems.push(format!("{THE_SOURCE} has not answered for {seconds} s"));
         }
         if let Some(reason) = self.shared.refusal.load().as_ref() {
-            problems.push(format!("{ITS_SOURCE} cannot be used: {reason}"));
+            problems.push(format!("{THE_SOURCE} cannot be used: {reason}"));
         }
         if let Some(inventory) = self.shared.inventory.load().as_ref() {
             problems.extend(unmirrored::problems(inventory, image, &self.shared.name));

@@ -52,7 +52,7 @@ impl Cause {
         match self {
             Cause::NoTopics => "nothing is mirrored yet",
             Cause::Stopping => "a failover is in progress",
-            Cause::SourceDown => "its source cannot be used",
+            Cause::SourceDown => "the source cannot be used",
             Cause::Failed => "partitions have failed",
             Cause::Offline => "partitions have no working leader on the standby",
             Cause::DiskFull => "topics are not being copied, because disks are full",

@@ -399,8 +399,8 @@ pub fn of_full_disks(brokers: &BTreeSet<NodeId>, refuses_writes: bool) -> Option
     };
     let text = format!("{}, so {effect}", full_disks_phrase(brokers));
     Some(Subject::Disks.finding(severity, text).advise(
-        "Add disk space, or delete data as 'heliograph guide maintenance' describes. No restart is \
-         needed.",
+        "Add disk space, or delete data as 'heliograph guide maintenance' describes. No restart \
+         is needed.",
     ))
 }
 

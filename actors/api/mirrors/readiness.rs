@@ -28,7 +28,7 @@ use super::source_check::TIMEOUT_MAX;
 use super::topic_notes::UNCOPIED_SETTINGS;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
-use crate::mirrors::handle::ITS_SOURCE;
+use crate::mirrors::handle::THE_SOURCE;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::comparison::{self, security};
 use crate::mirrors::sync::write_rights::NEEDS_WRITE;
@@ -126,7 +126,7 @@ fn assess_copy(host: &Host, described: &DescribedMirror) -> (Protection, Vec<Fin
         .problems
         .iter()
         .map(String::as_str)
-        .find(|problem| problem.starts_with(ITS_SOURCE));
+        .find(|problem| problem.starts_with(THE_SOURCE));
     let found = assess(&partitions, problem, image.mirrors.timeline(mirror), now_ms);
     let found = match config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
     {

@@ -190,7 +190,7 @@ def test_mirror_with_an_unreachable_source_can_be_created_and_deleted(cli, sourc
         line.split() for line in cli.must("--list").splitlines()]
     refused(cli, "--start", "--mirror", "far-away", "--topics", "t.*",
             code=("BROKER_NOT_AVAILABLE", 8))
-    problem = "Mirror far-away: its source has not answered for "
+    problem = "Mirror far-away: the source has not answered for "
     harness.eventually(lambda: problem in cli.must("--describe", "--mirror", "far-away"), 20,
                        "the problem of a mirror without topics")
     deleted = cli.run("--delete", "--mirror", "far-away")
@@ -250,7 +250,7 @@ def test_describe_has_a_line_for_every_problem(unique):
         assert all(row["sourceOffsetAgeMs"] >= 5000 and row["problems"] for row in rows), rows
         text = cli.must("--describe")
         for part in ("? (", f"{topic} 0-1, {late} 0: the source has not answered a fetch for ",
-                     "Mirror watched: its source has not answered for ",
+                     "Mirror watched: the source has not answered for ",
                      "Mirror watched: sync of topics, partitions, settings, "):
             assert part in text, text
         source.restart()
