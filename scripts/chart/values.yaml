@@ -63,7 +63,7 @@ standby:
   topics: [".*"]
   exclude: []
   # true lets applications write through the standby, also in transactions, and false ends that.
-  # Without a value, the standby stays as it is. See `heliograph guide forward`.
+  # Without a value, the standby stays as it is. See `heliograph guide lose-nothing`.
   forward: null
   # With `forward`, the standby fails over by itself once Kafka has been silent for this long, such
   # as 30s. "off", in quotes, ends that. Without a value, the standby stays as it is.

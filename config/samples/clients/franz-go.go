@@ -1,5 +1,5 @@
-// For producers and consumers of franz-go, so that they follow a failover quickly even if their
-// brokers freeze. Pass failoverOptions() to each kgo.NewClient. See `heliograph guide clients`.
+// These options help franz-go's producers and consumers to follow a failover quickly, even if
+// Kafka freezes. Pass failoverOptions() to each kgo.NewClient. See `heliograph guide clients`.
 package main
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Keep this above your slowest normal request.
+// This timeout must be longer than your slowest normal request.
 const brokerTimeout = 2 * time.Second
 
 func failoverOptions() []kgo.Opt {
@@ -22,7 +22,7 @@ func failoverOptions() []kgo.Opt {
 		kgo.RequestTimeoutOverhead(brokerTimeout),
 		kgo.DialTimeout(brokerTimeout),
 
-		// Writes and fetches wait this much longer.
+		// For writes and fetches, the client adds these times to brokerTimeout.
 		kgo.ProduceRequestTimeout(3 * time.Second),
 		kgo.FetchMaxWait(500 * time.Millisecond),
 
@@ -39,8 +39,8 @@ func failoverOptions() []kgo.Opt {
 	}
 }
 
-// The client's own metadata request tries each known broker before a seed broker, and queues
-// behind the pending writes at each. This hook tries the next one whenever a connection times out.
+// This hook requests metadata from another broker whenever a connection times out. Without it, the
+// client waits behind its pending writes at every frozen broker before it tries a seed broker.
 type refreshOnTimeout struct{ client *kgo.Client }
 
 func (h *refreshOnTimeout) OnNewClient(client *kgo.Client) { h.client = client }

@@ -69,7 +69,7 @@ async fn allow(dialog: &Dialog, arguments: &Arguments) -> Step {
     if config::failover_after_ms(&settings).is_none() {
         return Err(Halt::Refused(format!(
             "This standby has no automatic failover, so nothing was changed. Read `heliograph \
-             guide forward`, and then run:\n{}",
+             guide lose-nothing`, and then run:\n{}",
             connection.command("create --forward --failover-after 30s")
         )));
     }

@@ -288,7 +288,7 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         dialog.say(
             "The standby will fail over by itself, even if only its link to Kafka breaks. You \
              then have to fail back, which stops your applications for a while. See `heliograph \
-             guide forward`.",
+             guide lose-nothing`.",
         );
     }
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {

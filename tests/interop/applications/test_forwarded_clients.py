@@ -1,5 +1,5 @@
 """What transactional clients do behind a forwarding standby when Kafka dies, and the failover
-aborts their transaction: the table in src/guides/forward.md."""
+aborts their transaction: the table in src/guides/reference/forwarding.md."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The guides "failover", "migrate", "forward" and "rolling": their commands work as printed, and
+"""The guides "failover", "migrate" and "rolling": their commands work as printed, and
 show what the text promises. Only the ports differ, because tests run side by side."""
 
 import base64
@@ -35,14 +35,6 @@ SHOWN_BY_MIGRATION = [
     ["trial-orders 0 +EQUAL +0-999 ", r"writable; 0 records", "trial-orders are as of 2"],
     ["Stopped mirroring for 1 topic", r"trial-orders +0 +999 +\d+ +0\n"],
     ["(?m)^601$"],
-]
-
-SHOWN_BY_FORWARDING = [
-    [],
-    [CAUGHT_UP, "the recovery point is zero"],
-    ["(?m)^20$"],
-    ["Stopped mirroring for 1 topic", r"acknowledged\s+with\s+acks=all\s+is\s+on\s+the\s+standby"],
-    ["Each record is here once"],
 ]
 
 SHOWN_BY_ROLLING_MIGRATION = [
@@ -84,13 +76,6 @@ def test_failover_guide_runs_through_failover_and_failback(tmp_path):
 def test_commands_of_the_migration_guide_move_a_group_from_kafka(tmp_path, source):
     with contextlib.closing(Shell(tmp_path)) as shell:
         follow(shell, "migrate", (source.ports[0], harness.free_ports(3)[0]), SHOWN_BY_MIGRATION)
-
-
-@pytest.mark.promise_acknowledged_is_kept
-def test_forwarding_guide_loses_no_record_with_the_source(tmp_path):
-    ports = harness.free_ports(1)[0], harness.free_ports(3)[0]
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        follow(shell, "forward", ports, SHOWN_BY_FORWARDING)
 
 
 def test_rolling_guide_leaves_kafka_under_a_running_producer(tmp_path, source):

@@ -10,12 +10,12 @@ import re
 import harness
 import pytest
 from confluent_kafka import ConsumerGroupType
+from harness.guides import page
 from harness.running_clients import LIBRARIES, PARTITIONS, PROTOCOLS, ROLES, Failover
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1200),
               pytest.mark.promise_stop_never_needs_the_source]
 
-GUIDE = harness.ROOT / "src" / "guides" / "clients.md"
 FAILURES = ("killed", "frozen")
 ROWS = list(itertools.product(LIBRARIES, ("default", "sample")))
 CLIENTS = list(itertools.product(ROWS, ROLES))
@@ -26,7 +26,7 @@ PATIENCE_S = 600
 def documented(failure, row, role):
     """The client's cell in the guide's table."""
     start = re.escape(f"| {row[0]} | {row[1]} | {failure} |")
-    cells = re.search(f"{start}(.*)", GUIDE.read_text())[1].split("|")
+    cells = re.search(f"{start}(.*)", page("clients"))[1].split("|")
     return cells[ROLES.index(role)].strip()
 
 

@@ -1,0 +1,120 @@
+"""The commands of the guides "applications" and "lose-nothing" work as printed, apart from the
+addresses. A Heliograph with ACLs stands in for Kafka, because it starts much faster."""
+
+import contextlib
+import json
+import re
+
+import harness
+import pytest
+from harness.guides import Shell, blocks, page
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
+
+# What the reader has after the guide "standby".
+SETUP = """
+dev() {
+  heliograph dev --dir $1 --port ${2#*:} --ready-file $1.ready --nodes 1 --acls \
+    --user admin:secret "${@:3}" &
+}
+dev standby $standby --user billing:secret
+dev kafka $kafka --user mirror:secret --topic orders:1
+kafka_pid=$!
+until [ -e kafka.ready ] && [ -e standby.ready ]; do sleep 0.1; done
+cp kafka/security/admin.properties kafka-admin.properties
+cp standby/security/billing.properties .
+on_kafka() { heliograph "$@" --bootstrap-server $kafka --command-config kafka-admin.properties; }
+billing() { heliograph "$@" --bootstrap-server $standby --command-config billing.properties; }
+grant() { on_kafka kafka-acls --add --allow-principal "$@"; }
+grant User:mirror --operation Read --operation DescribeConfigs --topic '*'
+grant User:mirror --operation Describe --group '*' --transactional-id '*'
+grant User:mirror --operation Describe --operation DescribeConfigs --cluster
+grant User:billing --operation All --topic orders --group '*'
+seq 100 | on_kafka kafka-console-producer --topic orders
+heliograph standby create --from kafka/security/mirror.properties \
+  --on standby/security/admin.properties --yes
+"""
+READY = "(?<!NOT )READY"
+
+
+class Reader(Shell):
+    """Pastes the blocks of one guide."""
+
+    def __init__(self, directory, guide):
+        super().__init__(directory)
+        self.kafka, self.standby, self.port = harness.free_ports(3)
+        ports = {"kafka.example.com:9093": f"127.0.0.1:{self.kafka}", "9292": str(self.port),
+                 "standby.example.com:9092": f"127.0.0.1:{self.standby}"}
+        self.blocks = blocks("sh", re.sub("|".join(ports), lambda it: ports[it[0]], page(guide)))
+
+    def set_up(self):
+        self.run("trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
+        self.expect(f"kafka=127.0.0.1:{self.kafka} standby=127.0.0.1:{self.standby}{SETUP}")
+        self.await_status(READY)
+
+    def expect(self, commands, pattern=""):
+        output = " ".join(self.run(commands).split())
+        assert "command failed" not in output and re.search(pattern, output), output
+        return output
+
+    def paste(self, words, pattern=""):
+        """Runs the first remaining block that has these words."""
+        block = next(block for block in self.blocks if words in block)
+        self.blocks.remove(block)
+        return self.expect(block, pattern)
+
+    def await_status(self, pattern):
+        return harness.eventually(lambda: self.expect("heliograph standby status --all", pattern))
+
+
+@pytest.mark.long
+def test_applications_guide_checks_a_login_and_finds_the_offset_to_rewind_to(tmp_path):
+    with contextlib.closing(Reader(tmp_path, "applications")) as reader:
+        reader.set_up()
+        reader.paste("kafka-topics", "orders")
+        reader.paste("--bootstrap-port", "rebootstrap.trigger.ms=")
+        reader.expect("kill -9 $kafka_pid; heliograph standby failover --yes", "FAILED OVER")
+        reader.expect("seq 5 | heliograph kafka-console-producer --topic orders --command-config "
+                      f"billing.properties --bootstrap-server 127.0.0.1:{reader.port}")
+        reader.paste("--report", "orders 0 99 ")
+        reader.paste("failover.json")
+        report = json.loads((tmp_path / "failover.json").read_text())["report"]
+        assert [it["rewindOffset"] for it in report["partitions"]] == [100]
+        assert not reader.blocks
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_forwarding_guide_loses_no_record_of_a_running_producer(tmp_path):
+    read = "kafka-console-consumer --topic orders --partition 0 --offset earliest --max-messages"
+    with contextlib.closing(Reader(tmp_path, "lose-nothing")) as reader:
+        reader.set_up()
+        reader.paste("create --forward", "kafka-acls")
+        reader.paste("kafka-acls")
+        assert "kafka-acls" not in reader.await_status(READY), "the guide leaves out a right"
+        reader.paste("standby status", READY)
+        reader.paste("--failover-after", "Automatic failover is")
+        reader.paste("standby disarm", "is disarmed")
+        reader.paste("standby arm")
+        reader.await_status("Automatic failover is (not )?armed")
+        reader.expect(f"""
+            count() {{ n=100; until [ -e enough ]; do echo $((n += 1)); sleep 0.02; done; }}
+            count | tee sent | billing kafka-console-producer --topic orders & producer=$!
+            on_kafka {read} 120
+            kill -9 $kafka_pid""", "119 120")
+        reader.paste("standby failover", "FAILED OVER")
+        reader.expect(f"""
+            touch enough; wait $producer
+            billing {read} $(tail -n 1 sent) > received
+            seq $(tail -n 1 sent) | cmp - received""")
+        assert not reader.blocks
+
+
+def test_each_result_in_what_survives_has_its_evidence():
+    cases = page("what-survives").split("\n## ", 1)[1]
+    results = re.findall(r"^- \*\*.*(?:\n  .*)*", cases, re.MULTILINE)
+    assert results
+    for result in results:
+        files = re.findall(r"`(?:tests/)?(\S+\.(?:py|rs))`", result)
+        assert files or re.search(r"\*(By hand|Not tested)", result), result
+        for file in files:
+            assert any((harness.ROOT / "tests").rglob(file)), file
