@@ -17,6 +17,7 @@ mod describe;
 mod error;
 mod group;
 mod mirror;
+#[cfg(test)]
 mod reference;
 mod resolved;
 mod security;
@@ -67,7 +68,6 @@ pub use mirror::{
     mirror_keys, needs_reconnect, offset_topics, source_protocol, source_servers,
     standby_settings, throttled_by_mirror, transactional_ids,
 };
-pub use reference::settings_reference;
 pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{
     Credentials, IssuedToken, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store,

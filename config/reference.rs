@@ -1,4 +1,4 @@
-//! Renders the tables of settings as Markdown. `src/guides/reference/settings.md` is a copy.
+//! Renders the tables of settings as the golden file `src/guides/reference/settings.md`.
 
 use crate::broker::not_built::BROKER_NOT_BUILT;
 use crate::broker::table;
@@ -7,26 +7,30 @@ use crate::schema::{Function, Key, Kind, Scope, Valid};
 use crate::{client_metrics, group, mirror, topic};
 
 const INTRODUCTION: &str = "\
-# All settings
+# Settings
 
-`heliograph guide settings` prints this page, which is generated from the tables that the brokers
-use. Names and types are those of Apache Kafka and KIP-1279, except for our own, such as `chaos.*`.
+This page lists every setting, and is generated from Heliograph's code. A
+setting that also exists in Apache Kafka has the same name and type. To look up
+a setting in a terminal, search for a part of its name:
+
+```
+heliograph guide settings | grep retention
+```
 
 - [Brokers](#brokers)
 - [Topics](#topics)
 - [Groups](#groups)
 - [Mirrors](#mirrors)
 - [Client metrics](#client-metrics)
-
-Client quotas are explained in `heliograph guide security`.
 ";
 
 const BROKERS: &str = "\
 ## Brokers
 
-Set them in the file of `heliograph server`, or with `--override KEY=VALUE`. Those marked as
-dynamic can be changed while the cluster runs, with `heliograph kafka-configs`.
-`heliograph dev` also chooses ids, listeners, directories and replication factors to fit its nodes.
+Put broker settings in the properties file of `heliograph server`, or pass them
+with `--override KEY=VALUE`. If a setting is marked as dynamic, you can change
+it with `heliograph kafka-configs` while the cluster runs. `heliograph dev`
+chooses its own node ids, listeners, directories and replication factors.
 ";
 
 const BROKERS_NOT_BUILT: &str = "\
@@ -38,13 +42,14 @@ the node refuses to start.
 const TOPICS: &str = "\
 ## Topics
 
-Set them when you create a topic, or with `heliograph kafka-configs --entity-type topics`.
+Choose a topic's settings when you create the topic, or change them later with
+`heliograph kafka-configs --entity-type topics`.
 ";
 
 const GROUPS: &str = "\
 ## Groups
 
-Set them with `heliograph kafka-configs --entity-type groups`.
+Change a group's settings with `heliograph kafka-configs --entity-type groups`.
 ";
 
 const MIRRORS: &str = "\
@@ -60,14 +65,15 @@ its settings in the file that you pass to `heliograph standby create --from` or
 const CLIENT_METRICS: &str = "\
 ## Client metrics
 
-Set them with `heliograph kafka-configs --entity-type client-metrics`. As in a Kafka without a
-telemetry plugin, subscriptions (KIP-714) are stored, but clients are not asked for their metrics.
+Heliograph stores subscriptions to client metrics (KIP-714), but never collects
+metrics from clients. Change a subscription with
+`heliograph kafka-configs --entity-type client-metrics`.
 ";
 
 const NOT_BUILT: &str = "These settings are not implemented, and accept only their defaults:\n";
 
 /// Every broker, topic, group and mirror setting with its type, default and meaning.
-pub fn settings_reference() -> String {
+fn settings_reference() -> String {
     let brokers: Vec<Key> = table::built().chain(BROKER_NOT_BUILT).copied().collect();
     let sections = [
         INTRODUCTION.to_owned(),
@@ -112,7 +118,7 @@ fn row(key: &Key, notes: &[String]) -> String {
 
 fn notes(key: &Key) -> Vec<String> {
     let inherited = (!key.synonyms.is_empty())
-        .then(|| format!("The brokers' default: {}.", quoted(key.synonyms)));
+        .then(|| format!("The default comes from the broker's {}.", quoted(key.synonyms)));
     let stored = (key.function == Function::Stored)
         .then(|| "Heliograph accepts it, but it has no effect.".to_owned());
     [valid_values(key.valid), inherited, stored].into_iter().flatten().collect()
@@ -120,7 +126,11 @@ fn notes(key: &Key) -> Vec<String> {
 
 fn broker_notes(key: &Key) -> Vec<String> {
     let mut notes = notes(key);
-    notes.extend(Profile::Dev.default_of(key.name).map(|value| format!("In `dev`: `{value}`.")));
+    notes.extend(
+        Profile::Dev
+            .default_of(key.name)
+            .map(|value| format!("Default in `heliograph dev`: `{value}`.")),
+    );
     match key.scope {
         Scope::ReadOnly => {}
         Scope::ClusterWide => notes.push("Dynamic.".to_owned()),

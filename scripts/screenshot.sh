@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes console.png and mirror.png in src/guides/images/ from `heliograph demo --console`. Takes three
+# Makes the two screenshots in src/guides/images/ from `heliograph demo --console`. Takes three
 # minutes after the build. HELIOGRAPH_BIN names a binary to use instead of building one. The text
 # is set in the font Inter if it is installed, and otherwise in the system's.
 set -euo pipefail

@@ -11,6 +11,7 @@
 #   scripts/setup.sh rust             only for cargo: a C compiler, the toolchain, the crates
 #   scripts/setup.sh linters          only ShellCheck, and ruff and Biome in target/linters
 #   scripts/setup.sh java             only for scripts/kafka.sh: a JDK and Maven
+#   scripts/setup.sh site             only for scripts/site.sh: mdBook and lychee, in target/mdbook
 #   scripts/setup.sh PART…            only for these parts of scripts/release.sh
 #   scripts/setup.sh --check [NAME…]  installs nothing; fails if something cannot be installed
 set -euo pipefail
@@ -23,6 +24,8 @@ actionlint_version=1.7.12
 ruff_version=0.17.8
 biome_version=2.6.11
 kubernetes_version=1.34
+mdbook_version=0.5.2
+lychee_version=0.23.0
 gradle_version=9.3.1
 tools="$root/target/tools"
 linters="$root/target/linters"
@@ -109,6 +112,7 @@ choose() {
   case $1 in
     rust) add needs cc cargo; add downloads crates ;;
     linters) add needs python npm shellcheck; add downloads ruff biome ;;
+    site) add needs python micromamba; add downloads site_tools ;;
     java) add needs jdk mvn ;;
     archive | go) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
@@ -141,6 +145,7 @@ choose() {
       choose gate
       choose wheel
       choose containers
+      choose site
       add downloads actionlint gradle
       other_jars='msk testcontainers'
       if on_path apt-get; then
@@ -151,7 +156,7 @@ choose() {
       fi
       ;;
     *)
-      sed -n '2,15s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
+      sed -n '2,16s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
       exit 1
       ;;
   esac
@@ -293,14 +298,25 @@ download_gradle() {
   rm -rf "$prefix-cache"
 }
 
+# from_conda_forge DIRECTORY PACKAGE…
+from_conda_forge() {
+  local directory=$1
+  shift
+  [ "$(cat "$directory/.packages" 2>/dev/null)" != "$*" ] || return 0
+  rm -rf "$directory"
+  micromamba create -q -y -p "$directory" -c conda-forge "$@"
+  echo "$*" >"$directory/.packages"
+}
+
+download_site_tools() {
+  from_conda_forge "$root/target/mdbook" "mdbook=$mdbook_version" "lychee=$lychee_version"
+}
+
 download_container_tools() {
-  local wanted=(kubernetes-helm) stamp=$containers/.packages
+  local wanted=(kubernetes-helm)
   [ -z "$wants_engines" ] ||
     wanted+=(kubernetes-{server,node,client}"=$kubernetes_version" etcd coredns docker-compose)
-  [ "$(cat "$stamp" 2>/dev/null)" != "${wanted[*]}" ] || return 0
-  rm -rf "$containers"
-  micromamba create -q -y -p "$containers" -c conda-forge "${wanted[@]}"
-  echo "${wanted[*]}" >"$stamp"
+  from_conda_forge "$containers" "${wanted[@]}"
 }
 
 # Installing these would start services and change the firewall. Buildah brings their libraries.

@@ -131,17 +131,6 @@ fn actor_names_are_checked() {
 }
 
 #[test]
-fn readme_paths_are_found() {
-    let text = "See `src/a.rs::on_x` and [b](raft/), not `a/b/c` or `https://x.example/y.rs`.\n\
-                ```\nsrc/main.rs   CRATE heliograph\ncargo run --release -- demo\n\
-                kafka-topics.sh --list\n```\n";
-    let found: Vec<String> = readme_paths(text).into_iter().map(|(_, path)| path).collect();
-    assert_eq!(found, ["src/a.rs", "raft/", "src/main.rs"]);
-    let faults = check_readme(&format!("{text}bash scripts/check.sh"), |path| path == "raft/");
-    assert_eq!(faults.len(), 2, "{:?}", fixes(&faults));
-}
-
-#[test]
 fn wrong_dependencies_are_found() {
     let edge = |from: &str, to: &str, normal| (from.to_owned(), to.to_owned(), normal);
     let fine = [

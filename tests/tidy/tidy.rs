@@ -38,7 +38,6 @@ const FILE_LINES_MEDIAN_MAX: usize = 250;
 const FILE_LINES_P90_MAX: usize = 600;
 const SPREAD_FILES_MIN: usize = 20;
 const MAIN_LINES_MAX: usize = 60;
-const README_LINES_MAX: usize = 299;
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
@@ -472,69 +471,6 @@ fn lies_in_its_file(path: &str, actor: &str) -> bool {
     (0..below.len()).any(|from| below[from..].join("_") == wanted || below[from] == wanted)
 }
 
-// ---- README ----
-
-/// Every token that looks like a path in this repository, with its line.
-fn readme_paths(text: &str) -> Vec<(usize, String)> {
-    let token = regex(r"[\w.*-]+(/[\w.*-]+)*/?");
-    let quoted = regex(r"`([^`]+)`|\]\(([^)]+)\)");
-    let known = regex(r"(/|\.(rs|sh|toml|py|md|java))$");
-    let mut found = Vec::new();
-    let mut fenced = false;
-    for (number, line) in numbered(text) {
-        if line.starts_with("```") {
-            fenced = !fenced;
-            continue;
-        }
-        let spans: Vec<&str> = if fenced {
-            line.split_whitespace().collect()
-        } else {
-            let captures = quoted.captures_iter(line);
-            let span = captures.filter_map(|hit| hit.get(1).or(hit.get(2)));
-            span.flat_map(|hit| hit.as_str().split_whitespace()).collect()
-        };
-        // Kafka's own tools, such as kafka-topics.sh, are no files of ours.
-        let is_elsewhere = |span: &&str| span.contains("://") || span.starts_with("kafka-");
-        for span in spans.into_iter().filter(|span| !is_elsewhere(span)) {
-            let span = span.trim_end_matches([',', '.', ';', ':', ')']);
-            let span = span.split("::").next().unwrap_or(span);
-            let whole = token.find(span).is_some_and(|hit| hit.as_str() == span);
-            let rooted = ROOT_ENTRIES.iter().any(|entry| span.starts_with(&format!("{entry}/")));
-            let hidden = span.starts_with(".ci/") || span.starts_with(".github/");
-            if whole && (known.is_match(span) || rooted || hidden) {
-                found.push((number, span.to_owned()));
-            }
-        }
-    }
-    found
-}
-
-fn check_readme(text: &str, exists: impl Fn(&str) -> bool) -> Vec<Fault> {
-    let mut faults = Vec::new();
-    let lines = text.lines().count();
-    if lines > README_LINES_MAX {
-        faults.push(fault("README.md", lines, "300 lines or more: cut it"));
-    }
-    for command in ["cargo run --release -- demo", "bash scripts/check.sh"] {
-        if !text.contains(command) {
-            faults.push(fault("README.md", 1, format!("say how to run `{command}`")));
-        }
-    }
-    faults.extend(check_paths("README.md", text, exists));
-    faults
-}
-
-/// Checks that every path in a document exists.
-fn check_paths(document: &str, text: &str, exists: impl Fn(&str) -> bool) -> Vec<Fault> {
-    let missing = readme_paths(text).into_iter().filter(|(_, path)| !exists(path));
-    missing
-        .map(|(number, path)| {
-            let fix = format!("`{path}` does not exist: correct it or take it out");
-            fault(document, number, fix)
-        })
-        .collect()
-}
-
 // ---- crates ----
 
 fn short(name: &str) -> &str {
@@ -843,18 +779,6 @@ fn a_function_that_only_tests_call_is_found() {
 }
 
 #[test]
-fn readmes_are_well_formed_and_their_paths_exist() {
-    let exists = |path: &str| root().join(path).exists();
-    let documents = ["README.md", "TRACES.md", "CONTRIBUTING.md", "SECURITY.md"];
-    assert_tidy(&each(&documents, |path, text| match path {
-        "README.md" => check_readme(text, exists),
-        _ => check_paths(path, text, |target| {
-            exists(target) || root().join(path).with_file_name(target).exists()
-        }),
-    }));
-}
-
-#[test]
 fn dependencies_point_one_way() {
     assert_tidy(&check_direction(&our_dependencies(&metadata())));
 }
@@ -959,4 +883,5 @@ fn assertion_density_is_reported() {
 }
 
 mod cycles;
+mod documents;
 mod examples;
