@@ -91,6 +91,30 @@ def operator(source, tmp_path, unique):
         yield Operator(source, standby, tmp_path, unique("shop"))
 
 
+@pytest.mark.long
+def test_commands_of_the_readme_make_a_round_trip_and_turn_on_forwarding(tmp_path):
+    readme = (harness.ROOT / "README.md").read_text()
+    with harness.Kafka() as kafka, harness.Heliograph(1) as standby:
+        operator = Operator(kafka, standby, tmp_path, "shop")
+        readme = readme.replace("kafka:9092", kafka.bootstrap)
+        readme = readme.replace("standby:9092", standby.bootstrap)
+        create, status, failover, failback, forward = (
+            shlex.split(line, comments=True)
+            for line in re.findall("(?m)^heliograph standby (.*)", readme))
+        operator.answer("y", *create)
+        harness.eventually(lambda: operator.run(*status))
+        operator.lose_link()
+        harness.eventually(lambda: operator.run(*status, code=2))
+        assert "FAILED OVER" in operator.answer("y", *failover)
+        produce(standby, operator.orders, 1)
+        operator.restore_link()
+        operator.run(*failback, "--yes")
+        assert len(operator.keys(kafka)) == 11
+        operator.answer("y", *forward)
+        produce(standby, operator.orders, 1)
+        assert len(operator.keys(kafka)) == 12
+
+
 def test_create_changes_nothing_without_consent_or_a_matching_topic(operator):
     assert "--yes" in operator.run(*operator.creation(), code=REFUSED)
     assert "Cancelled" in operator.answer("n", *operator.creation(), code=REFUSED)
