@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds packages for this machine's platform into target/dist, each with a checksum beside it. It
-# compiles the binary once, and publishes nothing.
+# Builds the files of a release into target/dist. Each file has a checksum beside it, and
+# SHA256SUMS lists them all. The script compiles the binary once, and publishes nothing.
 #
-#   scripts/release.sh [--output DIRECTORY] [PART…]
+#   scripts/release.sh [--output DIRECTORY] [--arch aarch64] [PART…]
 #
 #   archive   the stripped binary, links for the tools' names, shell completions, sample settings
 #   wheel     for Python: the binary, an API and pytest fixtures
@@ -10,6 +10,11 @@
 #   maven     for Java: a Maven repository with the binary, a JUnit extension and Spring support
 #   go        for Go: a module, which needs the binary of the archive
 #   image     a container image; only on Debian and Ubuntu
+#   chart     the Helm chart
+#   site      the documentation as a static website
+#
+# The binary is for this machine's platform. On Debian or Ubuntu for x86-64, --arch aarch64
+# cross-compiles it for Linux on arm64 instead, and builds only the archive.
 #
 # Without a part it builds all that this system can. HELIOGRAPH_BIN names a binary to pack instead
 # of compiling one. Exit codes: 0 all parts are built; 1 invalid usage; otherwise a step failed.
@@ -18,7 +23,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 usage() {
-  sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+  sed -n '2,20s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
 }
 
 fail() {
@@ -33,22 +38,46 @@ case $(uname -s) in
 esac
 
 processor=$(uname -m)
-all='archive wheel npm maven go'
+all='archive wheel npm maven go chart site'
 [ ! -e /etc/debian_version ] || all="$all image"
 
 output="$root/target/dist"
 parts=
+cross=
 while [ $# -gt 0 ]; do
   case $1 in
     --help | -h) usage; exit 0 ;;
     --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
-    archive | wheel | npm | maven | go) parts="$parts $1" ;;
+    --arch)
+      [ "${2:-}" = aarch64 ] || fail '--arch accepts only aarch64'
+      [ "$system-$processor" = linux-aarch64 ] || cross=aarch64
+      shift
+      ;;
+    archive | wheel | npm | maven | go | chart | site) parts="$parts $1" ;;
     image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
     *) fail "'$1' is not a part; choose from: $all" ;;
   esac
   shift
 done
+
+strip='strip'
+emulator=
+if [ -n "$cross" ]; then
+  [[ $all == *image ]] || fail 'cross-compiling needs Debian or Ubuntu'
+  [ -z "${parts// archive/}" ] ||
+    fail '--arch builds only the archive. Build the other parts on an arm64 machine.'
+  all=archive
+  processor=aarch64
+  strip=aarch64-linux-gnu-strip
+  emulator='qemu-aarch64 -L /usr/aarch64-linux-gnu'
+  export CARGO_BUILD_TARGET=aarch64-unknown-linux-gnu
+  export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+fi
 parts=${parts:-$all}
+
+heliograph() {
+  $emulator "$binary" "$@"
+}
 
 # Each of these leaves its package in $built, and may use the empty directory $work.
 
@@ -57,7 +86,7 @@ build_archive() {
   local top="$work/$name"
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
-  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
+  for tool in $(heliograph --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
     ln -s heliograph "$top/bin/$tool"
     ln -s heliograph "$top/bin/$tool.sh"
   done
@@ -65,6 +94,7 @@ build_archive() {
   completions zsh "$top/share/zsh/site-functions/_heliograph"
   completions fish "$top/share/fish/vendor_completions.d/heliograph.fish"
   cp "$root/LICENSE" "$notices" "$root/README.md" "$top/share/doc/heliograph"
+  cp "$root"/src/guides/reference/{changelog,stability}.md "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
   pack "$name" "$name.tar.gz"
@@ -87,7 +117,7 @@ pack() {
 # completions SHELL FILE
 completions() {
   mkdir -p "$(dirname "$2")"
-  "$binary" completions "$1" >"$2"
+  heliograph completions "$1" >"$2"
 }
 
 # maturin packs only what cargo has just linked, and would compile everything again with flags of
@@ -159,18 +189,35 @@ build_image() {
   "$root/scripts/container/build.sh" "$binary" "$built" >/dev/null
 }
 
+# A packaged chart is a plain archive of its directory, so this needs no Helm.
+build_chart() {
+  local field
+  for field in version appVersion; do
+    grep -qxF "$field: $version" "$root/scripts/chart/Chart.yaml" ||
+      fail "set $field to $version in scripts/chart/Chart.yaml"
+  done
+  cp -R "$root/scripts/chart" "$work/heliograph"
+  cp "$root/LICENSE" "$work/heliograph"
+  pack heliograph "heliograph-$version.chart.tgz"
+}
+
+build_site() {
+  "$root/scripts/site.sh" "$work/heliograph-$version-site" >/dev/null
+  pack "heliograph-$version-site" "heliograph-$version.site.tgz"
+}
+
 checksum() {
   if command -v sha256sum >/dev/null; then sha256sum "$1"; else shasum -a 256 "$1"; fi
 }
 
 # All that is missing is named before the long compilation, not after it.
 # shellcheck disable=SC2086
-"$root/scripts/setup.sh" rust $parts
+"$root/scripts/setup.sh" rust archive $parts $cross
 if [ -n "${HELIOGRAPH_BIN:-}" ]; then
   compiled=$HELIOGRAPH_BIN
   [[ -f $compiled && -x $compiled ]] || fail "HELIOGRAPH_BIN: $compiled is not a program"
 else
-  compiled="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
+  compiled="${CARGO_TARGET_DIR:-$root/target}/${CARGO_BUILD_TARGET:-.}/release/heliograph"
   [[ $compiled == /* ]] || compiled="$root/$compiled"
   (cd "$root" && cargo build --release --locked)
 fi
@@ -179,11 +226,11 @@ staging=$(mktemp -d "${TMPDIR:-/tmp}/heliograph-release.XXXXXX")
 trap 'rm -rf "$staging"' EXIT
 umask 022
 binary="$staging/heliograph"
-strip -o "$binary" "$compiled"
+"$strip" -o "$binary" "$compiled"
 chmod 755 "$binary"
 notices="$staging/THIRD-PARTY-NOTICES.txt"
 "$root/scripts/notices.sh" >"$notices"
-version=$("$binary" --version)
+version=$(heliograph --version)
 version=${version#heliograph }
 
 mkdir -p "$output"
@@ -198,3 +245,4 @@ for part in $parts; do
     echo "$output/${file##*/}"
   done
 done
+cat "$output"/*.sha256 >"$output/SHA256SUMS"

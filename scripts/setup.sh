@@ -46,6 +46,9 @@ ip|ip|iproute2|iproute||
 chromium|Chromium|chromium|chromium||install it or Chrome, and name its program in CHROMIUM
 shellcheck|ShellCheck|shellcheck|ShellCheck|shellcheck|
 strip|strip|binutils|binutils||run xcode-select --install on macOS
+aarch64-linux-gnu-gcc|a C compiler for arm64|gcc-aarch64-linux-gnu|||
+aarch64-libc|the C library for arm64|libc6-dev-arm64-cross|||
+qemu-aarch64|QEMU for arm64 programs|qemu-user|||
 buildah|buildah|buildah|||
 busybox|busybox|busybox|||
 nc.openbsd|netcat from OpenBSD|netcat-openbsd|||
@@ -83,6 +86,7 @@ has() {
     npm) on_path npm && at_least 18.0 node --version ;;
     # From that version on, Go fetches the one that a module asks for.
     go) at_least 1.21 go version ;;
+    aarch64-libc) [ -e /usr/aarch64-linux-gnu/include/stdio.h ] ;;
     certificates) [ -d /usr/share/ca-certificates/mozilla ] ;;
     chromium)
       [ -n "${CHROMIUM:-}" ] || on_path chromium || on_path chromium-browser ||
@@ -96,6 +100,7 @@ has() {
 needs=' '
 downloads=' '
 other_jars=
+rust_target=
 wants_engines=
 wants_prometheus=
 
@@ -114,13 +119,18 @@ choose() {
     linters) add needs python npm shellcheck; add downloads ruff biome ;;
     site) add needs python micromamba; add downloads site_tools ;;
     java) add needs jdk mvn ;;
-    archive | go) add needs strip ;;
+    archive | go | chart) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
     npm) add needs strip npm ;;
     maven) add needs strip jdk mvn ;;
     image)
       add needs strip buildah busybox nc.openbsd certificates
       [ "$EUID" -eq 0 ] || add needs newuidmap
+      ;;
+    aarch64)
+      choose rust
+      add needs aarch64-linux-gnu-gcc aarch64-libc qemu-aarch64
+      rust_target=aarch64-unknown-linux-gnu
       ;;
     containers)
       add needs micromamba
@@ -229,6 +239,7 @@ download_crates() {
     }
     rustup toolchain install >/dev/null
   fi
+  [ -z "$rust_target" ] || rustup -q target add "$rust_target"
   # A build fetches only the crates for this platform, but the licences of all are checked.
   cargo fetch --locked -q
 }

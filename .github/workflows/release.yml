@@ -68,7 +68,18 @@ jobs:
           sudo apt-get install -y buildah busybox netcat-openbsd uidmap
 
       - name: Build
-        run: scripts/release.sh
+        run: scripts/release.sh archive wheel npm maven go
+
+      - name: Build the image
+        if: runner.os == 'Linux'
+        run: scripts/release.sh image
+
+      # The chart and the site are the same on every platform.
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.platform == 'linux-x86_64'
+      - name: Build the chart and the site
+        if: matrix.platform == 'linux-x86_64'
+        run: scripts/release.sh chart site
 
       - name: Try the archive
         run: |

@@ -14,6 +14,7 @@ from pathlib import Path
 import harness
 import pytest
 from harness.guides import page
+from harness import box
 from harness.package_sources import EXAMPLES
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]
@@ -37,9 +38,10 @@ def build(part, directory):
                   env=environment)
     file = Path(printed.splitlines()[-1])
     checksum = Path(f"{file}.sha256")
-    assert set(output.iterdir()) == {file, checksum}
+    assert set(output.iterdir()) == {file, checksum, output / "SHA256SUMS"}
     digest = hashlib.sha256(file.read_bytes()).hexdigest()
     assert checksum.read_text() == f"{digest}  {file.name}\n"
+    assert (output / "SHA256SUMS").read_text() == checksum.read_text()
     return file
 
 
@@ -164,6 +166,19 @@ def test_go_module_installs_into_an_empty_project_and_passes_its_examples(tmp_pa
 
 def test_image_is_built_with_a_checksum(tmp_path):
     assert tarfile.is_tarfile(build("image", tmp_path))
+
+
+def test_packaged_chart_renders_like_its_source(tmp_path):
+    render = [box.TOOLS / "bin" / "helm", "template", "trial", "--set", "image.repository=image"]
+    rendered = run(*render, build("chart", tmp_path))
+    assert "kind: StatefulSet" in rendered
+    assert rendered == run(*render, harness.ROOT / "scripts" / "chart")
+
+
+def test_site_is_packed_with_its_pages(tmp_path):
+    run("tar", "-xzf", build("site", tmp_path), "-C", tmp_path, "--strip-components", "1")
+    for file in "index.html", "kafka-is-down.html", "reference/changelog.html":
+        assert "Heliograph" in (tmp_path / file).read_text()
 
 
 def test_workflows_pass_actionlint():
