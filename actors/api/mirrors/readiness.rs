@@ -428,7 +428,7 @@ fn failing_writes(described: &DescribedMirror) -> Option<Finding> {
         let problem = topic.partitions.iter().find_map(|row| row.forwarding.problem.as_ref())?;
         Some(format!("{} ({problem})", topic.topic_name))
     });
-    Subject::Writes.finding(Severity::Warning, "topics have had problems").about(failing)
+    Subject::Writes.finding(Severity::Warning, "forwarded writes have failed").about(failing)
 }
 
 /// What a finding's remedy needs from the mirror's settings, if the caller may see that.
