@@ -35,8 +35,7 @@ pub struct ReservedNames(Vec<(MirrorName, TopicPatterns)>);
 
 impl ReservedNames {
     pub fn new(image: &MetadataImage) -> ReservedNames {
-        let forwarding =
-            image.mirror_names().into_iter().filter(|name| is_forwarding(image, name));
+        let forwarding = image.mirror_names().filter(|name| is_forwarding(image, name));
         let with_patterns = forwarding.filter_map(|mirror| {
             let config = image.mirror_config(&mirror).ok()?;
             Some((

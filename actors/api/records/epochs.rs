@@ -9,7 +9,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use raft::{MirrorStop, Truncation};
+use raft::{MetadataImage, MirrorStop, ResourceKind, Truncation};
 use storage::ReadView;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
@@ -68,6 +68,9 @@ fn find(
             let now = context.broker.host.clock.wall_time();
             let recent = history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS));
             let stop = partition.and_then(|partition| partition.stop.last());
+            // The stop's own control records have its epoch, so a consumer may have read them.
+            let stop =
+                stop.filter(|it| epoch != it.leader_epoch || only_ends_forwarded(&image, it));
             // A retry, or a new leader, records the same truncation again.
             let spares = |one: &&Truncation| stop.is_some_and(|it| was_skipped(it, one, epoch));
             &recent[recent.iter().take_while(spares).count()..]
@@ -87,16 +90,23 @@ fn find(
     Ok(found.unwrap_or((LeaderEpoch::NONE, Offset::NONE)))
 }
 
-/// Whether a truncation has discarded what clients wrote after a stop, and that stop had jumped
-/// over the epoch. The range of discarded epochs can include it, but only the source has used it.
+/// Whether a truncation has discarded what was written since a stop, but no record of the epoch.
+/// The range of discarded epochs can still include it: the stop jumps over epochs, and the range
+/// begins at 0 if the first discarded record had already been deleted.
 fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -> bool {
     let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
     stop.was_mirrored()
-        && truncation.last_discarded_epoch >= first_writable
-        && stop.last_mirror_epoch < epoch
+        && truncation.last_discarded_epoch >= stop.leader_epoch
+        && (stop.last_mirror_epoch < epoch || stop.last_mirrored_offset < truncation.offset)
         && epoch < first_writable
-        // The stop's own control records have this one.
-        && epoch != stop.leader_epoch
+}
+
+/// Whether the mirror forwards transactions, and its stop writes nothing but their markers. The
+/// source writes as many markers before any record is pushed back, so a consumer that stays behind
+/// ours skips no acknowledged record. If it were sent back, it would process records twice.
+fn only_ends_forwarded(image: &MetadataImage, stop: &MirrorStop) -> bool {
+    image.has_transactional_ids(&stop.mirror)
+        && config::defers_pid_reset(image.configs.settings(ResourceKind::Mirror, &stop.mirror))
 }
 
 /// The offset from which a mirror discarded the records of an epoch. The log does not show it: the

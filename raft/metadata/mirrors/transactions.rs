@@ -7,6 +7,7 @@ use config::TRANSACTIONAL_IDS;
 use super::patterns::Patterns;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage, TopicImage};
+use crate::metadata::internal_topics::TRANSACTION_STATE;
 use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 
 impl MetadataImage {
@@ -38,6 +39,14 @@ impl MetadataImage {
         member.is_some_and(|member| self.has_transactional_ids(&member.mirror))
     }
 
+    /// Whether a partition of `__transaction_state` has no leader, or too few in-sync replicas.
+    fn lacks_transaction_coordinator(&self) -> bool {
+        self.topics.by_name(TRANSACTION_STATE).is_some_and(|topic| {
+            let mut partitions = topic.partitions.values();
+            partitions.any(|it| it.leader.is_none() || it.isr.len() < self.min_isr(topic, it))
+        })
+    }
+
     /// Checks `mirror.transactional.ids` in a mirror's new settings.
     pub(crate) fn check_transactional_ids(
         &self,
@@ -61,10 +70,19 @@ impl MetadataImage {
 
     /// A stop that no longer waited for a coordinator could abort half of a committed transaction.
     fn check_transactions_may_end(&self, mirror: &str) -> Result<(), Error> {
+        if !self.has_transactional_ids(mirror) {
+            return Ok(());
+        }
+        if self.is_mirror_running(mirror) && self.lacks_transaction_coordinator() {
+            let reason = format!(
+                "A transaction coordinator is unavailable, and may hold a forwarded commit. Remove \
+                 {TRANSACTIONAL_IDS} once every partition of {TRANSACTION_STATE} has a leader and \
+                 enough in-sync replicas."
+            );
+            return Err(Error::InvalidConfig { reason });
+        }
         let mut topics = self.mirror_topics(mirror);
-        if self.has_transactional_ids(mirror)
-            && let Some(topic) = topics.find(|topic| !is_running(topic) && topic.is_read_only())
-        {
+        if let Some(topic) = topics.find(|topic| !is_running(topic) && topic.is_read_only()) {
             let reason = format!(
                 "Topic '{}' is being stopped, and may be waiting for forwarded transactions. \
                  Remove {TRANSACTIONAL_IDS} once all topics are STOPPED.",

@@ -14,7 +14,7 @@ use protocol::messages::{
 };
 
 use crate::fixture::{Fixture, eventually, over_local_links};
-use crate::mirroring::commands::{MIRROR, Start};
+use crate::mirroring::commands::{MIRROR, MIRROR_CONFIG, Start};
 
 over_local_links! {
     copy_converges_after_switching_to_another_source,
@@ -257,14 +257,29 @@ async fn consumers_of_an_epoch_that_the_stop_skipped_do_not_rewind(links: LinkMo
     let local_epoch = here.fail_over_and_write("local", 3).await;
     here.empty_log().await;
     here.write("kept", 1).await;
+    source.write("same leader", 10).await;
     source.write_in(LeaderEpoch(2), "restarted", 10).await;
+    let stop_epoch = here.seen(here.id("t", 0)).stop.last().unwrap().leader_epoch;
+    source.write_in(stop_epoch, "restarted again", 10).await;
     source.write_in(LeaderEpoch(500), "elected", 10).await;
     here.start_mirroring("t").await;
     eventually("the copy catches up", async || here.last_epoch().await == LeaderEpoch(500)).await;
     here.wait_for_new_records(&source).await;
-    assert_eq!(here.validated_end(LeaderEpoch(2)).await, SHARED + 10);
-    assert_eq!(here.validated_end(LeaderEpoch(500)).await, SHARED + 20);
+    assert_eq!(here.validated_end(LeaderEpoch(0)).await, SHARED + 10);
+    assert_eq!(here.validated_end(LeaderEpoch(2)).await, SHARED + 20);
+    assert_eq!(here.validated_end(LeaderEpoch(500)).await, SHARED + 40);
     assert_eq!(here.validated_end(local_epoch).await, SHARED);
+    assert_eq!(here.validated_end(stop_epoch).await, SHARED);
+
+    for (key, value) in [
+        ("mirror.pid.reset", "on-write"),
+        ("mirror.writes", "forward"),
+        ("mirror.transactional.ids", ".*"),
+    ] {
+        here.set(MIRROR_CONFIG, MIRROR, key, Some(value)).await;
+    }
+    let is_spared = async || here.validated_end(stop_epoch).await == SHARED + 30;
+    eventually("exactly-once consumers are not sent back", is_spared).await;
     here.cluster.stop().await;
     source.cluster.stop().await;
 }

@@ -175,7 +175,7 @@ fn stop_completes_a_commit_although_forwarding_was_turned_off_meanwhile() {
 
 #[test]
 fn offsets_of_a_group_that_the_mirror_excludes_are_refused() {
-    run(async |clusters, mut producer| {
+    run(async |clusters, producer| {
         clusters.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.exclude", GROUP).await;
         sleep(SETTLING).await;
         let sent = producer.send_offsets(None, &[(input(), 9)]).await;
