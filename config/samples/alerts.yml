@@ -1,12 +1,12 @@
-# Prometheus alert rules for a Heliograph cluster and its mirrors. Name this file under
-# `rule_files`, and scrape every node of a cluster in one job. See `heliograph guide metrics`.
+# Prometheus alert rules for a Heliograph cluster and its mirrors. A mirror is the part of a standby
+# that copies Kafka. `heliograph guide monitoring` shows how to load these rules.
 #
-# Fit the thresholds to how much you can afford to lose in a failover. Alert on `up == 0` as well:
-# a broker that is down reports nothing. `promtool test rules alerts_test.yml` tests the rules.
+# Adjust the thresholds to how much data you can afford to lose in a failover. Add your own alert
+# for `up == 0`, because a node that is down reports no metrics.
 groups:
   - name: heliograph-mirrors
     rules:
-      # Without a quorum, no broker reports a verdict, and the cluster could not fail over either.
+      # A standby that has lost most of its controllers reports no state, and cannot fail over.
       - alert: MirrorNotReady
         expr: >-
           max by (job, mirror) (heliograph_mirror_state{state="not-ready"})
@@ -16,22 +16,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} is NOT READY for a failover"
-          description: "'heliograph standby status' says why, and what to do."
+          description: "Run 'heliograph standby status', which explains each problem."
 
       - alert: MirrorFailedOverAutomatically
         expr: max by (job, mirror) (heliograph_mirror_automatic_failover{state="failed-over"})
         labels: {severity: critical}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has failed over by itself"
-          description: "Keep applications away from Kafka, and see 'heliograph standby status'."
+          description: >-
+            The standby has taken over from Kafka. Keep applications away from Kafka, even if it
+            comes back. For the steps after a failover, run 'heliograph guide kafka-is-down'.
 
       - alert: MirrorAutomaticFailoverRefused
         expr: max by (job, mirror) (heliograph_mirror_automatic_failover{state="refused"})
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Mirror {{ $labels.mirror }} has lost its source, and needs your decision"
-          description: "Writes are waiting. If Kafka is lost, run 'heliograph standby failover'."
+          summary: "Mirror {{ $labels.mirror }} has lost Kafka, and needs your decision"
+          description: >-
+            Kafka is silent, and the standby will not fail over by itself. Applications cannot
+            write. Run 'heliograph guide kafka-is-down' to see what to do.
 
       - alert: MirrorAutomaticFailoverNotArmed
         expr: >-
@@ -41,15 +45,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} would not fail over by itself"
-          description: "'heliograph standby status' says why."
+          description: >-
+            Run 'heliograph standby status' to see why. If you lose Kafka in the meantime, run
+            'heliograph guide kafka-is-down'.
 
       - alert: MirrorSourceStillInUse
         expr: max by (job, mirror) (heliograph_mirror_source_in_use) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Mirror {{ $labels.mirror }} has failed over, but its source is in use"
-          description: "Move the producers here or, after a rehearsal or a push-back, use --start."
+          summary: "Mirror {{ $labels.mirror }} has failed over, but Kafka is still in use"
+          description: >-
+            Records that are written to Kafka no longer reach the standby. Move all applications to
+            the standby, as 'heliograph guide kafka-is-down' describes. To return to Kafka instead,
+            run 'heliograph standby failback'.
 
       - alert: MirrorSourceDown
         expr: >-
@@ -58,8 +67,10 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Mirror {{ $labels.mirror }} cannot reach its source"
-          description: "Check the source and the network. If the source is lost, fail over."
+          summary: "Mirror {{ $labels.mirror }} cannot reach Kafka"
+          description: >-
+            Kafka or the network may be down. Run 'heliograph guide kafka-is-down' to see what to
+            do.
 
       - alert: MirrorPartitionsUnreachable
         expr: sum by (job, mirror) (heliograph_mirror_unreachable_partitions) > 0
@@ -67,7 +78,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Mirror {{ $labels.mirror }} cannot reach the leaders of {{ $value }} partitions"
-          description: "The source responds. Check the addresses that its brokers advertise."
+          description: >-
+            Only some of Kafka's brokers respond. Check that the standby can reach the address that
+            each broker advertises. If those brokers are lost, run 'heliograph guide kafka-is-down'.
 
       - alert: MirrorPartitionsFailed
         expr: count by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
@@ -75,7 +88,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has failed partitions in {{ $labels.topic }}"
-          description: "'heliograph kafka-mirrors --describe' says why, and what to do."
+          description: >-
+            These partitions are not being copied. Run 'heliograph standby status' to see why.
 
       - alert: MirrorPartitionsStuck
         expr: >-
@@ -85,7 +99,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.topic }}-{{ $labels.partition }} is stuck between two states"
-          description: "'heliograph kafka-mirrors --describe' says what it waits for."
+          description: >-
+            Run 'heliograph kafka-mirrors --describe' to see what the partition is waiting for.
 
       - alert: MirrorLagging
         expr: max by (job, mirror, topic) (heliograph_mirror_lag_seconds) > 300
@@ -93,7 +108,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} is behind in {{ $labels.topic }}"
-          description: "A failover now would lose records. Check throttles and the network."
+          description: >-
+            A failover now would lose records. Check the network, the mirror's throttle and the
+            quotas on Kafka.
 
       # The lag is missing while the source is silent, so MirrorLagging would not fire.
       - alert: MirrorLagUnknown
@@ -102,7 +119,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} does not know its lag in {{ $labels.topic }}"
-          description: "The source has stopped reporting where the partitions end."
+          description: >-
+            Kafka has stopped reporting the end offsets of this topic. If Kafka is down, run
+            'heliograph guide kafka-is-down'.
 
       - alert: MirrorSyncFailing
         expr: >-
@@ -112,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} keeps failing to sync {{ $labels.sync }}"
-          description: "'heliograph kafka-mirrors --describe' shows the last error."
+          description: "Run 'heliograph kafka-mirrors --describe' to see the last error."
 
       - alert: MirrorTruncated
         expr: >-
@@ -120,7 +139,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has removed records from {{ $labels.topic }}"
-          description: "The source does not have them. Outside a failback, it has lost records."
+          description: >-
+            The standby removed records that Kafka does not have. This is expected during a
+            failback. At any other time, it means that Kafka has lost records.
 
       # A mirror that is gone has no metrics, so no other rule would fire.
       - alert: MirrorDisappeared
@@ -131,7 +152,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No broker reports the mirror {{ $labels.mirror }} any more"
-          description: "It was deleted, or the cluster is down or empty. This alert lasts a day."
+          description: >-
+            The mirror was deleted, or the standby is down or has lost its data. Run
+            'heliograph standby status'. This alert ends after a day, even if nothing is fixed.
 
   - name: heliograph-cluster
     rules:
@@ -141,7 +164,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions have no leader"
-          description: "'heliograph kafka-topics --describe --unavailable-partitions' names them."
+          description: >-
+            Start the nodes that are down. If you cannot, run 'heliograph guide recovery'.
 
       # Only the active controller reports offline partitions.
       - alert: NoActiveController
@@ -150,7 +174,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster has no active controller"
-          description: "Start a majority of the controllers, and check that they are scraped."
+          description: >-
+            Start the controllers that are down, and check that Prometheus scrapes all nodes. If
+            their disks are lost, run 'heliograph guide recovery'.
 
       - alert: PartitionsUnderReplicated
         expr: sum by (job) (heliograph_under_replicated_partitions) > 0
@@ -158,7 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions have a replica that is not in sync"
-          description: "A broker is down, slow or still copying. Do not stop another one."
+          description: "A broker is down, slow or still catching up. Do not stop another broker."
 
       - alert: PartitionsUnderMinIsr
         expr: sum by (job) (heliograph_under_min_isr_partitions) > 0
@@ -166,7 +192,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions refuse writes with acks=all"
-          description: "Too few of their replicas are in sync. Start the brokers that are down."
+          description: "Too few replicas are in sync. Start the brokers that are down."
 
       - alert: MemoryNearLimit
         expr: process_resident_memory_bytes / heliograph_memory_limit_bytes > 0.9
@@ -174,7 +200,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses more than 90% of its memory limit"
-          description: "Raise the limit, or add brokers."
+          description: "Raise the memory limit and restart the node, or add brokers."
 
       # Other programs have metrics of these names too.
       - alert: FileDescriptorsNearLimit
@@ -204,9 +230,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, and takes no new records"
-          description: "Enlarge the disk, or delete records. Writes resume without a restart."
+          description: >-
+            Enlarge the disk, or delete records as 'heliograph guide maintenance' describes. The
+            node resumes without a restart.
 
-      # A start may set files aside before its first scrape, which increase() would miss.
+      # A node may set files aside before it is first scraped, and increase() would miss those.
       - alert: DiskDamagedRecords
         expr: >-
           increase(heliograph_damaged_files_total[1h]) > 0
@@ -214,7 +242,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has set damaged files aside"
-          description: "It copies their records from another replica, if it can. Check its disk."
+          description: >-
+            Check the node's disk. The node copies the damaged records again if another replica has
+            them.
 
       - alert: CommittedRecordsTruncated
         expr: >-
@@ -224,7 +254,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has truncated records that were committed"
-          description: "A leader lacked them. The last copy may be in its *.truncated.log files."
+          description: >-
+            The partition's leader did not have these records. Save the *.truncated.log files on
+            this node, because they may be the last copy.
 
       - alert: InternalTopicLacksReplicas
         expr: max by (job, topic) (heliograph_internal_partitions_lacking_replicas) > 0
@@ -232,7 +264,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.topic }} has too few replicas in {{ $value }} partitions"
-          description: "The cluster has grown since it was created. Run 'heliograph rebalance'."
+          description: >-
+            The topic was created when the cluster had fewer brokers. Run 'heliograph rebalance' to
+            add replicas.
 
       - alert: ReplicaStaysDamaged
         expr: heliograph_damaged_partitions > 0
@@ -240,4 +274,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
-          description: "Bring a healthy replica in sync, or restore the files that its log names."
+          description: >-
+            The node needs a healthy replica to repair the damage. Start the brokers that are down.
+            If that does not help, run 'heliograph guide recovery'.

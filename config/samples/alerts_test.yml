@@ -15,7 +15,7 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
               summary: "Mirror m is NOT READY for a failover"
-              description: "'heliograph standby status' says why, and what to do."
+              description: "Run 'heliograph standby status', which explains each problem."
 
   - name: a mirror without any verdict is not ready
     interval: 1m
@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
               summary: "Mirror m is NOT READY for a failover"
-              description: "'heliograph standby status' says why, and what to do."
+              description: "Run 'heliograph standby status', which explains each problem."
 
   - name: each state of automatic failover but armed has its alert
     interval: 1m
@@ -56,21 +56,27 @@ tests:
           - exp_labels: {severity: critical, job: dr, mirror: failed-over}
             exp_annotations:
               summary: "Mirror failed-over has failed over by itself"
-              description: "Keep applications away from Kafka, and see 'heliograph standby status'."
+              description: >-
+                The standby has taken over from Kafka. Keep applications away from Kafka, even if it
+                comes back. For the steps after a failover, run 'heliograph guide kafka-is-down'.
       - alertname: MirrorAutomaticFailoverRefused
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: critical, job: dr, mirror: refused}
             exp_annotations:
-              summary: "Mirror refused has lost its source, and needs your decision"
-              description: "Writes are waiting. If Kafka is lost, run 'heliograph standby failover'."
+              summary: "Mirror refused has lost Kafka, and needs your decision"
+              description: >-
+                Kafka is silent, and the standby will not fail over by itself. Applications cannot
+                write. Run 'heliograph guide kafka-is-down' to see what to do.
       - alertname: MirrorAutomaticFailoverNotArmed
         eval_time: 61m
         exp_alerts:
           - exp_labels: {severity: warning, job: dr, mirror: disarmed}
             exp_annotations:
               summary: "Mirror disarmed would not fail over by itself"
-              description: "'heliograph standby status' says why."
+              description: >-
+                Run 'heliograph standby status' to see why. If you lose Kafka in the meantime, run
+                'heliograph guide kafka-is-down'.
 
   - name: a few late writes to the source are no alert
     interval: 1m
@@ -84,8 +90,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
-              summary: "Mirror m has failed over, but its source is in use"
-              description: "Move the producers here or, after a rehearsal or a push-back, use --start."
+              summary: "Mirror m has failed over, but Kafka is still in use"
+              description: >-
+                Records that are written to Kafka no longer reach the standby. Move all applications
+                to the standby, as 'heliograph guide kafka-is-down' describes. To return to Kafka
+                instead, run 'heliograph standby failback'.
 
   - name: one broker that loses the source is enough
     interval: 1m
@@ -103,8 +112,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: dr, mirror: m}
             exp_annotations:
-              summary: "Mirror m cannot reach its source"
-              description: "Check the source and the network. If the source is lost, fail over."
+              summary: "Mirror m cannot reach Kafka"
+              description: >-
+                Kafka or the network may be down. Run 'heliograph guide kafka-is-down' to see what
+                to do.
 
   - name: unreachable partitions are added up over brokers
     interval: 1m
@@ -122,7 +133,10 @@ tests:
           - exp_labels: {severity: critical, job: dr, mirror: m}
             exp_annotations:
               summary: "Mirror m cannot reach the leaders of 3 partitions"
-              description: "The source responds. Check the addresses that its brokers advertise."
+              description: >-
+                Only some of Kafka's brokers respond. Check that the standby can reach the address
+                that each broker advertises. If those brokers are lost, run
+                'heliograph guide kafka-is-down'.
 
   - name: a failure alerts until it ends
     interval: 1m
@@ -140,7 +154,8 @@ tests:
           - exp_labels: {severity: critical, job: dr, mirror: m, topic: t}
             exp_annotations:
               summary: "Mirror m has failed partitions in t"
-              description: "'heliograph kafka-mirrors --describe' says why, and what to do."
+              description: >-
+                These partitions are not being copied. Run 'heliograph standby status' to see why.
 
   - name: a partition that alternates between steps is stuck, a paused one is not
     interval: 1m
@@ -159,7 +174,8 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m, topic: t, partition: "0"}
             exp_annotations:
               summary: "t-0 is stuck between two states"
-              description: "'heliograph kafka-mirrors --describe' says what it waits for."
+              description: >-
+                Run 'heliograph kafka-mirrors --describe' to see what the partition is waiting for.
 
   - name: a growing lag alerts, a steady small one does not
     interval: 1m
@@ -176,7 +192,9 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
             exp_annotations:
               summary: "Mirror m is behind in t"
-              description: "A failover now would lose records. Check throttles and the network."
+              description: >-
+                A failover now would lose records. Check the network, the mirror's throttle and the
+                quotas on Kafka.
 
   - name: a silent source alerts without any lag
     interval: 1m
@@ -193,7 +211,9 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
             exp_annotations:
               summary: "Mirror m does not know its lag in t"
-              description: "The source has stopped reporting where the partitions end."
+              description: >-
+                Kafka has stopped reporting the end offsets of this topic. If Kafka is down, run
+                'heliograph guide kafka-is-down'.
 
   - name: repeated errors alert, a single one does not
     interval: 1m
@@ -210,7 +230,7 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m, sync: groups}
             exp_annotations:
               summary: "Mirror m keeps failing to sync groups"
-              description: "'heliograph kafka-mirrors --describe' shows the last error."
+              description: "Run 'heliograph kafka-mirrors --describe' to see the last error."
 
   - name: a truncation alerts for a while
     interval: 1m
@@ -226,7 +246,9 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
             exp_annotations:
               summary: "Mirror m has removed records from t"
-              description: "The source does not have them. Outside a failback, it has lost records."
+              description: >-
+                The standby removed records that Kafka does not have. This is expected during a
+                failback. At any other time, it means that Kafka has lost records.
 
   - name: a file that is set aside alerts for an hour, even at a node's start
     interval: 1m
@@ -243,14 +265,18 @@ tests:
           - exp_labels: {severity: warning, job: dr, instance: "1"}
             exp_annotations:
               summary: "1 has set damaged files aside"
-              description: "It copies their records from another replica, if it can. Check its disk."
+              description: >-
+                Check the node's disk. The node copies the damaged records again if another replica
+                has them.
       - alertname: DiskDamagedRecords
         eval_time: 110m
         exp_alerts:
           - exp_labels: {severity: warning, job: dr, instance: "2"}
             exp_annotations:
               summary: "2 has set damaged files aside"
-              description: "It copies their records from another replica, if it can. Check its disk."
+              description: >-
+                Check the node's disk. The node copies the damaged records again if another replica
+                has them.
 
   - name: truncated committed records alert for an hour, even at a node's start
     interval: 1m
@@ -265,7 +291,9 @@ tests:
           - exp_labels: {severity: critical, job: dr, instance: "1"}
             exp_annotations:
               summary: "1 has truncated records that were committed"
-              description: "A leader lacked them. The last copy may be in its *.truncated.log files."
+              description: >-
+                The partition's leader did not have these records. Save the *.truncated.log files on
+                this node, because they may be the last copy.
 
   - name: an internal topic alerts once for all brokers, until it has its replicas
     interval: 1m
@@ -283,7 +311,9 @@ tests:
           - exp_labels: {severity: warning, job: dr, topic: __consumer_offsets}
             exp_annotations:
               summary: "__consumer_offsets has too few replicas in 50 partitions"
-              description: "The cluster has grown since it was created. Run 'heliograph rebalance'."
+              description: >-
+                The topic was created when the cluster had fewer brokers. Run 'heliograph rebalance'
+                to add replicas.
 
   - name: damage alerts only if it is not repaired
     interval: 1m
@@ -298,7 +328,9 @@ tests:
           - exp_labels: {severity: critical, job: dr, instance: "1"}
             exp_annotations:
               summary: "1 has 2 damaged replicas"
-              description: "Bring a healthy replica in sync, or restore the files that its log names."
+              description: >-
+                The node needs a healthy replica to repair the damage. Start the brokers that are
+                down. If that does not help, run 'heliograph guide recovery'.
 
   - name: a mirror has disappeared only when no broker reports it
     interval: 1m
@@ -318,7 +350,9 @@ tests:
           - exp_labels: {severity: critical, job: dr, mirror: m}
             exp_annotations:
               summary: "No broker reports the mirror m any more"
-              description: "It was deleted, or the cluster is down or empty. This alert lasts a day."
+              description: >-
+                The mirror was deleted, or the standby is down or has lost its data. Run
+                'heliograph standby status'. This alert ends after a day, even if nothing is fixed.
 
   - name: partitions stay offline while the controller changes
     interval: 1m
@@ -335,7 +369,8 @@ tests:
           - exp_labels: {severity: critical, job: dr}
             exp_annotations:
               summary: "2 partitions have no leader"
-              description: "'heliograph kafka-topics --describe --unavailable-partitions' names them."
+              description: >-
+                Start the nodes that are down. If you cannot, run 'heliograph guide recovery'.
 
   - name: a cluster loses its controller
     interval: 1m
@@ -353,7 +388,9 @@ tests:
           - exp_labels: {severity: critical, job: dr}
             exp_annotations:
               summary: "The cluster has no active controller"
-              description: "Start a majority of the controllers, and check that they are scraped."
+              description: >-
+                Start the controllers that are down, and check that Prometheus scrapes all nodes. If
+                their disks are lost, run 'heliograph guide recovery'.
 
   - name: replicas may be out of sync during a restart, but not for long
     interval: 1m
@@ -370,7 +407,8 @@ tests:
           - exp_labels: {severity: warning, job: dr}
             exp_annotations:
               summary: "2 partitions have a replica that is not in sync"
-              description: "A broker is down, slow or still copying. Do not stop another one."
+              description: >-
+                A broker is down, slow or still catching up. Do not stop another broker.
 
   - name: partitions have too few replicas in sync
     interval: 1m
@@ -385,7 +423,7 @@ tests:
           - exp_labels: {severity: critical, job: dr}
             exp_annotations:
               summary: "2 partitions refuse writes with acks=all"
-              description: "Too few of their replicas are in sync. Start the brokers that are down."
+              description: "Too few replicas are in sync. Start the brokers that are down."
 
   - name: memory stays near its limit
     interval: 1m
@@ -402,7 +440,7 @@ tests:
           - exp_labels: {severity: warning, job: dr, instance: a}
             exp_annotations:
               summary: "a uses more than 90% of its memory limit"
-              description: "Raise the limit, or add brokers."
+              description: "Raise the memory limit and restart the node, or add brokers."
 
   - name: descriptors run out, and those of other programs are ignored
     interval: 1m
@@ -479,4 +517,6 @@ tests:
           - exp_labels: {severity: critical, job: dr, instance: a}
             exp_annotations:
               summary: "The disk of a is full, and takes no new records"
-              description: "Enlarge the disk, or delete records. Writes resume without a restart."
+              description: >-
+                Enlarge the disk, or delete records as 'heliograph guide maintenance' describes. The
+                node resumes without a restart.

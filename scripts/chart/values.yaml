@@ -1,4 +1,4 @@
-# README.md explains these values. All objects are named after the release.
+# README.md shows how to install the chart. All objects are named after the release.
 
 # The image is not published: build it, and push it to your registry.
 image:
@@ -53,11 +53,16 @@ standby:
   from: ""
   # Secrets for the connection to Kafka. Their keys become files in /etc/heliograph/kafka.
   secrets: []
-  # none; public, which trusts the public CAs; private, which trusts the key ca.crt; or mutual,
-  # which also presents the keys tls.key and tls.crt. You must choose one if there is a login.
+  # How the standby encrypts its connections to Kafka. You must set this if Kafka needs a login.
+  #   none: do not encrypt.
+  #   public: trust the public CAs.
+  #   private: trust the file ca.crt from `secrets`.
+  #   mutual: trust ca.crt, and log in with the files tls.key and tls.crt from `secrets`.
   tls: ""
-  # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, with the keys username and password; AWS_MSK_IAM; or
-  # OAUTHBEARER, which needs `settings`. By default, there is no login.
+  # How the standby logs in to Kafka. By default, it does not log in.
+  #   PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512: use the keys username and password from `secrets`.
+  #   AWS_MSK_IAM: use the role of the service account.
+  #   OAUTHBEARER: use the OAuth settings that you add to `settings`.
   mechanism: ""
   # Names or regular expressions. Topics that Kafka gets later are copied if they match.
   topics: [".*"]
@@ -91,7 +96,7 @@ external:
 # A node does not start with a setting that it does not know.
 settings:
   default.replication.factor: 3
-  # This one counts only at the first installation. Change it later with kafka-configs.
+  # This setting is read only at the first installation. Change it later with kafka-configs.
   min.insync.replicas: 2
 
 # Opens the ports between nodes only to the release, and the metrics only to one namespace.
@@ -104,7 +109,7 @@ podMonitor:
   enabled: false
   labels: {}
 
-# Only for "Recover from one volume" in README.md.
+# Set these only to recover from lost volumes, as `heliograph guide kubernetes` describes.
 rebuild:
   # The name of the pod whose volume has survived.
   pod: ""

@@ -88,8 +88,8 @@
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and (lt $replicas (int .spec.replicas)) (not $.Values.allowScaleDown) }}
-{{- fail (print "This would remove pods that may hold partitions. Drain them as the README "
-  "describes, and then add --set allowScaleDown=true.") }}
+{{- fail (print "This would remove pods that may hold partitions. Drain them as "
+  "'heliograph guide kubernetes' describes, and then add --set allowScaleDown=true.") }}
 {{- end }}
 {{- end }}
 {{- end }}

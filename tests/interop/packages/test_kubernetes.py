@@ -1,5 +1,5 @@
 """The Helm chart on real Kubernetes, as the standby of a real, secured Kafka. The commands of the
-chart's README run as they are printed."""
+chart's README and of the page "Operate the Helm chart" run as they are printed."""
 
 import base64
 import contextlib
@@ -40,8 +40,9 @@ def eventually(check, what):
 
 
 def block(phrase):
-    """The README's only block of commands with this phrase."""
-    [found] = [text for text in guides.blocks("sh", README) if phrase in text]
+    """The only block of commands with this phrase."""
+    pages = README + guides.page("kubernetes")
+    [found] = [text for text in guides.blocks("sh", pages) if phrase in text]
     return found
 
 

@@ -1,42 +1,82 @@
-"""The commands of the guide "Secure a cluster" work as printed; only the ports differ."""
+"""The commands of the chapter "Secure the cluster" work as printed, and so do the rights that the
+reference gives to an operator."""
 
-import contextlib
-import re
+import shutil
+import ssl
 
 import harness
 import pytest
-from harness import servers
-from harness.guides import CAUGHT_UP, Ports, Shell, blocks
+from harness.machines import Machines, block
 
-pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300)]
 
-GUIDE = (harness.ROOT / "src" / "guides" / "security.md").read_text()
-
-# What the output of each shell block shows, in this order.
-SHOWN = [
-    [],
-    [r"(?s)(Ready:.*){3}"],
-    ["consumer_byte_rate=", "SCRAM-SHA-512=iterations"],
-    ["principal=User:mirror"],
-    ["Created mirror from-main", CAUGHT_UP, "principal=User:shop.*operation=READ"],
-    ["AUTHORIZATION_FAILED", "(?m)^refused$"],
-    ["Stopped mirroring for 1 topic", "(?m)^1000$"],
-    [r"(?s)serial=(\w+)\n.*serial=(?!\1)\w"],
-    [],
-]
-
-
-def test_guide_command_prints_the_guide():
-    assert servers.run("guide", "security").stdout == GUIDE
+# Stands in for a secured Kafka.
+START_SOURCE = """
+heliograph dev --nodes 1 --port {port} --dir main --ready-file main.ready --topic orders \
+  --tls --acls --user admin:one --user billing:two --user mirror:three & main=$!
+until [ -e main.ready ]; do sleep 1; done
+on_main() {{
+  heliograph "$@" --bootstrap-server 127.0.0.1:{port} \
+    --command-config main/security/admin.properties
+}}
+allow() {{ on_main kafka-acls --add --allow-principal "$@"; }}
+allow User:billing --consumer --topic orders --group billing
+allow User:mirror --operation Read --operation DescribeConfigs --topic '*'
+allow User:mirror --operation Describe --group '*' --transactional-id '*'
+allow User:mirror --operation Describe --operation DescribeConfigs --cluster
+seq 1000 | on_main kafka-console-producer --topic orders
+"""
 
 
-@pytest.mark.long
-def test_commands_of_the_guide_fail_over_a_secured_mirror(tmp_path):
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        shell.run("trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
-        for block, shown in zip(blocks("sh", Ports().replace(GUIDE)), SHOWN, strict=True):
-            output = shell.run(block)
-            assert "command failed" not in output, output
-            for pattern in shown:
-                assert re.search(pattern, output), f"{pattern} is missing in\n{block}\n{output}"
-        assert not list(tmp_path.glob("?.ready")), "a node did not stop cleanly"
+def issue_certificates(machines):
+    machines.run(block("security", "for host"))
+    for node in 1, 2, 3:
+        directory = machines.path(node, "/etc/heliograph")
+        shutil.copy(machines.path(1, "ca.pem"), directory)
+        machines.path(1, f"standby-{node}.pem").rename(directory / "node.pem")
+
+
+def tool(user, command):
+    return (f"heliograph {command} --bootstrap-server standby-1:9092 "
+            f"--command-config {user}.properties")
+
+
+@pytest.fixture
+def machines(tmp_path):
+    with Machines(tmp_path) as machines:
+        machines.run(block("security", "keyCertSign"))
+        issue_certificates(machines)
+        machines.create_cluster("security")
+        login = block("security", "username=", "properties")
+        for user in "admin", "billing", "oncall":
+            machines.write(1, f"{user}.properties", login.replace("admin", user))
+        yield machines
+
+
+def test_operator_with_two_rights_fails_over_and_the_copied_acls_stay(machines):
+    for user in "billing", "oncall":
+        machines.run(block("security", "--user billing").replace("billing", user))
+    machines.run(START_SOURCE.format(port=harness.free_ports(10)[0]))
+    selection = block("authentication", "mirror.acl.include", "properties")
+    machines.run(f"echo '{selection}' >> main/security/mirror.properties")
+    machines.run("heliograph standby create --from main/security/mirror.properties "
+                 "--on admin.properties --yes")
+    harness.eventually(lambda: "User:billing" in machines.run(tool("admin", "kafka-acls --list")))
+
+    stop = tool("oncall", "kafka-mirrors --stop --mirror main --topics orders --wait")
+    assert "AUTHORIZATION_FAILED" in machines.run(f"! {stop}")
+    machines.run(block("authentication", "User:oncall"))
+    machines.run(f"kill -9 $main\n{stop}")
+    read = tool("billing", "kafka-console-consumer --topic orders --group billing "
+                           "--from-beginning --max-messages 1000")
+    assert "1000" in machines.run(read).splitlines()
+
+
+def test_renewed_certificate_is_served_without_a_restart(machines):
+    def served():
+        return ssl.get_server_certificate(tuple(machines.address(1).split(":")))
+
+    old = served()
+    issue_certificates(machines)
+    harness.eventually(lambda: served() != old, what="the new certificate")
+    machines.run(tool("admin", "kafka-topics --list"))

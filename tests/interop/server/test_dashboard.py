@@ -8,7 +8,7 @@ import urllib.parse
 
 import harness
 import pytest
-from harness import confluent
+from harness import confluent, guides
 from harness.metrics import RULES, http_urls, prometheus_program, request
 from harness.topics import create_topic, produce
 
@@ -61,7 +61,7 @@ class Prometheus:
 
 
 def test_dashboard_and_rules_use_only_documented_metrics():
-    guide = (harness.ROOT / "src" / "guides" / "metrics.md").read_text()
+    guide = guides.page("metrics")
     used = set(re.findall(METRIC_NAME, json.dumps(DASHBOARD) + RULES.read_text()))
     assert used and used - set(re.findall(METRIC_NAME, guide)) == set()
 

@@ -6,7 +6,7 @@ import time
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import servers, wire
+from harness import guides, servers, wire
 from harness.confluent import commit
 from harness.dev_tool import assert_one_sentence, dev
 from harness.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
@@ -14,12 +14,10 @@ from harness.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
 
-TABLE = harness.ROOT / "src" / "guides" / "metrics.md"
-
 
 def documented():
-    """The names in the table."""
-    return set(re.findall(r"^\| `(?:heliograph_)?(\w+)", TABLE.read_text(), re.MULTILINE))
+    """The names in the reference."""
+    return set(re.findall(r"^- `(?:heliograph_)?(\w+)", guides.page("metrics"), re.MULTILINE))
 
 
 def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):

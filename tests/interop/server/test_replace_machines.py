@@ -1,5 +1,5 @@
-"""Machines are replaced while the cluster serves: `heliograph rebalance`, Kafka's tools for the
-quorum, and the guide "Replace a machine"."""
+"""Machines are replaced while the cluster serves: `heliograph rebalance`, and Kafka's tools for
+the quorum."""
 
 import collections
 import contextlib
@@ -12,7 +12,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 from harness import load, servers
 from harness.confluent import commit
-from harness.guides import Ports, Shell, blocks
 from harness.workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
@@ -183,25 +182,3 @@ def test_rebalance_raises_the_internal_topics_of_a_cluster_that_grew_from_one_no
             settings = {"bootstrap.servers": cluster.address(3), "group.id": group}
             with contextlib.closing(Consumer(settings)) as consumer:
                 assert consumer.committed([TopicPartition("orders", 0)], 30)[0].offset == 7
-
-
-@pytest.mark.long
-def test_commands_of_the_guide_replace_a_machine_and_a_disk(tmp_path):
-    guide, ports = servers.run("guide", "replace").stdout, Ports()
-    *commands, last = blocks("sh", ports.replace(guide))
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        shell.run("set -E; trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
-        for block in commands:
-            output = shell.run(block, 120)
-            assert "command failed" not in output, output
-        status = shell.run("heliograph kafka-metadata-quorum --bootstrap-server $cluster "
-                           "describe --status")
-        voters = re.search(r"CurrentVoters:.*", status)[0]
-        assert sorted(re.findall(r'"id": (\d)', voters)) == ["2", "3", "4"], status
-        address = ports.replace("127.0.0.1:9195")
-        partitions = servers.metadata(address).partitions.values()
-        replicas = collections.Counter(node for it in partitions for node in it.replicas)
-        assert replicas == dict.fromkeys((2, 3, 4, 5), 6)
-        found = load.read_all(address, "orders", 8)
-        assert sorted(int(value) for *_, value in found) == [*range(1, 1001)]
-        assert "command failed" not in shell.run(last)

@@ -1,4 +1,4 @@
-"""Rolling upgrades and rollbacks, as the guide "Upgrade a cluster" describes them.
+"""Rolling upgrades and rollbacks, as the chapter "Maintain the cluster" describes them.
 
 The next release is the binary with fail points (HELIOGRAPH_FAILPOINTS_BIN, built by the gate), in
 which the fail point `next-release` adds level 2 of heliograph.version.
@@ -11,7 +11,7 @@ import shlex
 import harness
 import pytest
 from harness import load, servers, workload
-from harness.guides import blocks
+from harness.machines import block
 from harness.servers import BROKER, CONTROLLER, Cluster
 from harness.topics import assert_serves_clients
 
@@ -19,13 +19,14 @@ NEXT_BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 pytestmark = [pytest.mark.skipif(not NEXT_BINARY, reason="HELIOGRAPH_FAILPOINTS_BIN is not set"),
               pytest.mark.promise_acknowledged_is_kept, pytest.mark.timeout(600)]
 
-GUIDE = (harness.ROOT / "src" / "guides" / "upgrade.md").read_text()
-LIST_BEHIND, DESCRIBE, RAISE = blocks("sh", GUIDE)
+LIST_BEHIND, DESCRIBE, RAISE = (
+    block("maintenance", phrase).replace("\\\n", "")
+    for phrase in ("--under-replicated", " describe", "--feature"))
 OLD, NEW = "old", "new"
 
 
 def run(cluster, command):
-    return servers.run(*shlex.split(command.replace("localhost:9092", cluster.bootstrap))[1:])
+    return servers.run(*shlex.split(command.replace("standby-1:9092", cluster.bootstrap))[1:])
 
 
 def level(cluster):
