@@ -21,7 +21,8 @@ Examples:
   heliograph kafka-cluster list-endpoints --bootstrap-controller localhost:9093
   heliograph kafka-cluster unregister --bootstrap-server localhost:9092 --id 4
 
-Drain and stop a broker before you unregister it: 'heliograph guide maintenance'.
+Drain and stop a broker before you unregister it. For the steps, see
+'heliograph guide maintenance'.
 
 Exit codes:
   0  done

@@ -66,7 +66,9 @@ def test_operator_with_two_rights_fails_over_and_the_copied_acls_stay(machines):
     stop = tool("oncall", "kafka-mirrors --stop --mirror main --topics orders --wait")
     assert "AUTHORIZATION_FAILED" in machines.run(f"! {stop}")
     machines.run(block("authentication", "User:oncall"))
-    machines.run(f"kill -9 $main\n{stop}")
+    machines.run("kill -9 $main; wait $main || true")
+    failover = "heliograph standby failover --on oncall.properties --yes"
+    assert "FAILED OVER" in machines.run(failover)
     read = tool("billing", "kafka-console-consumer --topic orders --group billing "
                            "--from-beginning --max-messages 1000")
     assert "1000" in machines.run(read).splitlines()
