@@ -75,6 +75,11 @@ def blocks(language, text):
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
+def confirmed(text):
+    """Adds --yes to the commands that would ask, because a test has no terminal to answer on."""
+    return re.sub("heliograph standby (create|failover|switchover|failback)", r"\g<0> --yes", text)
+
+
 class Ports(dict):
     """Replaces each group of ten ports, 919x for example, by a free one."""
 

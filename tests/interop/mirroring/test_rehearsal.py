@@ -1,84 +1,126 @@
-"""The guides "failover", "migrate" and "rolling": their commands work as printed, and
-show what the text promises. Only the ports differ, because tests run side by side."""
+"""The pages "Migrate from Kafka" and "The kafka-mirrors tool": their commands run as printed, apart
+from addresses, names and --yes. In between, the tests play the applications."""
 
 import base64
 import contextlib
 import json
 import re
-import subprocess
 
 import harness
 import pytest
-from harness import load
-from harness.guides import CAUGHT_UP, Shell
+from harness import guides, load
+from harness.guides import CAUGHT_UP
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
-# What the output of each block shows, in this order.
-SHOWN = [
-    ["ready in"],
-    ["Created mirror from-main", "Started 1 mirror topic", CAUGHT_UP],
-    ["Stopped mirroring for 1 topic", "responded at 2", r"orders +0 +999 +\d+ +at least 0\n",
-     r"rewind\s+orders-0\s+to\s+1000\s"],
-    ["ready in"],
-    ["Created mirror from-standby", r"(?s)1 record .*Nothing would be started",
-     "Nothing was started, because that would discard these records", "--export FILE"],
-    [r"Saved 1 record to late.jsonl", CAUGHT_UP],
-    [r"orders 0 +EQUAL +0-1500 +- +0\n", "Stopped mirroring for 1 topic", r"1500 +\d+ +0\n"],
-    ["Started 1 mirror topic", CAUGHT_UP],
-]
-
-SHOWN_BY_MIGRATION = [
-    [],
-    ["(?m)^600$"],
-    ["Created mirror migration", CAUGHT_UP],
-    ["trial-orders 0 +EQUAL +0-999 ", r"writable; 0 records", "trial-orders are as of 2"],
-    ["Stopped mirroring for 1 topic", r"trial-orders +0 +999 +\d+ +0\n"],
-    ["(?m)^601$"],
-]
-
-SHOWN_BY_ROLLING_MIGRATION = [
-    [],
-    [CAUGHT_UP, "ok +Writes"],
-    ["the recovery point is not zero", r"id \d+ \(100 records"],
-    [],
-    ["Stopped mirroring for 1 topic", r"rolling-orders +0 +\d+ +\d+ +0\n"],
-    ["The group has read each record once"],
-]
+READY = "(?m)^READY"
 
 
-def follow(shell, guide, ports, expected):
-    """Runs the blocks of a guide, with `ports` in place of 9092 and 9192."""
-    text = subprocess.check_output([harness.heliograph_binary(), "guide", guide], text=True)
-    text = re.sub("9([01])92", lambda found: str(ports[int(found[1])]), text)
-    blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
-    for block, shown in zip(blocks, expected, strict=True):
-        shell.run(block)
-        for pattern in shown:
-            shell.await_output(pattern)
+class Reader(guides.Shell):
+    """Follows a page, with a new cluster at $standby and the source cluster at $source."""
+
+    def __init__(self, directory, page, source, name="orders"):
+        super().__init__(directory)
+        port = harness.free_ports(3)[0]
+        self.standby = f"127.0.0.1:{port}"
+        text = guides.confirmed(guides.page(page)).replace("standby:9092", self.standby)
+        self.text = re.sub("orders|billing", name, re.sub("(kafka|source):9092", source, text))
+        self.run(f"""source={source} standby={self.standby}
+            produce() {{ heliograph kafka-console-producer --bootstrap-server $1 --topic {name}; }}
+            consume() {{
+              heliograph kafka-console-consumer --bootstrap-server $1 --topic {name} \\
+                --group {name} --from-beginning --max-messages $2
+            }}""")
+        self.start_cluster("standby", port)
+
+    def start_cluster(self, name, port):
+        self.run(f"""rm -f {name}.ready
+            heliograph dev --dir {name} --port {port} --ready-file {name}.ready & {name}_pid=$!
+            until [ -e {name}.ready ]; do sleep 0.1; done""")
+
+    def section(self, heading):
+        """The blocks of commands under a heading."""
+        return guides.blocks("sh", self.text.split(f"## {heading}\n")[1].split("\n## ")[0])
+
+    def expect(self, commands, *patterns):
+        output = self.run(commands)
+        for pattern in patterns:
+            assert re.search(pattern, output), output
 
 
 @pytest.mark.promise_stop_never_needs_the_source
-def test_failover_guide_runs_through_failover_and_failback(tmp_path):
-    main, standby = harness.free_ports(3)[0], harness.free_ports(3)[0]
-    shell = Shell(tmp_path)
-    try:
-        follow(shell, "failover", (main, standby), SHOWN)
+def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
+    port = harness.free_ports(3)[0]
+    source = f"127.0.0.1:{port}"
+    with contextlib.closing(Reader(tmp_path, "kafka-mirrors", source)) as reader:
+        create, verify, fail_over = reader.section("Common commands")
+        preview, discard, drain, follow = reader.section("Fail back to another Heliograph")
+        reader.start_cluster("source", port)
+        reader.run("seq 1000 | produce $source")
+        reader.expect(create, "Created mirror main", "Started 1 mirror topic", CAUGHT_UP)
+        reader.expect(verify, "MIRRORING", "orders 0 +EQUAL +0-999 ")
+        reader.run("kill -9 $source_pid; wait $source_pid")
+        reader.expect(fail_over, "Stopped mirroring for 1 topic", r"at 2\d{3}-",
+                      r"orders +0 +999 +\d+ +at least 0\n", r"orders-0\s+to\s+1000\b")
+        reader.run("seq 1001 1500 | produce $standby")
+
+        reader.start_cluster("source", port)
+        reader.run("echo late | produce $source")
+        reader.expect(preview, "Created mirror back", r"(?s)1 record .*Nothing would be started")
+        reader.expect("on_source --start --topics orders", "Nothing was started", "--export FILE")
+        reader.expect(discard, "Saved 1 record to late.jsonl", CAUGHT_UP)
+        reader.expect("on_source --verify --complete --mirror-config back.properties",
+                      r"orders 0 +EQUAL +0-1500 +- +0\n")
+        reader.expect(drain, "Stopped mirroring for 1 topic", r"1500 +\d+ +0\n")
+        reader.run("seq 1501 2000 | produce $source")
+        reader.expect(follow, "Started 1 mirror topic", CAUGHT_UP)
+
         saved = json.loads((tmp_path / "late.jsonl").read_text())
         assert base64.b64decode(saved["value"]) == b"late"
-        for port in (main, standby):
-            found = load.read_all(f"127.0.0.1:{port}", "orders", 1)
+        for cluster in (source, reader.standby):
+            found = load.read_all(cluster, "orders", 1)
             assert [int(value) for *_, value in found] == [*range(1, 2001)]
-    finally:
-        shell.close()
 
 
-def test_commands_of_the_migration_guide_move_a_group_from_kafka(tmp_path, source):
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        follow(shell, "migrate", (source.ports[0], harness.free_ports(3)[0]), SHOWN_BY_MIGRATION)
+def test_migration_with_downtime_moves_a_group_from_kafka(tmp_path, source):
+    with contextlib.closing(Reader(tmp_path, "migrate", source.bootstrap, "trial")) as reader:
+        (create,) = reader.section("Copy the topics")
+        (switch_over,) = reader.section("Move with a short downtime")
+        (finish,) = reader.section("Finish the migration")
+        reader.expect("seq 1000 | produce $source; consume $source 600", "(?m)^600$")
+        reader.expect(create, READY)
+        reader.expect(switch_over, "FAILED OVER")
+        reader.expect("heliograph standby status --report", r"trial +0 +999 +\d+ +0\n")
+        reader.expect(finish, "Deleted mirror main")
+        reader.expect("consume $standby 1", "(?m)^601$")
 
 
-def test_rolling_guide_leaves_kafka_under_a_running_producer(tmp_path, source):
-    ports = source.ports[0], harness.free_ports(3)[0]
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        follow(shell, "rolling", ports, SHOWN_BY_ROLLING_MIGRATION)
+def test_migration_without_downtime_leaves_kafka_under_a_running_producer(tmp_path, source):
+    def await_group_at(offset):
+        def is_on_both_clusters():
+            return re.findall(r"rolling +0 +(\d+)", reader.run(compare)) == [str(offset)] * 2
+        harness.eventually(is_on_both_clusters, what=f"the offset {offset} on both clusters")
+
+    with contextlib.closing(Reader(tmp_path, "migrate", source.bootstrap, "rolling")) as reader:
+        (create,) = reader.section("Copy the topics")
+        forward, status, compare, switch_over = reader.section("Move without downtime")
+        (move_back,) = reader.section("If you change your mind")
+        reader.run("seq 100 | produce $source")
+        reader.expect(create, READY)
+        reader.expect(forward, READY)
+        reader.run("""seq 101 200 | produce $source
+            count() {
+              n=200; until [ -e enough ]; do echo $((n += 1)); sleep 0.02; done; echo $n > sent
+            }
+            count | produce $standby & producer=$!
+            consume $source 210 > received""")
+        await_group_at(210)
+        reader.expect(status, r"id \d+ \(100 records")
+        reader.run("consume $standby 10 >> received")
+        reader.run(move_back)
+        await_group_at(220)
+        reader.expect(switch_over, "FAILED OVER")
+        reader.run("touch enough; wait $producer")
+        sent = int((tmp_path / "sent").read_text())
+        reader.run(f"consume $standby {sent - 220} >> received")
+        assert [*map(int, (tmp_path / "received").read_text().split())] == [*range(1, sent + 1)]

@@ -1,5 +1,6 @@
-"""The guide "A standby for Apache Kafka" with a real, secured Kafka. Its commands run as printed,
-apart from the addresses. In between, the test plays the application and the disaster."""
+"""The guides "Set up a standby", "Kafka is down" and "Go back to Kafka" with a real, secured Kafka.
+Their commands run as printed, apart from the addresses and --yes. In between, the test plays the
+application and the disaster."""
 
 import contextlib
 import json
@@ -14,13 +15,13 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, ResourceType, ScramMechanism
 from harness import confluent
 from harness.certificates import Issuer
-from harness.guides import Shell, blocks
+from harness.guides import Shell, blocks, confirmed, page
 from harness.push_back import ends, exported, read, write_properties
 from harness.secured_kafka import SECRET, SecuredKafka, login
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 
-GUIDE = (harness.ROOT / "src" / "guides" / "standby.md").read_text()
+GUIDES = "".join(map(page, ["standby", "kafka-is-down", "failback"]))
 TOPICS = ("orders", "invoices")
 PARTITIONS = 2
 
@@ -98,11 +99,12 @@ class Billing(contextlib.AbstractContextManager):
 
 
 class Operator(Shell):
-    """Pastes the guide's blocks in their order."""
+    """Pastes the guides' blocks in their order."""
 
     def __init__(self, directory, kafka):
         super().__init__(directory)
-        text = GUIDE.replace("9192", str(harness.free_ports(3)[0]))
+        text = confirmed(GUIDES).replace("9192", str(harness.free_ports(3)[0]))
+        text = text.replace("STANDBY", "standby.properties")
         self.blocks = blocks("sh", text.replace("kafka.example.com:9093", kafka))
         self.run("trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
 
@@ -115,6 +117,10 @@ class Operator(Shell):
 
     def next(self, *patterns):
         self.expect(self.blocks.pop(0), *patterns)
+
+    def rights_of_mirror(self):
+        listed = self.run("on_kafka kafka-acls --list")
+        return sorted(re.findall(r"User:mirror, .*operation=(\w+)", listed))
 
     def begin_next(self):
         self.run(f"{self.blocks[0].rstrip()} > tool.out 2>&1 &")
@@ -172,6 +178,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     home, ordered = Site(kafka.listener("SASL"), tmp_path / "kafka-ca.pem"), []
     operator.next("User:mirror")
     operator.next()
+    operator.next()
     operator.await_output("ready in")
     ready = json.loads((tmp_path / "standby.ready").read_text())
     standby = Site(ready["bootstrap"], tmp_path / ready["ca_certificate"])
@@ -181,6 +188,8 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
         operator.next("2 topics to copy", "NOT READY", "SCRAM[^.]*billing",
                       "--entity-name billing")
         operator.next("(?<!NOT )READY")
+        rights_to_copy = operator.rights_of_mirror()
+        assert "READ" in rights_to_copy
         operator.next(r"The drill passed\.")
         [report] = tmp_path.glob("drill-*.json")
         assert json.loads(report.read_text())["passed"]
@@ -196,7 +205,10 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     kafka.kill()
     chaos(command="undo-all")
 
-    operator.next("Kafka last responded", "with 10 records", "FAILED OVER")
+    # The first to fail over is a colleague, whose machine remembers no standby.
+    operator.expect(f"XDG_CONFIG_HOME=$PWD/colleague {operator.blocks[0]}",
+                    "Kafka last responded", "with 10 records", "FAILED OVER")
+    operator.next("FAILED OVER")
     kafka.start_node(1, wait=False)
     with Billing(standby, ordered) as billing:
         billing.order(300)
@@ -219,7 +231,8 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
             billing.bill(100)
         operator.begin_next()
         billing.bill(40)
-    operator.await_tool("moved 1 group", "Start your applications on Kafka", "4/4")
+    operator.await_tool("Stop your applications", "moved 1 group",
+                        "Start your applications on Kafka", "4/4")
     for topic in TOPICS:
         here, there = ([it for it in site.read(topic) if it.partition == 1]
                        for site in (standby, home))
@@ -228,6 +241,9 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     with Billing(home, ordered) as billing:
         billing.order(100)
         billing.bill(160)
+    operator.next()
+    operator.next()
+    harness.eventually(lambda: operator.rights_of_mirror() == rights_to_copy, what="fewer rights")
     operator.next("(?<!NOT )READY")
     operator.expect("heliograph kafka-mirrors --verify --mirror main --mirror-config "
                     f"kafka.properties --bootstrap-server {standby.bootstrap} --command-config "
@@ -246,10 +262,10 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
 
 
 def test_round_trip_takes_few_commands_and_options():
-    lines = [line for block in blocks("sh", GUIDE) for line in block.splitlines()]
+    lines = [line.strip() for block in blocks("sh", GUIDES) for line in block.splitlines()]
     commands = [line for line in lines if line.startswith("heliograph standby")]
     assert 0 < len(commands) <= 7
-    assert set(re.findall("--[a-z-]+", " ".join(commands))) == {"--from", "--on", "--yes"}
+    assert set(re.findall("--[a-z-]+", " ".join(commands))) == {"--from", "--on"}
 
 
 def keys(records):

@@ -92,8 +92,9 @@ def running(standby, directory, until, *arguments):
 
 
 def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby, tmp_path):
-    blocks = guides.blocks("sh", servers.run("guide", "drill").stdout)
-    whole, sized = (shlex.split(block.split("--mirror main")[1]) for block in blocks)
+    (block,) = guides.blocks("sh", guides.page("kafka-mirrors").split("## Drills")[1])
+    lines = block.replace("\\\n", "").splitlines()
+    sized, whole = (shlex.split(line.split("--mirror main")[1]) for line in lines)
     assert "1 topic, about 5.0" in drill(standby, tmp_path, *sized).stdout
     assert not list(tmp_path.iterdir())
 
