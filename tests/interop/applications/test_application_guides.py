@@ -102,6 +102,7 @@ def test_forwarding_guide_loses_no_record_of_a_running_producer(tmp_path):
             on_kafka {read} 120
             kill -9 $kafka_pid""", "119 120")
         reader.paste("standby failover", "FAILED OVER")
+        reader.expect("heliograph standby status --report", "Every forwarded write that was ack")
         reader.expect(f"""
             touch enough; wait $producer
             billing {read} $(tail -n 1 sent) > received
