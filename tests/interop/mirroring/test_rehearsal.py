@@ -1,5 +1,5 @@
-"""The pages "Migrate from Kafka" and "The kafka-mirrors tool": their commands run as printed, apart
-from addresses, names and --yes. In between, the tests play the applications."""
+"""The pages "Migrate from Kafka" and "The kafka-mirrors tool": their commands run as printed,
+apart from addresses, names and --yes. In between, the tests play the applications."""
 
 import base64
 import contextlib
@@ -60,7 +60,7 @@ def test_kafka_mirrors_fails_over_and_back_between_two_heliographs(tmp_path):
         reader.expect(create, "Created mirror main", "Started 1 mirror topic", CAUGHT_UP)
         reader.expect(verify, "MIRRORING", "orders 0 +EQUAL +0-999 ")
         reader.run("kill -9 $source_pid; wait $source_pid")
-        reader.expect(fail_over, "Stopped mirroring for 1 topic", r"at 2\d{3}-",
+        reader.expect(fail_over, "Stopped mirroring for 1 topic", "responded at 2",
                       r"orders +0 +999 +\d+ +at least 0\n", r"orders-0\s+to\s+1000\b")
         reader.run("seq 1001 1500 | produce $standby")
 

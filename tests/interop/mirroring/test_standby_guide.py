@@ -1,6 +1,6 @@
-"""The guides "Set up a standby", "Kafka is down" and "Go back to Kafka" with a real, secured Kafka.
-Their commands run as printed, apart from the addresses and --yes. In between, the test plays the
-application and the disaster."""
+"""The guides "Set up a standby", "Kafka is down" and "Go back to Kafka" with a real, secured
+Kafka. Their commands run as printed, apart from the addresses and --yes. In between, the test
+plays the application and the disaster."""
 
 import contextlib
 import json
