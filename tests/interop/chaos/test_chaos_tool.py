@@ -1,4 +1,4 @@
-"""`heliograph chaos` against one process and several, and as its guide and its reference show it."""
+"""`heliograph chaos` against one process and several, and as the documentation shows it."""
 
 import contextlib
 import json

@@ -57,7 +57,8 @@ def copy_example(parent, boot):
 
 def maven_test(project, *options):
     """Runs `mvn test`, and returns its output."""
-    return run_build(project, shutil.which("mvn"), "-B", "-ntp", "-Dsurefire.timeout=300", *options)
+    return run_build(project, shutil.which("mvn"), "-B", "-ntp", "-Dsurefire.timeout=300",
+                     *options)
 
 
 def gradle_test(project):

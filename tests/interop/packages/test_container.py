@@ -12,8 +12,8 @@ from types import SimpleNamespace
 
 import harness
 import pytest
-from harness import guides
 from confluent_kafka import TopicPartition
+from harness import guides
 from harness.certificates import STORE_PASSWORD, Issuer
 from harness.confluent import consume, consumer, produce, write_read_and_commit
 from harness.containers import Containers, docker_output

@@ -8,9 +8,8 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import guides
 from confluent_kafka import Producer
-from harness import package_sources
+from harness import guides, package_sources
 
 sys.path.append(str(package_sources.PYTHON))
 from heliograph import Cluster, HeliographError, MirroredPair  # noqa: E402
