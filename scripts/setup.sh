@@ -103,6 +103,7 @@ other_jars=
 rust_target=
 wants_engines=
 wants_prometheus=
+wants_site=
 
 # add LIST WORD…
 add() {
@@ -117,7 +118,7 @@ choose() {
   case $1 in
     rust) add needs cc cargo; add downloads crates ;;
     linters) add needs python npm shellcheck; add downloads ruff biome ;;
-    site) add needs python micromamba; add downloads site_tools ;;
+    site) add needs python micromamba; wants_site=yes ;;
     java) add needs jdk mvn ;;
     archive | go | chart) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
@@ -398,6 +399,8 @@ if [ "$missing" != ' ' ]; then
 fi
 for name in $downloads; do start "download_$name"; done
 finish
+# After the others, so that two micromambas do not write to one cache.
+[ -z "$wants_site" ] || download_site_tools
 [ -z "$wants_engines" ] || [ -x "$containers/usr/sbin/dockerd" ] || unpack_docker
 [ -z "$wants_prometheus" ] || on_path prometheus || [ -x "$tools/bin/prometheus" ] ||
   unpack_prometheus

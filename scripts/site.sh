@@ -23,7 +23,7 @@ PATH="$root/target/mdbook/bin:$PATH"
 book=$(mktemp -d)
 trap 'rm -rf "$book"' EXIT
 mkdir "$book/theme"
-cp "$root"/scripts/site/{book.toml,site.css} "$book"
+cp "$root"/scripts/site/{book.toml,search.js,site.css} "$book"
 cp "$root/src/console/assets/icon.svg" "$book/theme/favicon.svg"
 python3 "$root/scripts/site/collect.py" "$book/src"
 

@@ -15,6 +15,9 @@ ROOT = Path(__file__).resolve().parents[2]
 GUIDES = ROOT / "src/guides"
 SUMMARY = GUIDES / "SUMMARY.md"
 IMAGES = (".png", ".svg")
+# On the site, a command that prints a page or a sample is also a link to it.
+COMMANDS = {f"`heliograph guide {file.name.removesuffix('.md')}`": file
+            for file in [*GUIDES.rglob("*.md"), *ROOT.glob("config/samples/**/*.*")]}
 # Code matches too, so that nothing inside it is taken for a link.
 CODE_OR_LINK = re.compile(
     r"^ *```.*?^ *```|`[^`]*`"
@@ -41,14 +44,19 @@ def page(file):
         return (f"# {file.name}\n\nThis is `{file.relative_to(ROOT)}` in the repository.\n\n"
                 f"````{file.suffix[1:]}\n{text.rstrip()}\n````\n"), []
 
+    def link_to(target):
+        targets.append(target)
+        return os.path.relpath(place(target), place(file).parent)
+
     def adjust(found):
+        if found[0] in COMMANDS and not text.startswith("]", found.end()):
+            return f"[{found[0]}]({link_to(COMMANDS[found[0]])})"
         if not found["target"]:
             return found[0]
         target = (file.parent / found["target"]).resolve()
         if not target.is_file():
             sys.exit(f"{file.relative_to(ROOT)} links to {found['target']}, which is not a file")
-        targets.append(target)
-        return found["opening"] + os.path.relpath(place(target), place(file).parent)
+        return found["opening"] + link_to(target)
     return CODE_OR_LINK.sub(adjust, text), targets
 
 
@@ -66,7 +74,7 @@ def collect(book):
             text, targets = page(file)
             copy.write_text(text)
             waiting |= set(targets) - done
-    others = [f"- [{file.name}]({place(file)})\n" for file in sorted(done - set(listed))
+    others = [f"- [{place(file).stem}]({place(file)})\n" for file in sorted(done - set(listed))
               if file.suffix not in IMAGES]
     (book / "SUMMARY.md").write_text(f"{summary}\n# Files\n\n{''.join(others)}")
 

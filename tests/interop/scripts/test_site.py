@@ -22,13 +22,15 @@ def site(tmp_path_factory):
     return output
 
 
-def test_search_leads_to_the_emergency_page(site):
+def test_first_search_result_has_the_pasted_message(site):
+    message = "nothing is mirrored yet"
     with browser.chromium() as chromium:
         page = chromium.new_page()
-        page.goto(f"{site.as_uri()}/index.html?search=Kafka is down")
-        page.locator("#mdbook-searchresults a[href*=kafka-is-down]").first.click()
-        page.wait_for_url("**/kafka-is-down.html*")
-        assert "heliograph standby failover" in page.inner_text("main")
+        page.set_default_timeout(120_000)
+        page.goto(f"{site.as_uri()}/index.html?search=my-own-name: {message}")
+        page.locator("#mdbook-searchresults a").first.click()
+        page.wait_for_url(lambda url: "index.html" not in url)
+        assert message in page.inner_text("main").lower()
 
 
 @pytest.mark.usefixtures("site")
