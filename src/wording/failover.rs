@@ -85,7 +85,9 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
              connected to Kafka, and point all others at {servers}."
         )
     } else {
-        format!("Restart your applications with the address {servers}.")
+        format!(
+            "Restart your applications with the address {servers}, unless they use it already."
+        )
     }
 }
 

@@ -75,9 +75,9 @@ impl MetadataImage {
         }
         if self.is_mirror_running(mirror) && self.lacks_transaction_coordinator() {
             let reason = format!(
-                "A transaction coordinator is unavailable, and may hold a forwarded commit. Remove \
-                 {TRANSACTIONAL_IDS} once every partition of {TRANSACTION_STATE} has a leader and \
-                 enough in-sync replicas."
+                "A transaction coordinator is unavailable, and may hold a forwarded commit. \
+                 Remove {TRANSACTIONAL_IDS} once every partition of {TRANSACTION_STATE} has a \
+                 leader and enough in-sync replicas."
             );
             return Err(Error::InvalidConfig { reason });
         }

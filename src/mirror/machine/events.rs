@@ -218,8 +218,9 @@ pub enum SourceError {
     },
     /// The mirror's bootstrap servers now belong to another cluster.
     #[error(
-        "the source is cluster {found}, but this mirror's source is {expected}: create a new \
-         mirror for it"
+        "the source is cluster {found}, but this mirror's source is {expected}: check the \
+         address. A failback needs the original cluster, and copying another cluster needs a new \
+         mirror"
     )]
     ClusterChanged {
         /// The id persisted in the mirror.

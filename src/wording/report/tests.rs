@@ -98,9 +98,9 @@ fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
     };
     for seen in [source(&[212]), Observation::default()] {
         let (count, text) = lost("PREPARING", 202, seen.clone());
-        assert!(count == "at least 10" && text.contains("102 offsets past"), "{count}: {text}");
+        assert!(count == "at least 10" && text.contains("102 offsets after"), "{count}: {text}");
         let (count, text) = lost("PAUSED", 100, seen);
-        assert!(count == "at least 112" && !text.contains("offsets past"), "{count}: {text}");
+        assert!(count == "at least 112" && !text.contains("offsets after"), "{count}: {text}");
     }
 }
 

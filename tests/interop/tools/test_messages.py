@@ -55,7 +55,8 @@ SOURCES = {
 }
 
 TOKEN = re.compile(
-    r'''//[^\n]*|\br(#*)".*?"\1|'(?:\\.|[^\\'])'|"(?P<string>[^\\"]*(?:\\.[^\\"]*)*)"''', re.DOTALL)
+    r'''//[^\n]*|\br(#*)".*?"\1|'(?:\\.|[^\\'])'|"(?P<string>[^\\"]*(?:\\.[^\\"]*)*)"''',
+    re.DOTALL)
 PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 # Shorter strings are only parts of messages.
 WORDS_MIN = 3
