@@ -103,7 +103,6 @@ pub struct Applied {
 /// Compares the request with both clusters. Changes nothing.
 pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Result<Plan, Error> {
     let Request { mirror, mut settings, topics, standby_has_login } = request;
-    let source_has_login = MirrorConfig::from_settings(&settings)?.security.has_login();
     let available = source.all_topics().await.map_err(Error::Source)?;
     let available = Vec::from_iter(available.into_iter().map(|topic| topic.name));
     let source_has_acls = has_authorizer(source).await.map_err(Error::Source)?;
@@ -119,6 +118,10 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         stored = StoredSettings::of(admin, &mirror).await?;
         rows = admin.describe(Some(&mirror)).await?;
     }
+    // Some settings need forwarding, which an earlier run may have turned on.
+    let writes = stored.readable().remove_entry(config::MIRROR_WRITES);
+    let requested: Properties = writes.into_iter().chain(settings.clone()).collect();
+    let source_has_login = MirrorConfig::from_settings(&requested)?.security.has_login();
     if config::forwards_writes(&settings)
         && !stored.readable().contains_key(config::TRANSACTIONAL_IDS)
         && !has_other_with_transactions(admin, &mirror).await?

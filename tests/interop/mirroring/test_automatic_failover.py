@@ -56,7 +56,8 @@ def armed_standby(kafka, topic, nodes, *options, after=AFTER):
     with harness.Heliograph(nodes, environment={"RUST_LOG": "warn,audit=info"}) as cluster:
         standby = Standby(cluster, topic)
         standby.run("create", "--from", kafka.bootstrap, "--on", cluster.bootstrap, "--yes",
-                    "--topics", topic, "--forward", "--failover-after", f"{after}s", *options)
+                    "--topics", topic, "--forward", *options)
+        standby.run("create", "--yes", "--failover-after", f"{after}s")
         standby.write()
         standby.await_state("armed")
         yield standby
