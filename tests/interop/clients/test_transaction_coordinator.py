@@ -9,7 +9,7 @@ import harness
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 from harness import batches, segments, servers, wire
-from harness.transactions import begin, committed, producer
+from harness.transactions import begin, committed, producer, transactions_tool
 
 pytestmark = pytest.mark.mirroring
 
@@ -188,14 +188,6 @@ def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_fail
         assert committed(old, local) == ["before", "again"]
         segments.assert_equal(*(segments.replicas(one.data(), moved, 0)[0] for one in (new, old)),
                               moved)
-
-
-def transactions_tool(cluster, *arguments):
-    """The rows of the table that `kafka-transactions` prints, by column."""
-    text = harness.tool("TransactionsCommand", "--bootstrap-server", cluster.bootstrap, *arguments)
-    header, *rows = [[cell.strip() for cell in line.split("\t")]
-                     for line in text.splitlines() if "\t" in line] or [[]]
-    return [dict(zip(header, row)) for row in rows]
 
 
 @pytest.mark.long

@@ -4,14 +4,13 @@ import json
 import os
 
 import harness
+from harness.transactions import abort_hanging
 
 PATIENCE_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
-# For a Kafka that is killed. It can register again only once its session has expired, and a
-# failback waits until it has aborted the transactions that were open.
+# For a Kafka that is killed. It can register again only once its session has expired.
 KAFKA_SETTINGS = {**FEW_PARTITIONS, "broker.session.timeout.ms": 6000,
-                  "broker.heartbeat.interval.ms": 500,
-                  "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000}
+                  "broker.heartbeat.interval.ms": 500}
 
 
 class ForwardingStandby(harness.Heliograph):
@@ -57,11 +56,15 @@ class ForwardingStandby(harness.Heliograph):
             return True
         harness.eventually(is_armed, PATIENCE_S, "an armed failover", interval=1)
 
-    def fail_back(self, stop_applications):
+    def fail_back(self, kafka, stop_applications):
         """Stops the applications only when the command asks for that. Returns its output."""
+        def asks_to_stop(process):
+            if "Still waiting for a transaction" in process.tail(1):
+                abort_hanging(kafka)
+            return "Stop your applications" in process.log.read_text() or not process.alive()
+
         def obey(process):
-            harness.eventually(
-                lambda: "Stop your applications" in process.log.read_text() or not process.alive(),
-                PATIENCE_S, "the request to stop the applications", interval=0.2)
+            harness.eventually(lambda: asks_to_stop(process), PATIENCE_S,
+                               "the request to stop the applications", interval=0.2)
             stop_applications()
         return self.run("failback", "--yes", meanwhile=obey)

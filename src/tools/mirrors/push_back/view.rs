@@ -63,7 +63,8 @@ impl View {
             }
             Event::WaitingForTransaction { partition, waited } => say(&format!(
                 "Still waiting for a transaction in {partition}, after {} s. Kafka aborts it when \
-                 its producer's transaction.timeout.ms has passed.",
+                 its producer's transaction.timeout.ms has passed. If Kafka's crash has left it \
+                 hanging, see `heliograph guide troubleshooting`.",
                 waited.as_secs()
             )),
             Event::NotCatchingUp { last_pass } => say(&format!(
