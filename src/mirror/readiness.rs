@@ -360,8 +360,8 @@ fn of_cause(cause: Cause) -> Finding {
             .with_remedy(Remedy::ResumeTopics),
         Cause::PartlyStopped => finding
             .advise(
-                "Start them again. If they have moved to the standby for good, add them to \
-                 mirror.topics.exclude.",
+                "Mirror the topics again. If they now belong on the standby, \
+                 add them to mirror.topics.exclude.",
             )
             .with_remedy(Remedy::StartTopics),
         Cause::NoTopics

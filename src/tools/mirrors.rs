@@ -203,8 +203,8 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     if !had_topics {
         return Ok(deleted);
     }
-    let note = "Its source can no longer find out which records both clusters share. To mirror \
-                the topics back, you must first delete them at the source.";
+    let note = "The mirror's source can no longer find out which records both clusters share. To \
+                mirror the topics back, you must first delete them at the source.";
     let notes = vec![note.to_owned()];
     Ok(Printout { notes, ..deleted })
 }

@@ -25,15 +25,16 @@ fn advice(application: Application) -> Advice {
         },
         Application::SchemaRegistry => Advice {
             name: "A schema registry",
-            risk: "It can give a lost schema's id to another schema, and records are then \
-                   decoded wrongly without any error.",
-            before_start_on_standby: "Before you start it, write a placeholder schema with the \
-                highest id plus 1,000 to its topic, so that it does not use a lost id again.",
-            after_shift: "Restart it, so that it reads its topic again.",
+            risk: "The registry can give a lost schema's id to another schema, and records are \
+                   then decoded wrongly without any error.",
+            before_start_on_standby: "Before you start the registry, write a placeholder schema \
+                with the highest id plus 1,000 to its topic, so that it does not use a lost id \
+                again.",
+            after_shift: "Restart the registry, so that it reads its topic again.",
         },
         Application::Streams => Advice {
             name: "Kafka Streams",
-            risk: "It can repeat output, and count some input twice.",
+            risk: "The application can repeat output, and count some input twice.",
             before_start_on_standby: "Delete its state directories before you start it. It may \
                 repeat output; if its state must be exact, reset the application.",
             after_shift: "Delete its state directories before you start it.",
@@ -61,8 +62,8 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
             "A disaster loses the newest records, which harms these applications:".into(),
         );
         risks.push(
-            "To prevent that, add --forward and let them connect to the standby. Applications \
-             that use transactions need Kafka 4 and its transaction protocol for that."
+            "To prevent that, add --forward and let the applications connect to the standby. \
+             Forwarded transactions need Kafka 4 and its transaction protocol."
                 .to_owned(),
         );
     }

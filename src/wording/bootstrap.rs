@@ -14,7 +14,7 @@ const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connec
 const UNCHECKED: &str = "Warning: the bootstrap port could not be checked. Run --describe.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, because the \
-    source does not know their sequence numbers and leader epochs. That is not needed if the \
+    source does not know their sequence numbers and leader epochs. No restart is needed if the \
     source has mirrored the topics back.";
 
 /// A line for each port.
@@ -66,7 +66,7 @@ pub fn note(note: &PortNote) -> String {
 fn not_redirected(target: &str, action: &str, was_requested: bool) -> String {
     let remedy = match was_requested {
         true => "Clients are redirected only if the command succeeds for every topic.".to_owned(),
-        false => format!("To move them, run {action} with --redirect-clients."),
+        false => format!("To move the clients, run {action} with --redirect-clients."),
     };
     format!("The bootstrap port still leads clients to {target}. {remedy}")
 }

@@ -24,11 +24,11 @@ const WARNINGS_MAX: usize = 3;
 /// Whether Kafka still works. The operator must read this before anything else.
 pub fn headline(assessment: &Assessment) -> &'static str {
     if assessment.unavailable.is_empty() {
-        "Kafka still works. Whatever is written there from now on is not copied."
+        "Kafka still works. Whatever is written to Kafka from now on is not copied."
     } else if assessment.working.is_empty() {
         "The standby cannot read from Kafka."
     } else {
-        "Kafka still serves some partitions, and whatever is written there from now on is not \
+        "Kafka still serves some partitions, and whatever is written to Kafka from now on is not \
          copied."
     }
 }
@@ -47,8 +47,8 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
     if standby.has_handed_back() {
         lines.push(
             "Warning: a failback has moved the applications to Kafka. The standby lacks all that \
-             they have written there since, and their groups go back to where the failback left \
-             them."
+             they have written to Kafka since, and consumer groups go back to the offsets that \
+             they had at the failback."
                 .to_owned(),
         );
     }
@@ -117,8 +117,8 @@ fn losses(report: &Report) -> [String; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
-        "Records: it has every write with acks=all that went through the standby. It may lack \
-         the last ones that went to Kafka directly."
+        "Records: it has every write with acks=all that went through the standby. The standby may \
+         lack the last writes that went to Kafka directly."
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
@@ -148,8 +148,8 @@ fn losses(report: &Report) -> [String; 3] {
     let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
         Count::Exact(0) => "Transactions: none is open.".to_owned(),
         _ if rows.iter().all(|row| row.forwarding.is_some()) => {
-            "Transactions: those that went through the standby end up whole or absent. Others \
-             that are open get aborted."
+            "Transactions: those that went through the standby end up whole or absent. Other open \
+             transactions get aborted."
                 .to_owned()
         }
         Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),

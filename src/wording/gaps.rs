@@ -42,7 +42,7 @@ fn line(row: &PartitionRow, gaps: &Gaps) -> String {
     };
     format!(
         "{}-{} has {missing}: the source deleted those records before they were copied. If a \
-         transaction was open there, its earlier records count as aborted. {groups}.",
+         transaction was open at the gap, its earlier records count as aborted. {groups}.",
         row.topic, row.partition
     )
 }

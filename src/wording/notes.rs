@@ -98,8 +98,8 @@ fn note_without_list(stopped: &[String], are: &str) -> String {
         return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
     }
     format!(
-        "These patterns {are} removed from {INCLUDE}, if it has them: {}. It could not be read \
-         to see whether it has others.",
+        "These patterns {are} removed from {INCLUDE}, if it has them: {}. That setting could not \
+         be read, so it may have other patterns.",
         stopped.join(",")
     )
 }

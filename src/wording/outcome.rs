@@ -46,8 +46,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         OperationError::Blocked(previews, policy) => return obstacles(previews, *policy),
         OperationError::ExistingTopics(topics) => {
             let why = "Nothing was started: this cluster is not Heliograph, and cannot say which \
-                       records --start would discard. It may be all of them. To start anyway, \
-                       add --discard-local-records.";
+                       records --start would discard. The topics could lose all their records. To \
+                       start anyway, add --discard-local-records.";
             let existing = topics
                 .iter()
                 .map(|topic| format!("Topic {topic} already exists on this cluster."));

@@ -92,8 +92,8 @@ fn uncompared_line(report: &Report) -> Option<String> {
     (offsets > 0).then(|| {
         format!(
             "The failover came before {} had been compared with the source. In those partitions, \
-             this cluster has {} after the last mirrored record. Unless these were pushed or \
-             mirrored back to the source, up to that many more records are lost.",
+             this cluster has {} after the last mirrored record. Unless those records were pushed \
+             or mirrored back to the source, up to that many more records are lost.",
             places_of(&rows),
             plural(offsets, "offset")
         )
@@ -132,8 +132,8 @@ fn aborted_line(report: &Report, topic: &str, losses: &[Loss]) -> Option<String>
     let aborted = if is_over { "aborted" } else { "the failover would abort" };
     let records: Count = losses.iter().map(|loss| loss.aborted).sum();
     Some(format!(
-        "Topic {topic}: {aborted} the open transactions of producer ids {ids}, with {}. \
-         These count as lost, because the source may have committed them.",
+        "Topic {topic}: {aborted} the open transactions of producer ids {ids}, with {}. Those \
+         records count as lost, because the source may have committed them.",
         plural(records, "record")
     ))
 }
@@ -215,8 +215,8 @@ pub fn warnings(report: &Report) -> Vec<String> {
     let short = report.starting_later();
     if !short.is_empty() {
         lines.push(format!(
-            "the source still has older records that were deleted on the standby or never \
-             copied, and are not counted as lost: {}. The standby gets them only if you delete \
+            "the source still has older records that were deleted on the standby or never copied, \
+             and are not counted as lost: {}. The standby gets those records only if you delete \
              its topic and mirror it again.",
             places_of(&short)
         ));
@@ -245,8 +245,8 @@ fn removal_warnings(removals: &Removals) -> Vec<String> {
         let is = if torn.is_certain { "is" } else { "may be" };
         format!(
             "a transaction of producer id {producer} {is} torn by the failover: committed in {}, \
-             and aborted in {}. If its application repeats it, the committed part is stored \
-             twice; if not, the aborted part is missing.",
+             and aborted in {}. If the application repeats the transaction, the committed part is \
+             stored twice; if not, the aborted part is missing.",
             some_of(&torn.committed_in),
             some_of(&torn.aborted_in)
         )

@@ -18,8 +18,8 @@ pub const FINISH_FAILBACK: &str = "Finish the failback first.";
 /// What a switchover will do.
 pub fn plan(timeout: Duration) -> String {
     format!(
-        "This waits up to {} for you to stop the applications that use Kafka. Once the standby \
-         has everything, it takes over.",
+        "The switchover waits up to {} for you to stop the applications that use Kafka. Once the \
+         standby has everything, it takes over.",
         format_duration(timeout)
     )
 }

@@ -242,7 +242,7 @@ fn missing_coordinators(
         )
         .advise(format!(
             "Bring these brokers back: {brokers}. If you cannot, {last_resort}. Raise \
-             min.insync.replicas again once they are replaced."
+             min.insync.replicas again once the brokers are replaced."
         ))
         .with_remedy(remedy)
         .about(names)
@@ -259,8 +259,9 @@ fn refused_transactions(
     Subject::Transactions
         .finding(Severity::Warning, text)
         .advise(
-            "Use a client that has it, such as Java's from 4.0 on, or connect them to the source. \
-             Flink's prepared transactions are not protected with any client.",
+            "Use a client with that protocol, such as Java's from 4.0 on, or connect these \
+             applications to the source. With any client, a failover aborts Flink's prepared \
+             transactions, which can lose Flink's output.",
         )
         .about(described.refused_ids.iter().filter(|id| !ignored.matches(id)))
 }
@@ -347,7 +348,7 @@ fn only_here(image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
     let names = local.map(|topic| topic.name.as_str());
     Subject::Topics
         .finding(Severity::Warning, ONLY_HERE)
-        .advise(format!("If that is intended, add them to {}.", config::CHECK_EXCLUDE))
+        .advise(format!("If that is intended, add the topics to {}.", config::CHECK_EXCLUDE))
         .about(names.filter(|name| !raft::is_internal(name) && !ignored.matches(name)))
 }
 

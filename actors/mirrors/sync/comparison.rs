@@ -166,7 +166,7 @@ impl Comparer<'_> {
         let faults = [
             subject
                 .finding(Warning, "topics of the source are not in this mirror")
-                .advise("Start them, or add them to mirror.topics.exclude.")
+                .advise("Start mirroring these topics, or add them to mirror.topics.exclude.")
                 .with_remedy(Remedy::StartTopics)
                 .about(left_out),
             subject
@@ -203,13 +203,16 @@ impl Comparer<'_> {
                 .about(denied.iter().map(TopicName::as_str)),
             blocker("topics are not copied, because other topics on the standby have their names")
                 .advise(
-                    "Exclude them from the mirror, or delete the standby's topics, which loses \
-                     their records.",
+                    "Exclude these topics from the mirror, or delete the standby's topics, which \
+                     loses their records.",
                 )
                 .with_remedy(Remedy::ExcludeTopics)
                 .about(taken.iter().map(TopicName::as_str)),
             blocker("topics match the mirror's patterns, but are not copied")
-                .advise("Unless they are new, kafka-mirrors --describe says why.")
+                .advise(
+                    "Unless the topics are new, run kafka-mirrors --describe to see why they \
+                     are not copied.",
+                )
                 .about(others.iter().map(TopicName::as_str)),
         ]
     }
@@ -267,14 +270,14 @@ impl Comparer<'_> {
                     Warning,
                     "share groups would get other records on the standby than at the source",
                 )
-                .advise("Compare their share.* settings, and this cluster's limits on them.")
+                .advise("Compare the groups' share.* settings, and the standby's limits on them.")
                 .about(differing),
             subject
                 .finding(
                     Warning,
                     "the settings of share groups cannot be read, and are not copied",
                 )
-                .advise("The mirror's user needs DESCRIBE_CONFIGS on them at the source.")
+                .advise("The mirror's user needs DESCRIBE_CONFIGS on these groups at the source.")
                 .with_remedy(Remedy::AllowGroupSettings)
                 .about(unreadable),
             subject

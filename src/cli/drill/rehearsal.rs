@@ -303,9 +303,11 @@ impl<'a> Rehearsal<'a> {
         if self.arguments.keep {
             self.probe(&Topic::create(client, new_topic(NAME, 1, 1, &[])).await?).await?;
             topic::delete(client, NAME).await?;
-            return Ok("A new topic took a record and returned it. The copied topics got none, \
-                       because applications would read it."
-                .to_owned());
+            return Ok(
+                "A new topic took a record and returned it. No test record was written to \
+                 the copied topics, because applications would read it."
+                    .to_owned(),
+            );
         }
         for name in &self.topics.literals {
             self.probe(&Topic::open(client, name).await?).await?;

@@ -75,10 +75,10 @@ impl Report {
 /// that the drill does not copy.
 pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     let always = [
-        "That applications reach the standby, log in and resume. The drill ran none, and tested \
-         neither their addresses nor their passwords, certificates and rights.",
-        "How long a real outage lasts. The time is that of one node on the drill's machine. It \
-         leaves out noticing the outage, deciding, and moving the clients.",
+        "That applications reach the standby, log in and resume. The drill ran no application, \
+         and tested none of their addresses, passwords, certificates and rights.",
+        "How long a real outage lasts. The failover was timed with one node on the drill's \
+         machine. That time leaves out noticing the outage, deciding, and moving the clients.",
         "That the standby has the capacity for the production load, or that all its replicas are \
          intact. The drill read from the leaders, and wrote nothing there.",
         "That the standby's records and group offsets equal the source's. The drill compared its \

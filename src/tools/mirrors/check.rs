@@ -17,8 +17,9 @@ const MARGIN: usize = 22;
 /// The text of a finding gets this many columns, however narrow the terminal.
 const TEXT_WIDTH_MIN: usize = 30;
 
-const STOP_STILL_WORKS: &str = "If the source is lost, --stop still fails over, with what has \
-                                been copied. --stop --dry-run shows what that is.";
+const STOP_STILL_WORKS: &str = "If the source is lost, you can still fail over with --stop, but \
+                                records that were not copied will be missing. To preview the \
+                                loss, run --stop --dry-run.";
 
 /// Says whether applications could fail over now.
 pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {

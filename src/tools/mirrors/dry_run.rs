@@ -85,7 +85,8 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
     if new.iter().any(|preview| preview.bytes_to_copy.is_none()) {
-        let note = "The source did not show all sizes. They need DESCRIBE on its cluster.";
+        let note = "The source did not show all sizes. To see them, the mirror's user needs \
+                    DESCRIBE on the source cluster.";
         outcome.notes.push(note.to_owned());
     }
 }

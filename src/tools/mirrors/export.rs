@@ -74,7 +74,8 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
 fn still_blocked_line(row: &PartitionRow) -> String {
     let reason = row.reason.as_deref().unwrap_or("no reason is given");
     format!(
-        "{}-{} is still blocked, with all its records: {reason}. --stop makes it writable again.",
+        "{}-{} is still blocked, with all its records: {reason}. Run --stop to make the topic \
+         writable again.",
         row.topic, row.partition
     )
 }

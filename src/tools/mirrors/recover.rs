@@ -44,7 +44,9 @@ pub(super) async fn run(
         let count = plural(count, "FAILED partition");
         let names = names.join(", ");
         printout.output = format!("Retrying {count} in mirror {mirror}: [{names}]\n");
-        printout.notes.push("--describe --failed shows those that fail again, and why.".into());
+        printout
+            .notes
+            .push("Run --describe --failed to see which partitions fail again, and why.".into());
     }
     Ok(printout)
 }

@@ -156,7 +156,7 @@ fn report(
     behind.retain(|_, offsets| offsets.minimum() > 0);
     for (topic, offsets) in behind {
         let line = format!(
-            "Topic {topic} is {} behind the source. Those were not compared.",
+            "Topic {topic} is {} behind the source. Those offsets were not compared.",
             plural(offsets, "offset")
         );
         outcome.output.push_str(&paragraph(&line, terminal));
@@ -264,7 +264,10 @@ mod tests {
         assert_eq!(outcome.output.lines().nth(4), Some(difference));
         assert_eq!(
             outcome.output.lines().nth(5),
-            Some("Topic orders is at least 7 offsets behind the source. Those were not compared.")
+            Some(
+                "Topic orders is at least 7 offsets behind the source. Those offsets were not \
+                 compared."
+            )
         );
         assert!(outcome.differs);
         assert_eq!(outcome.failures, ["orders-2 was not compared: no leader"]);

@@ -53,7 +53,7 @@ pub(super) async fn until_caught_up(
     let options = with_progress("caught up", Duration::MAX);
     let Some(caught_up) = catch_up::wait(admin, mirror, topics, options).await? else {
         let failure =
-            "Interrupted. Mirroring continues by itself; --describe shows how far it is.";
+            "Interrupted. Mirroring continues by itself; run --describe to see its progress.";
         outcome.failures.push(failure.to_owned());
         return Ok(outcome);
     };

@@ -98,7 +98,9 @@ pub fn conclusion(survey: &Survey, moves: &[Reassignment], drained: &BTreeSet<i3
         return "The cluster is balanced.\n".to_owned();
     }
     let line = |id| match survey.layout.racks.contains_key(id) {
-        true => format!("Broker {id} holds no replicas. While it runs, new topics use it.\n"),
+        true => format!(
+            "Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n"
+        ),
         false => format!("Broker {id} holds no replicas of the topics that you may describe.\n"),
     };
     drained.iter().map(line).collect()

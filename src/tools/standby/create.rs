@@ -63,14 +63,15 @@ Exit codes:
 
 const FORWARDING: &str = "\
 The standby will accept writes, and forward them to Kafka under its own login. Besides the rights \
-for copying, that login needs these on Kafka:
+for copying, that login needs these rights on Kafka:
 - Write on the topics
 - Create, Alter and Delete on the topics, if applications create topics, add partitions or delete \
 records, as Kafka Streams does";
 
 const FORWARDED_TRANSACTIONS: &str = "\
 Transactions are forwarded too, if Kafka and the client use Kafka 4's transaction protocol, which \
-librdkafka does not. Flink's prepared transactions are not protected. The login also needs:
+librdkafka does not. Flink's prepared transactions are not protected: a failover aborts them, \
+which can lose Flink's output. The login also needs:
 - Write on the transactional ids
 - Read on the groups that commit offsets in transactions";
 
@@ -154,8 +155,8 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
         && !connection.is_at(&other.on)
     {
         dialog.say(&format!(
-            "This machine will forget its other standby named {}, on {}. To keep both, add \
-             --name.",
+            "This machine will forget its other standby named {}, on {}. To remember both \
+             standbys, add --name.",
             connection.mirror, other.on
         ));
     }
@@ -253,8 +254,8 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         Error::WouldStop(topics) => {
             return Halt::Refused(format!(
                 "These topics are being copied, and excluding them would make them writable on \
-                 the standby: {}. Nothing was changed. If you want that, first stop them with \
-                 kafka-mirrors --stop.",
+                 the standby: {}. Nothing was changed. To exclude the topics anyway, first stop \
+                 them with kafka-mirrors --stop.",
                 some_of(&topics)
             ));
         }
@@ -294,15 +295,15 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
         dialog.say(
             "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant rights on \
-             the standby too. To keep them apart, add --copy-acls=false.",
+             the standby too. To manage the standby's ACLs yourself, add --copy-acls=false.",
         );
     }
     if turns_on(config::MIRROR_WRITES, |value| value == "forward") {
         dialog.say(FORWARDING);
         if config::transactional_ids(&plan.settings).is_empty() {
             dialog.say(
-                "Transactions will be refused. They need mirror.transactional.ids, which only one \
-                 standby on a cluster can have.",
+                "Transactions will be refused. Forwarding them needs the setting \
+                 mirror.transactional.ids, which only one standby on a cluster can have.",
             );
         }
     }
@@ -417,7 +418,9 @@ pub(super) async fn finish(dialog: &Dialog, connection: &Connection, started: &[
         let options = dialog.cancellable(with_progress("Copying", Duration::MAX));
         if catch_up::wait(admin, mirror, started, options).await?.is_none() {
             let status = connection.command("status --watch");
-            dialog.say(&format!("The standby keeps copying. To follow it, run:\n{status}"));
+            dialog.say(&format!(
+                "The standby keeps copying. To follow its progress, run:\n{status}"
+            ));
             return Ok(());
         }
         let copying = catch_up::copy_group_offsets(admin, mirror, started);

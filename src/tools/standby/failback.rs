@@ -125,7 +125,7 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     dialog.say(&format!("{step}The standby follows Kafka again."));
     if failback.forwards_writes {
         // These applications read from the standby, which must first copy their records again.
-        dialog.say("Wait until it has caught up, and then start your applications.");
+        dialog.say("Wait until the standby has caught up, and then start your applications.");
     } else if !(needs_push && is_direct) {
         dialog.say(&start_applications(connection, failback));
     }
@@ -156,7 +156,9 @@ fn remind_of_exports(dialog: &Dialog, failback: &Failback, path: &Path, is_resum
         "Your consumers may never have processed those records, so send the ones that matter \
          again."
     };
-    dialog.say(&format!("\nLook through {files}. {advice} Their keys and values are in base64."));
+    dialog.say(&format!(
+        "\nLook through {files}. {advice} The records' keys and values are in base64."
+    ));
 }
 
 async fn show_nothing_to_do(
@@ -226,8 +228,8 @@ fn refuse_if_blocked(connection: &Connection, topics: &[String]) -> Step {
     let commands = Paste { connection, is_kafka_secured: false }.lines(&[command]).join("\n");
     Err(Halt::Refused(format!(
         "These topics do not follow Kafka, because they have records that Kafka lacks: {}. To \
-         take those records to Kafka, fail over again, and then repeat the failback:\n{}\n\
-         Or save them to a file, and discard them.\n{commands}",
+         take those records to Kafka, fail over again, and then repeat the failback:\n{}\nOr save \
+         the records to a file, and discard them.\n{commands}",
         some_of(topics),
         connection.command("failover --force")
     )))
@@ -238,8 +240,8 @@ fn start_applications(connection: &Connection, failback: &Failback) -> String {
         format!("Start your applications on the standby, at {}.", connection.servers)
     } else if failback.forwards_writes {
         format!(
-            "Start your applications on the standby, at {}. Those that use transactions belong on \
-             Kafka.",
+            "Start your applications on the standby, at {}. Applications that use transactions \
+             belong on Kafka.",
             connection.servers
         )
     } else if failback.turns_port {
@@ -332,7 +334,7 @@ async fn follow_kafka(
     dialog.say_all(printout.failures);
     if !failback.ensure_port_is_turned(admin).await? {
         let text = "The standby follows Kafka again, but its bootstrap port still leads to the \
-                    standby. To make it lead to Kafka, run kafka-mirrors --start with \
+                    standby. To make the port lead to Kafka, run kafka-mirrors --start with \
                     --redirect-clients.";
         return Err(Halt::failed(&[text.to_owned()]));
     }

@@ -131,7 +131,7 @@ pub(super) async fn continue_stop(
     }
     let question = match is_stopped {
         true => "The bootstrap port still leads to Kafka. Let it lead to the standby?",
-        false => "Wait for it to finish?",
+        false => "Wait for the failover to finish?",
     };
     dialog.confirm(question).await?;
     Box::pin(stop_all(dialog, connection, standby)).await
@@ -164,8 +164,8 @@ pub(super) async fn unless_blocked(
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
-    let message = "The topics are not writable yet, because a transaction coordinator is \
-                   missing. A failover that has begun finishes by itself once that is fixed. \
+    let message = "The topics are not writable yet, because a transaction coordinator is missing. \
+                   A failover that has begun finishes by itself once the coordinator is back. \
                    Then run this command again.";
     Err(Halt::failed(&[message.to_owned()]))
 }

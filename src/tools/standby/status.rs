@@ -289,7 +289,7 @@ impl Status<'_> {
             }
             Verdict::FailingBack => Some(format!(
                 "A failback has begun. Do not start applications on Kafka until it tells you to. \
-                 If it is no longer running, continue it:\n{}",
+                 If the failback is no longer running, continue it:\n{}",
                 command("failback")
             )),
         }

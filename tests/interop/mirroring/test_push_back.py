@@ -142,7 +142,8 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
         assert trip.ends() == [60]
 
     report = trip.push("--export", trip.file)
-    assert "A group skips them" in str(report["notes"]) and not total(report, "offsetsEqual")
+    assert "A consumer group skips those records" in str(report["notes"])
+    assert not total(report, "offsetsEqual")
     assert exported(trip.file, trip.topic) == own
     trip.assert_shifted(own)
     trip.assert_groups_resume()

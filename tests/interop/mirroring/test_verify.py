@@ -53,7 +53,7 @@ def test_a_copy_is_equal_while_both_sides_are_in_use(source, cli, unique):
     assert [row[0] for row in rows.values()] == ["EQUAL"] * 3, rows
     assert all(row[1].startswith("0-") and row[2] == "-" for row in rows.values()), rows
     # Under load, the latest records may still be on their way.
-    lag = rf"Topic {topic} is \d+ offsets? behind the source\. Those were not compared\."
+    lag = rf"Topic {topic} is \d+ offsets? behind the source\. Those offsets were not compared\."
     assert below == [] or re.fullmatch(lag, " ".join(below)), below
 
 

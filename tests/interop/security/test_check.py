@@ -109,7 +109,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         preview = mirrors(admin, "--stop --topics .* --dry-run")
         assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
         assert "The last check against the source was " in preview.stderr
-        assert "--stop still fails over" in mirrors(admin, "--check").stdout
+        assert "still fail over with --stop" in mirrors(admin, "--check").stdout
         admin.run(f"{USER} late {PASSWORD}")
         wait_for(admin, "blocker", copy=[])
 

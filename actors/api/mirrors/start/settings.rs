@@ -129,8 +129,8 @@ impl StartSettings {
         if !stricter.is_empty() {
             self.warnings.entry(topic.to_string()).or_default().push(format!(
                 "The source keeps less: {}. Older records on this cluster will be deleted by the \
-                 source's rules, even records that the source never had. To keep them, change \
-                 the source's settings.",
+                 source's rules, even records that the source never had. To keep those records, \
+                 change the source's settings.",
                 differences(ours, &stricter, false).join("; ")
             ));
         }

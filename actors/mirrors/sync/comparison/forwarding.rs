@@ -65,8 +65,8 @@ impl Comparer<'_> {
         let subject = Subject::Transactions;
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
             let text = "transactions are refused, because the source lacks transaction.version 2";
-            let advice = "That needs Kafka 4.0 or later. On Kafka, run: kafka-features upgrade \
-                          --feature transaction.version=2.";
+            let advice = "Forwarding transactions needs Kafka 4.0 or later. On Kafka, run: \
+                          kafka-features upgrade --feature transaction.version=2.";
             return Ok(vec![subject.finding(Warning, text).advise(advice)]);
         }
         let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
@@ -93,8 +93,8 @@ impl Comparer<'_> {
                         may lack WRITE on them";
             matching.is_empty().then(|| subject.finding(Unknown, text))
         };
-        let text =
-            "transactions are forwarded, but Flink's prepared transactions are not protected";
+        let text = "transactions are forwarded, but Flink's prepared transactions are not \
+             protected: a failover aborts them";
         Ok(or_ok(subject, [fault], text))
     }
 

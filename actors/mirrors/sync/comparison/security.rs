@@ -64,7 +64,8 @@ pub fn local_findings(
     if matches!(sasl, Some(SaslConfig::Aws(_))) {
         let text = "applications that log in to the source with IAM cannot do so on the standby";
         findings.push(subject.finding(Blocker, text).advise(format!(
-            "Give them another login for the standby, and then add {protocol} to {CHECK_EXCLUDE}."
+            "Give these applications another login for the standby, and then add {protocol} to \
+             {CHECK_EXCLUDE}."
         )));
     } else if !is_offered {
         let with = mechanism.map(|name| format!(" with {name}")).unwrap_or_default();
@@ -209,7 +210,8 @@ impl Comparer<'_> {
             });
             Finding { remedy, ..subject.finding(severity, text) }
                 .advise(
-                    "mirror.acl.include copies them, and lets the source decide who has access.",
+                    "Set mirror.acl.include to copy the ACLs, which lets the source decide who \
+                     has access.",
                 )
                 .about(names)
         };
@@ -243,7 +245,7 @@ impl Comparer<'_> {
         });
         let fault = Subject::Quotas
             .finding(Warning, "quotas are missing on the standby, or differ")
-            .advise("mirror.quotas.include=.* copies the missing ones.")
+            .advise("Set mirror.quotas.include=.* to copy the missing quotas.")
             .with_remedy(Remedy::CopyQuotas);
         Ok(or_ok(Subject::Quotas, [fault.about(names)], "none is missing"))
     }
@@ -273,8 +275,8 @@ impl Comparer<'_> {
         ids.retain(|id| !self.ignored.matches(id));
         let fault =
             Subject::Transactions.finding(Warning, "transactional ids are not copied").advise(
-                "After a failover, their producers must initialize again, and open transactions \
-                 are aborted.",
+                "After a failover, transactional producers must initialize again, and open \
+                 transactions are aborted.",
             );
         let findings = findings.into_iter().map(Some).chain([fault.about(ids)]);
         Ok(or_ok(Subject::Transactions, findings, "no transactional id is missing"))

@@ -73,18 +73,18 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
     }
     if totals.only_at_source > 0 {
         remark(
-            "the records that only the source has stay there. A group skips them, unless it \
-             still has older records to read.",
+            "the records that only the source has stay there. A consumer group skips those \
+             records, unless it still has older records to read.",
         );
     }
     if partition.source_lost_mirrored_records && totals.records > 0 {
-        remark("the source has lost records that were mirrored. They are pushed too.");
+        remark("the source has lost records that were mirrored. Those records are pushed too.");
     }
     if totals.only_at_source > 0 && partition.is_compacted {
         remark(
             "an application that restores its state from this compacted topic also reads the \
-             records that only the source has. It keeps their values, unless the same key was \
-             written again on the standby.",
+             records that only the source has. The application keeps those records' values, \
+             unless the same key was written again on the standby.",
         );
     }
     if partition.offsets_expired > 0 {

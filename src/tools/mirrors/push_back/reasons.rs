@@ -128,8 +128,8 @@ pub fn open_transaction(partition: &TopicPartition) -> String {
 
 pub fn open_transaction_advice(partition: &TopicPartition) -> String {
     format!(
-        "{} It has to end or time out first. If it never does, use find-hanging and abort of \
-         Kafka's kafka-transactions.sh.",
+        "{} The transaction has to end or time out first. If it never does, use find-hanging and \
+         abort of Kafka's kafka-transactions.sh.",
         open_transaction(partition)
     )
 }

@@ -18,7 +18,8 @@ const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOUR
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
 const MAPPING_ADVICE: &str = "Only the offsets of groups are translated for you. If an \
     application stores its own positions, as Spark and Flink do, change them as follows before it \
-    reads from the source. Otherwise it may skip records. Lower positions stay as they are.";
+    reads from the source. Otherwise the application may skip records. Lower positions stay as \
+    they are.";
 
 pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     let failures = failures(&report.ending, command);
@@ -154,8 +155,8 @@ fn advice_when_complete(report: &Report, command: &Command) -> String {
         "\nThe push-back is complete, and the topics are read-only on the standby.\n".to_owned();
     text += &format!("{steps}\n  {}\n", start_command(report, command));
     if report.partitions.iter().any(|partition| partition.is_compacted) {
-        text += "If that refuses only because compacted logs must be copied again, add\n\
-                 --discard-local-records.\n";
+        text += "If that command refuses only because compacted logs must be copied again, \
+                 add\n--discard-local-records.\n";
     }
     text
 }

@@ -80,7 +80,7 @@ impl View {
             }
             Event::DrainWaiting(activities) => self.show_activities(activities),
             Event::MakingReadOnly => {
-                say("Making the topics read-only. If this run fails, --stop undoes that.");
+                say("Making the topics read-only. If this run fails, run --stop to allow writes.");
             }
         }
     }

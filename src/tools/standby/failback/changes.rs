@@ -56,7 +56,8 @@ pub async fn show(dialog: &Dialog, connection: &Connection, kafka: &Kafka, topic
     if !lines.is_empty() {
         dialog.say(
             "These differences are not taken to Kafka, and Kafka's settings will replace the \
-             standby's. If your applications need them, make the same changes on Kafka:",
+             standby's. If your applications depend on the differences, make the same changes on \
+             Kafka:",
         );
         dialog.say(&printable(&lines.join("\n")));
     }

@@ -23,8 +23,9 @@ pub async fn warn(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan:
     let groups = active_groups(kafka, plan).await?;
     if !groups.is_empty() {
         dialog.say(&format!(
-            "Warning: these groups still have consumers on Kafka: {}. Stop them, because they \
-             would process the copied records again. Nothing is copied until they have left.",
+            "Warning: these groups still have consumers on Kafka: {}. Stop those consumers, \
+             because they would process the copied records again. Nothing is copied until they \
+             have left.",
             some_of(&groups)
         ));
     }

@@ -47,11 +47,11 @@ pub fn plan_line(failback: &Failback, creation: &Creation) -> Option<String> {
     let names = failback.new_topics.names();
     (!names.is_empty()).then(|| {
         format!(
-            "- These topics exist only on the standby, with up to {}: {}. They will be created \
-             on Kafka with their settings and records, and then be mirrored. If many of their \
+            "- These topics exist only on the standby, with up to {}: {}. They will be created on \
+             Kafka with their settings and records, and then be mirrored. If many of their \
              records were deleted, the remaining records get lower offsets. Groups that the \
-             mirror excludes lose their positions in them. To keep a topic off Kafka, name it in \
-             --leave-behind.",
+             mirror excludes lose their offsets in these topics. To keep a topic off Kafka, name \
+             it in --leave-behind.",
             plural(creation.records_max, "more record"),
             some_of(&names)
         )

@@ -176,8 +176,9 @@ impl Push<'_> {
         }
         if needs_fillers {
             lines.push(
-                "ClusterAction is as powerful as a broker, so remove it afterwards. It lets \
-                 records keep their offsets. To do without it, add --shift-offsets."
+                "ClusterAction is as powerful as a broker, so remove it afterwards. That right \
+                 lets records keep their offsets on Kafka. If you cannot grant ClusterAction, add \
+                 --shift-offsets."
                     .to_owned(),
             );
         }
@@ -198,8 +199,8 @@ impl Push<'_> {
         )];
         if only_on_kafka > 0 {
             lines.push(format!(
-                "- Kafka has {} that the standby never got. They will be saved to a file, and \
-                 groups will resume after them.",
+                "- Kafka has {} that the standby never got. Those records will be saved to a \
+                 file, and groups will resume after them.",
                 plural(only_on_kafka, "record")
             ));
         }
@@ -226,10 +227,10 @@ impl Push<'_> {
         })?;
         let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
         let choice = match self.options.keep_kafka_offsets {
-            true => "They will keep their offsets on Kafka.",
+            true => "These groups will keep their offsets on Kafka.",
             false => {
-                "They will resume where they are on the standby, unless you add \
-                      --keep-kafka-offsets."
+                "These groups will resume where they are on the standby, unless you add \
+                 --keep-kafka-offsets."
             }
         };
         Some(format!("- These groups have committed on both clusters: {groups}. {choice}"))
@@ -273,8 +274,8 @@ impl Push<'_> {
             Ending::Undrained => unreachable!("the run has a drain"),
         };
         lines.push(format!(
-            "The failback is not complete, so do not start applications on Kafka. To continue \
-             it, run this again, with the same options:\n{}\nTo give it up, and stay on the \
+            "The failback is not complete, so do not start applications on Kafka. To continue it, \
+             run this again, with the same options:\n{}\nTo cancel the failback, and stay on the \
              standby, run:\n{}",
             self.connection.command("failback"),
             self.connection.command("failover --force")
@@ -335,7 +336,7 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
     if !repeating.is_empty() {
         lines.push(format!(
             "- These groups would read some of those records a second time: {}. To prevent that, \
-             let them catch up on the standby before you stop them.",
+             let the groups catch up on the standby before you stop their consumers.",
             short_list(repeating)
         ));
     }
