@@ -105,7 +105,10 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
         lines.push("The report of the failover names more such topics.".to_owned());
     }
     let advice = applications::before_start_on_standby(standby.topics());
-    if !advice.is_empty() && standby.rows.iter().all(|row| row.forwarding.is_some()) {
+    // A partition that has already failed over no longer shows whether it forwarded writes.
+    let may_have_forwarded =
+        standby.rows.iter().all(|row| row.forwarding.is_some() || row.has_left_source());
+    if !advice.is_empty() && may_have_forwarded {
         lines.push("Only for applications that were connected to Kafka directly:".to_owned());
     }
     lines.extend(advice);
