@@ -17,10 +17,12 @@ fn advice(application: Application) -> Advice {
     match application {
         Application::Connect => Advice {
             name: "Kafka Connect",
-            risk: "A connector such as Debezium can lose rows without any error, because its \
-                   database discards the changes that Kafka has acknowledged.",
-            before_start_on_standby: "Rows that only Kafka received will not be read again. For \
-                Debezium, restore a spare replication slot first, or take a new snapshot.",
+            risk: "A connector such as Debezium can lose rows without any error. Its database \
+                discards each change once Kafka has acknowledged it, so a change that never \
+                reached the standby cannot be read again.",
+            before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
+                not the standby. For Debezium, restore a spare replication slot first, or take a \
+                new snapshot.",
             after_shift: "Check the sink connectors that store Kafka's offsets in their target.",
         },
         Application::SchemaRegistry => Advice {
@@ -28,8 +30,8 @@ fn advice(application: Application) -> Advice {
             risk: "The registry can give a lost schema's id to another schema, and records are \
                    then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, write a placeholder schema \
-                with the highest id plus 1,000 to its topic, so that it does not use a lost id \
-                again.",
+                to its topic, with an id 1,000 above the highest one there. This keeps the \
+                registry from reusing the ids of lost schemas.",
             after_shift: "Restart the registry, so that it reads its topic again.",
         },
         Application::Streams => Advice {

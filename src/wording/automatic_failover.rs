@@ -10,14 +10,15 @@ pub fn status(status: &Status) -> String {
     let reason = status.reason.as_deref().unwrap_or_default();
     match status.state {
         State::Armed if status.reason.is_some() => format!(
-            "Automatic failover is still armed, and begins once Kafka is silent for {after}. It \
-             relies on an earlier check, because {reason}."
+            "Automatic failover is still armed, and begins once Kafka is silent for {after}. The \
+             standby relies on an earlier check that a failover is safe, because {reason}."
         ),
         State::Armed => {
             format!("Automatic failover is armed, and begins once Kafka is silent for {after}.")
         }
         State::NotArmed => format!(
-            "Automatic failover is not armed, because {reason}. It arms itself once that changes."
+            "Automatic failover is not armed, because {reason}. The standby turns it on as soon \
+             as a failover would be safe."
         ),
         State::Disarmed => "Automatic failover is disarmed.".to_owned(),
         State::Refused => format!(

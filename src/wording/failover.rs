@@ -46,9 +46,9 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
     }
     if standby.has_handed_back() {
         lines.push(
-            "Warning: a failback has moved the applications to Kafka. The standby lacks all that \
-             they have written to Kafka since, and consumer groups go back to the offsets that \
-             they had at the failback."
+            "Warning: a failback has moved the applications to Kafka. The standby lacks \
+             everything that they have written to Kafka after that failback. If you fail over, \
+             consumer groups go back to the offsets that they had at the failback."
                 .to_owned(),
         );
     }
@@ -151,13 +151,16 @@ fn losses(report: &Report) -> [String; 3] {
     let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
         Count::Exact(0) => "Transactions: none is open.".to_owned(),
         _ if rows.iter().all(|row| row.forwarding.is_some()) => {
-            "Transactions: those that went through the standby end up whole or absent. Other open \
-             transactions get aborted."
+            "Transactions: those that went through the standby take effect either completely or \
+             not at all. Other open transactions get aborted."
                 .to_owned()
         }
         Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),
         count @ (Count::Exact(_) | Count::AtLeast(_)) => {
-            format!("Transactions: the open ones get aborted, with {}.", plural(count, "record"))
+            format!(
+                "Transactions: the open ones get aborted. They contain {}.",
+                plural(count, "record")
+            )
         }
     };
     [records, groups, transactions].map(|line| format!("- {line}"))

@@ -31,8 +31,9 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{noun} {}: {text}", some_of(topics))
         }
         Note::GroupsRewound(distances) => format!(
-            "Warning: starting the topics {sets} back groups that have read further on this \
-             cluster, so that they read records again: {}.",
+            "Warning: starting the topics {sets} back the offsets of groups that have read \
+             further on this cluster than at the source. That makes these groups read records \
+             again: {}.",
             rewound_groups(distances)
         ),
         Note::RewindsUnknown(errors) => {
@@ -43,16 +44,17 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
         }
         Note::ReadOnlyAgain(name) => format!(
-            "Topic {name} was stopped and is read-only again. Records that were written to it in \
-             the meantime are discarded unless the source has them (recordsTruncated in \
-             --describe --json)."
+            "Topic {name} was stopped and is read-only again. Records that were written to it on \
+             this cluster while it was stopped are discarded unless the source has them \
+             (recordsTruncated in --describe --json)."
         ),
         Note::DiscoveryDeferred => {
             "This cluster looks for matching topics at its next sync.".to_owned()
         }
         Note::RunningTopicsExcluded(topics) => format!(
-            "Running topics match --exclude: {}. Those that were not started by name {are} \
-             stopped, which makes them writable on this cluster.",
+            "Running topics match --exclude: {}. They {are} stopped, which makes them writable on \
+             this cluster. Topics that were started by name, rather than by a pattern, keep \
+             running.",
             topics.join(", ")
         ),
         Note::PatternsRemoved(removed) => {

@@ -89,8 +89,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
 
 pub(crate) fn source_ahead(topics: &[String]) -> String {
     format!(
-        "The source has newer records in these stopped topics: {}. They are missing on this \
-         cluster, unless the source has mirrored them from this cluster.",
+        "The source has newer records in these stopped topics: {}. This cluster lacks those \
+         records, unless they were written here first and then mirrored to the source.",
         some_of(topics)
     )
 }

@@ -54,15 +54,17 @@ pub fn details(report: &Report) -> Vec<String> {
     }
     if report.source.is_unconfirmed {
         lines.push(
-            "The source did not answer again in time, and may still be written to.".to_owned(),
+            "The source did not answer again in time, so it is not known whether producers still \
+             write to it."
+                .to_owned(),
         );
     }
     let stale = report.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
     let stale: Vec<&PartitionRow> = stale.collect();
     if !stale.is_empty() {
         lines.push(format!(
-            "For {}, the source last responded {}. Records that it received later are not \
-             counted.",
+            "For {}, the source last responded {}. Any records that the source received after \
+             that are not counted in this report.",
             places_of(&stale),
             problems::last_heard(&stale)
         ));
@@ -103,7 +105,7 @@ fn uncompared_line(report: &Report) -> Option<String> {
 fn forwarding_line(report: &Report) -> Option<String> {
     report.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
     let text = "Every forwarded write that was acknowledged with acks=all is on the standby. \
-                Only other writes can be missing, such as direct writes to the source.";
+        Other writes, such as direct writes to the source, can be missing.";
     report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0)).then(|| text.to_owned())
 }
 
@@ -115,8 +117,9 @@ fn rewind_line(report: &Report) -> Option<String> {
     (!rewinds.is_empty()).then(|| {
         format!(
             "New records get the offsets of any lost ones, so applications that store their own \
-             offsets, such as Spark, may skip records. If such an application had read further \
-             at the source, rewind {} before it reads from the standby (rewindOffset in --json).",
+             offsets, such as Spark, may skip records. If such an application had read records \
+             that the standby lacks, change its stored offsets before it reads from the standby: \
+             rewind {} (rewindOffset in --json).",
             some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
         )
     })

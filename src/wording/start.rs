@@ -31,8 +31,8 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
     let topic = &outcome.topic;
     let deleted = (deleted.minimum() > 0).then(|| {
         format!(
-            "Topic {topic} has {} that the source has deleted, and that its retention on this \
-             cluster would keep.",
+            "Topic {topic} has {} that the source has deleted, but that this cluster would keep \
+             under the topic's retention settings.",
             plural(deleted, "old record")
         )
     });

@@ -130,7 +130,7 @@ pub(super) async fn continue_stop(
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
     let question = match is_stopped {
-        true => "The bootstrap port still leads to Kafka. Let it lead to the standby?",
+        true => "The bootstrap port still leads to Kafka. Point it at the standby instead?",
         false => "Wait for the failover to finish?",
     };
     dialog.confirm(question).await?;

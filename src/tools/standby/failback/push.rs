@@ -229,8 +229,8 @@ impl Push<'_> {
         let choice = match self.options.keep_kafka_offsets {
             true => "These groups will keep their offsets on Kafka.",
             false => {
-                "These groups will resume where they are on the standby, unless you add \
-                 --keep-kafka-offsets."
+                "These groups will resume on Kafka from the positions that they reached on the \
+                 standby, unless you add --keep-kafka-offsets."
             }
         };
         Some(format!("- These groups have committed on both clusters: {groups}. {choice}"))
