@@ -52,8 +52,9 @@ pub fn rotation_note(file: &Path) -> Option<String> {
     });
     reads_files.then(|| {
         format!(
-            "The mirror stores its secrets as they are now, because {} has {PROVIDERS}. To have \
-             the brokers read them again when they change, see heliograph guide sources.",
+            "The mirror stores its secrets as they are now, and will not notice later changes, \
+             because {} sets {PROVIDERS}. To have the brokers reread the secrets when they \
+             change, see heliograph guide sources.",
             file.display()
         )
     })

@@ -52,7 +52,8 @@ impl Throttle<'_> {
         {
             bail!(
                 "Topic {topic} throttles all its replicas with '*', and --throttle would replace \
-                 the rates for that. Leave the option out, or delete the topic's throttle."
+                 the rate limits of that existing throttle. Leave out --throttle, or delete the \
+                 topic's throttle."
             );
         }
         for broker in self.admin.retry(|| self.admin.brokers()).await? {

@@ -156,7 +156,7 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
     {
         dialog.say(&format!(
             "This machine will forget its other standby named {}, on {}. To remember both \
-             standbys, add --name.",
+             standbys, give this one another name with --name.",
             connection.mirror, other.on
         ));
     }
@@ -302,8 +302,9 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         dialog.say(FORWARDING);
         if config::transactional_ids(&plan.settings).is_empty() {
             dialog.say(
-                "Transactions will be refused. Forwarding them needs the setting \
-                 mirror.transactional.ids, which only one standby on a cluster can have.",
+                "Transactions will be refused. To forward transactions to Kafka, set \
+                 mirror.transactional.ids. Only one mirror on the standby cluster can have that \
+                 setting.",
             );
         }
     }
@@ -349,7 +350,10 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
     lines.extend(certain.into_iter().map(line));
     if !secrets.is_empty() {
         let keys = some_of(&Vec::from_iter(secrets.iter().map(|secret| secret.key.as_str())));
-        lines.push(format!("Secrets cannot be compared, so these will be stored again: {keys}."));
+        lines.push(format!(
+            "Secrets cannot be compared with their stored values, so these will \
+             be stored again even if they are unchanged: {keys}."
+        ));
     }
     lines
 }
@@ -397,9 +401,11 @@ fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Ste
         if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
     if started.is_empty() && (is_undone || !failures.is_empty()) {
         failures.splice(..0, remark);
-        failures.extend(
-            is_undone.then(|| "No topic was started, so the standby was removed again.".into()),
-        );
+        failures.extend(is_undone.then(|| {
+            "Copying did not start for any topic, so the new mirror was \
+                 removed."
+                .into()
+        }));
         return Err(Halt::failed(&failures));
     }
     dialog.say_all(remark.into_iter().chain(notes).chain(failures));

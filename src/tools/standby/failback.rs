@@ -117,7 +117,8 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
     if !needs_push && failback.needs_push(admin, &previews).await? {
-        let text = "Applications have just used the standby. Run the command again.";
+        let text = "Applications have just used the standby, so there is now something to copy \
+             to Kafka. Run the command again.";
         return Err(Halt::Refused(text.to_owned()));
     }
     let started = Box::pin(follow_kafka(dialog, connection, failback, &previews)).await?;
@@ -149,9 +150,9 @@ fn remind_of_exports(dialog: &Dialog, failback: &Failback, path: &Path, is_resum
         (false, false) => return,
     };
     let advice = if failback.forwards_writes {
-        "Producers that wrote through the standby with acks=all have already repeated those \
-         records, or have reported an error, so sending them again would duplicate them. Send \
-         only the records of other producers again."
+        "Producers that wrote through the standby with acks=all have already resent those \
+         records, or have reported an error. To avoid duplicates, resend a record only if its \
+         producer wrote directly to Kafka or did not use acks=all."
     } else {
         "Your consumers may never have processed those records, so send the ones that matter \
          again."
@@ -200,7 +201,10 @@ async fn confirm_without_push(
 ) -> Step {
     dialog.say_all(new_topics::remaining_line(failback));
     if failback.is_pushed {
-        dialog.say("An earlier run has begun this failback. Only its last step is left.");
+        dialog.say(
+            "An earlier run has begun this failback. Only its last step is left: to make \
+             the standby follow Kafka again.",
+        );
     } else {
         match Box::pin(connect_to_kafka(connection, arguments)).await {
             Ok(kafka) => changes::show(dialog, connection, &kafka, &failback.stopped_topics).await,
@@ -241,7 +245,7 @@ fn start_applications(connection: &Connection, failback: &Failback) -> String {
     } else if failback.forwards_writes {
         format!(
             "Start your applications on the standby, at {}. Applications that use transactions \
-             belong on Kafka.",
+             must connect directly to Kafka instead.",
             connection.servers
         )
     } else if failback.turns_port {
@@ -287,8 +291,8 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
     }
     lines.insert(0, cannot_follow.to_owned());
     lines.push(
-        "If Kafka is still starting, try again. To give a topic up, so that its new records stay \
-         on the standby, name it in --leave-behind."
+        "If Kafka is still starting, try again. To fail back without a topic, name it in \
+         --leave-behind. That topic's new records then stay on the standby."
             .to_owned(),
     );
     Err(Halt::failed(&lines))
@@ -309,8 +313,11 @@ async fn follow_kafka(
         dialog.say("To follow Kafka again, the standby must discard some records:");
         let reasons = previews.iter().filter_map(wording::start::in_the_way);
         dialog.say_all(reasons.map(|reason| format!("- {reason}")));
-        let question =
-            format!("Save those that Kafka lacks to {}, and discard them?", path.display());
+        let question = format!(
+            "The records that Kafka lacks will first be saved to {}. Discard the records \
+                 listed above?",
+            path.display()
+        );
         dialog.confirm(&question).await?;
         let interrupt = connection.machine.listen_for_interrupt()?;
         let printout = Box::pin(export::start(admin, &request, &path, interrupt)).await?;

@@ -101,7 +101,7 @@ def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted
     assert readers.offsets(trip.kafka) == {100}
     readers.assert_unread_on_kafka(trip.read(standby)[100:])
     for found in (preview, report):
-        readers.assert_noted(found, "cannot get up to 50 records")
+        readers.assert_noted(found, "will miss as many as 50 records")
 
 
 @pytest.mark.long
@@ -116,7 +116,7 @@ def test_pushed_records_that_kafka_has_deleted_are_counted(trip, standby, own):
     readers.move(standby, 14)
     report = trip.push(*DRAIN)
     assert readers.offsets(trip.kafka) == {start}
-    readers.assert_noted(report, "cannot get up to 9 records")
+    readers.assert_noted(report, "will miss as many as 9 records")
 
 
 @pytest.mark.long
@@ -141,7 +141,7 @@ def test_records_that_kafka_has_written_and_deleted_since_the_stop_are_passed(tr
     delete_records(trip.kafka, trip.topic, 30)
     trip.write(standby, 5)
     readers.move(standby, 4)
-    readers.assert_noted(trip.push(*DRAIN), "cannot get")
+    readers.assert_noted(trip.push(*DRAIN), "will miss as many as")
     assert readers.offsets(trip.kafka) == {30}
     readers.assert_unread_on_kafka(trip.read(standby)[10:])
 

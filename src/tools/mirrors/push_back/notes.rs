@@ -38,8 +38,8 @@ pub fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
     let count: usize = partitions.iter().map(|partition| partition.totals.stranded).sum();
     (count > 0).then(|| {
         format!(
-            "The standby has committed transactions that the source has not. Their records are \
-             written to the source again, before the newer ones: {} in {}.",
+            "Some transactions are committed on the standby, but not at the source. Their \
+             records are written to the source again, before the newer ones: {} in {}.",
             plural(count, "record"),
             short_list(affected.map(|partition| &partition.id))
         )
@@ -145,9 +145,10 @@ fn unavailable_note(group: &Group) -> Option<String> {
     let count: i64 = group.placements.values().map(|placement| placement.unavailable).sum();
     (count > 0).then(|| {
         format!(
-            "Warning: group {} cannot get up to {} that it has not read, because the source has \
-             deleted them. It resumes at the source's oldest record in {}. The standby may still \
-             have the deleted records, but only until it follows the source again.",
+            "Warning: group {} will miss as many as {} that it has not read, because the source \
+             has deleted them. The group resumes at the source's oldest record in {}. The \
+             standby may still have the deleted records, but only until it follows the source \
+             again.",
             group.id,
             plural(count, "record"),
             short_list(affected.map(|(id, _)| id))
@@ -163,10 +164,10 @@ fn held_back_note(group: &Group) -> Option<String> {
         .collect();
     (!offsets.is_empty()).then(|| {
         format!(
-            "Warning: group {} is not moved forward ({}), because the source still has older \
-             records that the group had not read there, and that the standby lacked at the \
-             failover. After those records, the group will read again what it has already read \
-             on the standby.",
+            "Warning: group {} is not moved forward at the source, and resumes at these offsets \
+             ({}). The source still has older records that the group has not read, and that the \
+             standby lacked at the failover. After reading those records, the group will read \
+             again what it has already read on the standby.",
             group.id,
             offsets.join(", ")
         )
@@ -178,7 +179,8 @@ fn set_back_note(group: &Group) -> Option<String> {
     let offsets = Vec::from_iter(offsets).join(", ");
     (!offsets.is_empty()).then(|| {
         format!(
-            "Group {} had read further at the source ({offsets}), and has been set back.",
+            "Group {} had read further at the source ({offsets}) than on the standby. Its \
+             offsets at the source have been set back, so it may read some records again.",
             group.id
         )
     })

@@ -56,7 +56,8 @@ fn selection_text(error: &SelectionError, mirror: &str) -> String {
             format!("Topic {topic} is not in mirror {mirror}.")
         }
         SelectionError::NoStoppedTopics => format!(
-            "Mirror {mirror} has no stopped topics, and this command is for after a failover."
+            "Mirror {mirror} has no stopped topics. Use this command only after a failover, \
+             which stops the mirroring of topics."
         ),
         SelectionError::NotStopped { partition, state } => {
             format!("{partition} is {state}: select only stopped topics.")
@@ -81,7 +82,8 @@ pub fn refusal_text(refusal: &Refusal, command: &Command) -> String {
         Refusal::TopicsStayBehind(topics) => format!("Error: {}", staying_text(topics, command)),
         Refusal::OpenTransaction(partition) => open_transaction_advice(partition),
         Refusal::UnsavedRecords(count) => format!(
-            "Found {} that only the source has. Add --export FILE to save them and go on.",
+            "Found {} that only the source has. Add --export FILE to save those records to a \
+             file and continue.",
             plural(count, "record")
         ),
         Refusal::OffsetConflicts(conflicts) => conflicts_text(conflicts),
@@ -117,7 +119,7 @@ fn conflicts_text(conflicts: &[OffsetConflict]) -> String {
         "These groups have committed on the standby, and also have offsets at the source that \
          the mirror has not copied: {}. Add --prefer-offsets standby to resume them where they \
          are on the standby, or --prefer-offsets source to leave those offsets at the source as \
-         they are. If the groups ran at the source only until the failover, choose standby.",
+         they are. If the groups have not run at the source since the failover, choose standby.",
         short_list(examples)
     )
 }

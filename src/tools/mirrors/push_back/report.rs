@@ -16,10 +16,11 @@ use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
-const MAPPING_ADVICE: &str = "Only the offsets of groups are translated for you. If an \
-    application stores its own positions, as Spark and Flink do, change them as follows before it \
-    reads from the source. Otherwise the application may skip records. Lower positions stay as \
-    they are.";
+const MAPPING_ADVICE: &str = "This command converts only consumer groups' offsets to the \
+    matching offsets at the source. If an application stores its own positions, as Spark and \
+    Flink do, change them as follows before it reads from the source. Otherwise the application \
+    may skip records. A position that is lower than those listed for its partition needs no \
+    change.";
 
 pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     let failures = failures(&report.ending, command);

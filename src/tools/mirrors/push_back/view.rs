@@ -62,15 +62,16 @@ impl View {
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
             Event::WaitingForTransaction { partition, waited } => say(&format!(
-                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts it when \
-                 its producer's transaction.timeout.ms has passed. If Kafka's crash has left it \
-                 hanging, see `heliograph guide troubleshooting`.",
+                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts it \
+                 when its producer's transaction.timeout.ms has passed. If Kafka's crash has \
+                 left the transaction hanging, see `heliograph guide troubleshooting`.",
                 waited.as_secs()
             )),
             Event::NotCatchingUp { last_pass } => say(&format!(
-                "Applications write as fast as their records are pushed, so the rest will take \
-                 about {} s after they have stopped. If they write many small transactions, it \
-                 is much faster to press Ctrl-C and add --shift-offsets.",
+                "Applications write as fast as their records are pushed to the source. Once the \
+                 applications have stopped, pushing the remaining records will take about {} s. \
+                 If they write many small transactions, it is much faster to press Ctrl-C and \
+                 run the command again with --shift-offsets.",
                 last_pass.as_secs()
             )),
             Event::Draining => {
@@ -80,7 +81,10 @@ impl View {
             }
             Event::DrainWaiting(activities) => self.show_activities(activities),
             Event::MakingReadOnly => {
-                say("Making the topics read-only. If this run fails, run --stop to allow writes.");
+                say(
+                    "Making the topics read-only. If this run fails, use kafka-mirrors --stop to \
+                     make them writable again.",
+                );
             }
         }
     }

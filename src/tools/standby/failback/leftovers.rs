@@ -24,8 +24,8 @@ pub async fn warn(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan:
     if !groups.is_empty() {
         dialog.say(&format!(
             "Warning: these groups still have consumers on Kafka: {}. Stop those consumers, \
-             because they would process the copied records again. Nothing is copied until they \
-             have left.",
+             because they would process the copied records again. Nothing is copied until those \
+             consumers have left their groups.",
             some_of(&groups)
         ));
     }

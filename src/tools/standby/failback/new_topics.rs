@@ -74,7 +74,11 @@ pub fn refusal_lines(failback: &Failback, creation: &Creation) -> Vec<String> {
     }
     lines.extend(creation.errors.iter().map(|error| format!("Kafka cannot create {error}")));
     if !creation.errors.is_empty() {
-        lines.push("Correct that, or name the topics in --leave-behind.".to_owned());
+        lines.push(
+            "Correct that problem, or name the topics in --leave-behind to fail back \
+             without them."
+                .to_owned(),
+        );
     }
     lines
 }

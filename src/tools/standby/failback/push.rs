@@ -129,7 +129,8 @@ impl Push<'_> {
             lines.push(format!(
                 "Both clusters have written to {SCHEMAS_TOPIC}, so one id may stand for two \
                  schemas, and records would be decoded wrongly without any error. Compare the \
-                 newest schemas on both clusters. If no id is used twice, add --force."
+                 newest schemas on both clusters. If no id stands for two different schemas, add \
+                 --force."
             ));
         }
         if lines.is_empty() {
@@ -176,9 +177,9 @@ impl Push<'_> {
         }
         if needs_fillers {
             lines.push(
-                "ClusterAction is as powerful as a broker, so remove it afterwards. That right \
-                 lets records keep their offsets on Kafka. If you cannot grant ClusterAction, add \
-                 --shift-offsets."
+                "ClusterAction is as powerful as a broker, so revoke that right after the \
+                 failback. It lets the copied records have the same offsets on Kafka as on the \
+                 standby. If you cannot grant ClusterAction, add --shift-offsets."
                     .to_owned(),
             );
         }
