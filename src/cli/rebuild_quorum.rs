@@ -66,8 +66,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Err(Error::AlreadyRebuilt(generation)) => {
             say(&format!(
                 "Nothing was changed: this directory was rebuilt already, as generation \
-                 {generation}. If that was just now, start the node. If the quorum has been lost \
-                 again since, or this directory is a backup, pass --generation {}.",
+                 {generation}. If you have only just rebuilt it, start the node. If the quorum \
+                 has been lost again since that rebuild, or if this directory is a backup, \
+                 rebuild again with --generation {}.",
                 u16::from(generation) + 1
             ));
             return Ok(());
@@ -119,29 +120,33 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     }
     if !plan.lost_voters.is_empty() {
         let voters = listed(&plan.lost_voters);
-        lines.push(format!("These voters can return only with empty directories: {voters}."));
+        lines.push(format!(
+            "These voters can rejoin the cluster only if you start them with empty \
+             directories: {voters}."
+        ));
     }
     if !running.is_empty() {
         lines.push(format!(
-            "WARNING: these controllers still run with their data: {}. If they are a majority \
-             together with node {node}, start that node instead of rebuilding. If one of them \
-             has newer data, rebuild from that one.",
+            "WARNING: these controllers still run with their data: {}. If they and node {node} \
+             together are a majority of the voters, start node {node} instead of rebuilding. If \
+             one of them has newer data, rebuild from that one.",
             listed(running)
         ));
     }
     if !plan.mirrors.is_empty() {
         lines.push(format!(
-            "These mirrors will be paused: {}. Their bootstrap ports lead no client to the source \
-             until you resume them.",
+            "These mirrors will be paused: {}. Until you resume them, clients cannot reach the \
+             source through the mirrors' bootstrap ports.",
             listed(&plan.mirrors)
         ));
     }
     lines.push(format!(
-        "If this directory is a backup, or node {node} stopped before the others, it lacks the \
-         topics, settings and records that came later, and passwords and rights that were \
-         revoked later are valid again. Topics that had failed over stay writable: if you have \
-         failed back since, keep clients away from them. If the cluster has had generation \
-         {generation} before, choose a higher one with --generation."
+        "If this directory is a backup, or node {node} stopped before the others, the directory \
+         lacks the topics, settings and records that were added after the backup or the stop. \
+         Passwords and rights that were revoked after that moment become valid again. Topics that \
+         had failed over by that moment will be writable on this cluster. If you later failed \
+         them back to the source, do not let clients use them on this cluster. If the cluster has \
+         had generation {generation} before, choose a higher one with --generation."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(
@@ -200,11 +205,12 @@ fn next_steps(config: &BrokerConfig) -> String {
          2. Restart the nodes that are only brokers, with their data.\n\
          3. Start the other controllers with empty directories and --format. {joining} Writes \
          with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
-         4. If partitions still have no leader, give up their missing records with 'heliograph \
-         kafka-leader-election --election-type unclean --all-topic-partitions'.\n\
+         4. If partitions still have no leader, accept the loss of their missing records, and \
+         elect leaders with 'heliograph kafka-leader-election --election-type unclean \
+         --all-topic-partitions'.\n\
          5. Mirrors are paused. If your applications use the source, resume the mirrors with \
-         'heliograph kafka-mirrors --resume'. If they use this cluster, run 'heliograph standby \
-         failover', with --force if the source still works."
+         'heliograph kafka-mirrors --resume'. If your applications use this cluster, run \
+         'heliograph standby failover', and add --force if the source still works."
     )
 }
 

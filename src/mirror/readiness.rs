@@ -360,8 +360,8 @@ fn of_cause(cause: Cause) -> Finding {
             .with_remedy(Remedy::ResumeTopics),
         Cause::PartlyStopped => finding
             .advise(
-                "Mirror the topics again. If they now belong on the standby, \
-                 add them to mirror.topics.exclude.",
+                "Mirror the topics again. If you have moved them to the standby for good, add \
+                 them to mirror.topics.exclude instead.",
             )
             .with_remedy(Remedy::StartTopics),
         Cause::NoTopics
@@ -428,7 +428,7 @@ pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let is_stale = age_ms.is_none_or(|age_ms| age_ms >= BEHIND_MAX_MS);
     let severity = if is_stale { Severity::Blocker } else { Severity::Warning };
     let finding = Subject::Groups.finding(severity, format!("{age}: {remarks}"));
-    Some(finding.advise("After a failover, groups would repeat their work."))
+    Some(finding.advise("After a failover, groups would process some records a second time."))
 }
 
 /// A warning if producers bypass a mirror that forwards writes.
@@ -442,8 +442,8 @@ pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
     };
     let text = format!("{records} written to the source directly");
     let finding = Subject::Writes.finding(Severity::Warning, text).advise(
-        "A disaster can lose the newest records of such producers, so give them the standby's \
-         address.",
+        "If the source is lost, the newest of those records can be lost with it, so give their \
+         producers the standby's address.",
     );
     let names = forwarding.direct_writers.iter().map(ToString::to_string).collect();
     Some(Finding { names, count: forwarding.direct_writer_count, ..finding })

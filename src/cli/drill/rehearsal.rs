@@ -152,7 +152,7 @@ impl<'a> Rehearsal<'a> {
             None => "of unknown size (that needs DESCRIBE on the cluster)".to_owned(),
         };
         self.arguments.print(&format!(
-            "The drill copies {}, {size}, to {}, where {} are free.",
+            "The drill copies {}, {size}, to {}. That disk has {} free.",
             plural(previews.len(), "topic"),
             disk.display(),
             DecimalBytes(free)
@@ -260,7 +260,7 @@ impl<'a> Rehearsal<'a> {
         let all = plural(groups.len(), "group");
         let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
             _ if groups.is_empty() => {
-                "This login sees no group with offsets in these topics.".into()
+                "No group with offsets in these topics is visible to your login.".into()
             }
             0 => format!("{all} would resume as on the standby."),
             skipping => format!(
@@ -289,12 +289,15 @@ impl<'a> Rehearsal<'a> {
         let empty = Vec::from_iter(empty.map(|topic| topic.topic.as_str()));
         if !empty.is_empty() {
             let names = some_of(&empty);
-            let line = format!("That records of {names} can be read: the drill copied none.");
+            let line = format!("Whether records of {names} can be read: the drill copied none.");
             self.report.not_proven.push(line);
         }
         Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {
             0 => "There were no records to compare.".to_owned(),
-            equal => format!("The copy equals the standby at {}.", plural(equal, "offset")),
+            equal => format!(
+                "The drill compared {}, and its copy matches the standby.",
+                plural(equal, "offset")
+            ),
         })
     }
 
@@ -304,15 +307,15 @@ impl<'a> Rehearsal<'a> {
             self.probe(&Topic::create(client, new_topic(NAME, 1, 1, &[])).await?).await?;
             topic::delete(client, NAME).await?;
             return Ok(
-                "A new topic took a record and returned it. No test record was written to \
-                 the copied topics, because applications would read it."
+                "A test record was written to a new topic and read back. No test record was \
+                 written to the copied topics, because applications would read it."
                     .to_owned(),
             );
         }
         for name in &self.topics.literals {
             self.probe(&Topic::open(client, name).await?).await?;
         }
-        Ok("Every partition took a record and returned it.".to_owned())
+        Ok("A test record was written to every partition of the copy and read back.".to_owned())
     }
 
     /// Writes a record to each partition and reads it back. It reads only committed records, so

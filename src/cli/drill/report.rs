@@ -75,25 +75,29 @@ impl Report {
 /// that the drill does not copy.
 pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     let always = [
-        "That applications reach the standby, log in and resume. The drill ran no application, \
-         and tested none of their addresses, passwords, certificates and rights.",
+        "Whether applications can reach the standby, log in and resume their work. The drill ran \
+         no application, and tested none of their addresses, passwords, certificates and rights.",
         "How long a real outage lasts. The failover was timed with one node on the drill's \
          machine. That time leaves out noticing the outage, deciding, and moving the clients.",
-        "That the standby has the capacity for the production load, or that all its replicas are \
-         intact. The drill read from the leaders, and wrote nothing there.",
-        "That the standby's records and group offsets equal the source's. The drill compared its \
-         own copy with the standby; kafka-mirrors --verify compares records with the source.",
-        "The recovery point at other times, and the way back to the source.",
+        "Whether the standby can handle the production load, and whether all its replicas are \
+         intact. The drill read only from the standby's partition leaders, and wrote nothing to \
+         the standby.",
+        "Whether the standby's records and group offsets equal the source's. The drill compared \
+         its own copy with the standby; kafka-mirrors --verify compares records with the source.",
+        "How much data a failover would lose at another time (the recovery point), and whether a \
+         failback to the source works.",
     ];
     let mut lines = Vec::from(always.map(str::to_owned));
     if left_out > 0 {
         lines.push(format!(
-            "Anything about {left_out} of the mirror's topics, which the drill left out."
+            "Whether every topic can fail over: the drill left out {left_out} of the mirror's \
+             topics."
         ));
     }
     if arguments.from != StartPosition::Earliest {
         let from = arguments.from;
-        lines.push(format!("That older records can be read: the drill ran with --from {from}."));
+        lines
+            .push(format!("Whether older records can be read: the drill ran with --from {from}."));
     }
     lines
 }

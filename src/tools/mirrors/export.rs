@@ -55,7 +55,8 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
         ));
     }
     if export.has_records_copied_again {
-        let note = "Records that are copied again from the source are not in the file.";
+        let note = "The file leaves out the records that the mirror removes from this cluster and \
+                    then copies again from the source.";
         printout.notes.push(note.to_owned());
     }
     match &export.truncation {
@@ -85,8 +86,8 @@ fn explain(error: StartError) -> anyhow::Error {
     match error {
         StartError::Client(cause) => cause.into(),
         StartError::NotSavedAfterRedirect(cause) => anyhow!(
-            "The export failed: {:#}\nNothing was discarded. Clients are redirected, so the \
-             topics stay read-only on this cluster. Run the command again.",
+            "The export failed: {:#}\nNothing was discarded. Clients have already been redirected \
+             to the source, so the topics stay read-only on this cluster. Run the command again.",
             anyhow::Error::new(cause)
         ),
         StartError::NotSaved { cause, rollback } => {

@@ -19,14 +19,15 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
-const EXISTS: &str = "The start position applies only to topics that are new on this cluster. \
-                      Other topics continue where their logs end.";
+const EXISTS: &str = "The start position applies only to topics that are new on this cluster. For \
+                      topics that exist here already, copying continues from the end of their \
+                      logs.";
 const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
 const SKIPS: &str = "Records before the start position are not copied. After a failover, a \
                      consumer group that has not reached the start position skips its unread \
                      older records.";
-const TIERED: &str = "The source does not report the size of records in tiered storage, so it \
-                      can only be estimated from a few records.";
+const TIERED: &str = "The source does not report the size of records in tiered storage, so that \
+                      size can only be estimated from a few records.";
 const UNREAD: &str = "The first records of some partitions could not be read in time, so their \
                       format was not checked. The mirror's user needs READ on the topic.";
 

@@ -104,8 +104,8 @@ impl StartSettings {
     ) {
         if !differences.is_empty() {
             let warning = format!(
-                "Some settings will differ from the source's: {}. The mirror does not copy them; \
-                 see its mirror.topic.properties.exclude.",
+                "Some settings will differ from the source's: {}. The mirror does not copy these \
+                 settings; see the mirror's setting mirror.topic.properties.exclude.",
                 differences.join("; ")
             );
             self.warnings.entry(topic.to_string()).or_default().push(warning);

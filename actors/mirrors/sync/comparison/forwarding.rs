@@ -83,8 +83,8 @@ impl Comparer<'_> {
             let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
                         the source to forward transactions";
             let advice = format!(
-                "If the user has these rights only for your applications, add {PROBE} and the \
-                 other ids to mirror.check.exclude."
+                "If the user has these rights only for your applications' ids, add the test group \
+                 {PROBE}, and any ids that your applications do not use, to mirror.check.exclude."
             );
             let finding = subject.finding(Warning, text).advise(advice);
             Some(finding.with_remedy(Remedy::AllowForwardingTransactions))

@@ -210,8 +210,8 @@ impl Comparer<'_> {
             });
             Finding { remedy, ..subject.finding(severity, text) }
                 .advise(
-                    "Set mirror.acl.include to copy the ACLs, which lets the source decide who \
-                     has access.",
+                    "Set mirror.acl.include to copy the ACLs. Whoever can change the source's \
+                     ACLs then decides who has access to the standby.",
                 )
                 .about(names)
         };
