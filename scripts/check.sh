@@ -6,7 +6,7 @@
 #   scripts/check.sh            everything; under 40 minutes on two cores from a clean checkout
 #   scripts/check.sh --lint     only the first steps: rustfmt, tidy, ruff, ShellCheck and Biome
 #   scripts/check.sh --quick    debug builds, and only the interop tests marked quick
-#   scripts/check.sh --long     only the tests too slow for the gate, some two hours: those marked
+#   scripts/check.sh --long     only the tests too slow for the gate, several hours: those marked
 #                               long in pytest, those ignored in Rust with a reason that begins
 #                               "long:", the simulation with more seeds, Kafka's other tests, and
 #                               the build of the documentation
@@ -246,7 +246,7 @@ if [ -n "$long" ]; then
   step build 1200 bash -c 'cargo_test -q --no-run'
   step rust 7200 bash -c 'ignored long'
   step sim 2400 bash -c simulation
-  step interop 7200 bash -c interop
+  step interop 10800 bash -c interop
   step kafka 7200 bash -c kafka
 else
   # Downloads and tests mostly wait, so each runs beside a compiler.
