@@ -207,7 +207,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
 
     # The first to fail over is a colleague, whose machine remembers no standby.
     operator.expect(f"XDG_CONFIG_HOME=$PWD/colleague {operator.blocks[0]}",
-                    "Kafka last responded", "with 10 records", "FAILED OVER")
+                    "Kafka last responded", "contain 10 records", "FAILED OVER")
     operator.next("FAILED OVER")
     kafka.start_node(1, wait=False)
     with Billing(standby, ordered) as billing:
