@@ -59,6 +59,8 @@ impl Fixture {
         let id = self.id("t", 0);
         self.raise_leader_epoch(id, epoch).await;
         eventually("the epoch rises", async || self.seen(id).leader_epoch == epoch).await;
+        // The leader applies the epoch only after the metadata shows it.
+        self.validated_end(epoch).await;
         self.write(name, count).await;
         assert_eq!(self.last_epoch().await, epoch);
     }
