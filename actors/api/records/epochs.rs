@@ -92,10 +92,12 @@ fn find(
 
 /// Whether a truncation has discarded what was written since a stop, but no record of the epoch.
 /// The range of discarded epochs can still include it: the stop jumps over epochs, and the range
-/// begins at 0 if the first discarded record had already been deleted.
+/// begins at 0 if the first discarded record had already been deleted. A truncation above the
+/// stop's log end may have discarded the source's later records, in any epoch.
 fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -> bool {
     let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
     stop.was_mirrored()
+        && truncation.offset <= stop.log_end
         && truncation.last_discarded_epoch >= stop.leader_epoch
         && (stop.last_mirror_epoch < epoch || stop.last_mirrored_offset < truncation.offset)
         && epoch < first_writable
@@ -146,5 +148,32 @@ fn partition_result(
         Err(code) => {
             EpochEndOffset { error_code: code.code(), partition, ..EpochEndOffset::default() }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_loss_at_the_source_spares_no_epoch() {
+        let epoch = LeaderEpoch(10);
+        let stop = MirrorStop {
+            leader_epoch: epoch,
+            last_mirror_epoch: LeaderEpoch(0),
+            last_mirrored_offset: Offset(4),
+            log_end: Offset(6),
+            ..MirrorStop::never_mirrored(&"main".into())
+        };
+        let at = |offset| Truncation {
+            number: 2,
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch(0),
+            first_discarded_epoch: LeaderEpoch(0),
+            last_discarded_epoch: epoch,
+            time: TimestampMs(1),
+        };
+        assert!(was_skipped(&stop, &at(5), LeaderEpoch(2)));
+        assert!(!was_skipped(&stop, &at(100), LeaderEpoch(2)));
     }
 }
