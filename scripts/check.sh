@@ -149,7 +149,7 @@ rust() {
 
 # It runs in virtual time, so it can use the processors whenever the other tests wait.
 simulation() {
-  cargo_test --no-fail-fast --test 's*'
+  cargo_test --no-fail-fast --test 's*' "$@"
 }
 
 # sources PATTERN…: the files that git tracks or would add.
@@ -157,11 +157,12 @@ sources() {
   git ls-files --cached --others --exclude-standard "$@"
 }
 
-# ignored KIND: runs the Rust tests that are ignored with a reason that begins "KIND:".
+# ignored KIND: runs the Rust tests that are ignored with a reason that begins "KIND:", apart from
+# those of the simulation.
 ignored() {
   local names
   # shellcheck disable=SC2016
-  names=$(sources '*.rs' | xargs awk -v kind="$1" '
+  names=$(sources '*.rs' ':!tests/sim' | xargs awk -v kind="$1" '
     index($0, "#[ignore = \"" kind ":") { ignored = 1 }
     ignored && match($0, /fn [a-z0-9_]+/) {
       print substr($0, RSTART + 3, RLENGTH - 3)
@@ -244,8 +245,8 @@ if [ -n "$long" ]; then
   step setup 900 scripts/setup.sh long
   step doc 900 bash -c documentation
   step build 1200 bash -c 'cargo_test -q --no-run'
-  step rust 7200 bash -c 'ignored long'
-  step sim 2400 bash -c simulation
+  step rust 2400 bash -c 'ignored long'
+  step sim 7200 bash -c 'simulation --profile simulation -- --include-ignored'
   step interop 10800 bash -c interop
   step kafka 7200 bash -c kafka
 else
