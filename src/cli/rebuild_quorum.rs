@@ -135,8 +135,8 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     }
     if !plan.mirrors.is_empty() {
         lines.push(format!(
-            "These mirrors will be paused: {}. Until you resume them, clients cannot reach the \
-             source through the mirrors' bootstrap ports.",
+            "These mirrors will be paused: {}. While a mirror is paused after the rebuild, \
+             clients cannot reach the source through that mirror's bootstrap port.",
             listed(&plan.mirrors)
         ));
     }
@@ -144,9 +144,10 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
         "If this directory is a backup, or node {node} stopped before the others, the directory \
          lacks the topics, settings and records that were added after the backup or the stop. \
          Passwords and rights that were revoked after that moment become valid again. Topics that \
-         had failed over by that moment will be writable on this cluster. If you later failed \
-         them back to the source, do not let clients use them on this cluster. If the cluster has \
-         had generation {generation} before, choose a higher one with --generation."
+         had failed over by that moment will be writable on this cluster. If you failed a topic \
+         back to the source after the backup or the stop, do not let clients use that topic on \
+         this cluster. If the cluster has had generation {generation} before, choose a higher one \
+         with --generation."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(

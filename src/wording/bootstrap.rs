@@ -7,15 +7,15 @@ use mirror::bootstrap::BootstrapTarget;
 
 use crate::text::some_of;
 
-const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connected to it stay \
-                           there, and their writes are not copied. Restart those clients, or \
-                           shut the source down.";
+const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connected to the source \
+                           stay there, and their writes are not copied to this cluster. Restart \
+                           those clients, or shut the source down.";
 
 const UNCHECKED: &str = "Warning: the bootstrap port could not be checked. Run --describe.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, because the \
     source does not know their sequence numbers and leader epochs. No restart is needed if the \
-    source has mirrored the topics back.";
+    source has mirrored the topics back from this cluster.";
 
 /// A line for each port.
 pub fn lines(description: &Description) -> Vec<String> {

@@ -47,8 +47,8 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
     if standby.has_handed_back() {
         lines.push(
             "Warning: a failback has moved the applications to Kafka. The standby lacks \
-             everything that they have written to Kafka after that failback. If you fail over, \
-             consumer groups go back to the offsets that they had at the failback."
+             everything that the applications have written to Kafka since that failback. If you \
+             fail over, consumer groups go back to the offsets that they had at the failback."
                 .to_owned(),
         );
     }
@@ -120,16 +120,21 @@ fn losses(report: &Report) -> [String; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
-        "Records: it has every write with acks=all that went through the standby. The standby may \
-         lack the last writes that went to Kafka directly."
+        "Records: the standby has every write with acks=all that went through it. It may lack the \
+         last writes that went to Kafka directly."
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
             Count::Exact(0) => "Records: it has all that Kafka has now.".to_owned(),
-            Count::AtLeast(0) => "Records: it may lack the newest ones that Kafka has.".to_owned(),
-            Count::Unknown => "Records: it is not known how many it lacks.".to_owned(),
+            Count::AtLeast(0) => {
+                "Records: the standby may lack the newest ones that Kafka has.".to_owned()
+            }
+            Count::Unknown => "Records: it is not known how many the standby lacks.".to_owned(),
             Count::Exact(_) | Count::AtLeast(_) => {
-                format!("Records: it lacks {} that Kafka has.", plural(uncopied, "record"))
+                format!(
+                    "Records: the standby lacks {} that Kafka has.",
+                    plural(uncopied, "record")
+                )
             }
         }
     } else {

@@ -38,15 +38,18 @@ fn line(note: &Note, mode: Mode) -> String {
         ),
         Note::RewindsUnknown(errors) => {
             let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
-            format!("Warning: it is not known which groups this command {sets} back: {errors}.")
+            format!(
+                "Warning: it is not known which groups this command {sets} back to earlier \
+                 offsets, making them reread records. The check failed: {errors}."
+            )
         }
         Note::RecordsDiscarded(preview) => {
             format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
         }
         Note::ReadOnlyAgain(name) => format!(
-            "Topic {name} was stopped and is read-only again. Records that were written to it on \
-             this cluster while it was stopped are discarded unless the source has them \
-             (recordsTruncated in --describe --json)."
+            "Topic {name} was stopped and is read-only again. If clients wrote to the stopped \
+             topic on this cluster, their records are discarded unless the source has them too \
+             (see recordsTruncated in --describe --json)."
         ),
         Note::DiscoveryDeferred => {
             "This cluster looks for matching topics at its next sync.".to_owned()
@@ -101,7 +104,7 @@ fn note_without_list(stopped: &[String], are: &str) -> String {
     }
     format!(
         "These patterns {are} removed from {INCLUDE}, if it has them: {}. That setting could not \
-         be read, so it may have other patterns.",
+         be read, so it is not known whether other patterns remain in it.",
         stopped.join(",")
     )
 }

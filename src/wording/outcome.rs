@@ -62,8 +62,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         }
         OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
             Some(denial) => format!(
-                "Nothing was stopped. Cannot drain {denial}. Grant that right or bring the \
-                 replicas back, and drain again."
+                "Nothing was stopped. Cannot drain {denial}. Grant that right, or get the \
+                 source's replicas back in sync, and drain again."
             ),
             None => format!(
                 "Nothing was stopped. Cannot drain {}. Bring the source's replicas back and \

@@ -54,8 +54,8 @@ pub fn details(report: &Report) -> Vec<String> {
     }
     if report.source.is_unconfirmed {
         lines.push(
-            "The source did not answer again in time, so it is not known whether producers still \
-             write to it."
+            "The source did not answer a second check in time, so it is not known whether \
+             producers still write to it."
                 .to_owned(),
         );
     }
@@ -94,8 +94,9 @@ fn uncompared_line(report: &Report) -> Option<String> {
     (offsets > 0).then(|| {
         format!(
             "The failover came before {} had been compared with the source. In those partitions, \
-             this cluster has {} after the last mirrored record. Unless those records were pushed \
-             or mirrored back to the source, up to that many more records are lost.",
+             this cluster has {} after the last mirrored record. The source may have different \
+             records at those offsets, unless this cluster's were pushed or mirrored back to the \
+             source. So each of those offsets may mean one more lost record.",
             places_of(&rows),
             plural(offsets, "offset")
         )

@@ -186,7 +186,9 @@ impl<'a> Rehearsal<'a> {
     ) -> bool {
         let began = Instant::now();
         let limit = self.arguments.timeout;
-        let timed_out = |_| anyhow!("Not done after {}; see --timeout.", span(millis(limit)));
+        let timed_out = |_| {
+            anyhow!("This step did not finish within {}; raise --timeout.", span(millis(limit)))
+        };
         let result = tokio::time::timeout(limit, Box::pin(work(self))).await;
         let result = result.map_err(timed_out).flatten();
         let passed = result.is_ok();
@@ -289,7 +291,9 @@ impl<'a> Rehearsal<'a> {
         let empty = Vec::from_iter(empty.map(|topic| topic.topic.as_str()));
         if !empty.is_empty() {
             let names = some_of(&empty);
-            let line = format!("Whether records of {names} can be read: the drill copied none.");
+            let line = format!(
+                "Whether records of {names} can be read: the drill copied none of those records."
+            );
             self.report.not_proven.push(line);
         }
         Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {

@@ -51,9 +51,9 @@ impl Throttle<'_> {
             && let Some(topic) = self.throttled_topics().await?.permanent
         {
             bail!(
-                "Topic {topic} throttles all its replicas with '*', and --throttle would replace \
-                 the rate limits of that existing throttle. Leave out --throttle, or delete the \
-                 topic's throttle."
+                "Topic {topic} throttles all its replicas with '*', and --throttle would \
+                 overwrite the rate limits that apply to them now. Leave out --throttle, or \
+                 delete the topic's throttle."
             );
         }
         for broker in self.admin.retry(|| self.admin.brokers()).await? {

@@ -90,7 +90,10 @@ impl<'a> Watch<'a> {
             if std::mem::replace(&mut last_done, done) != done {
                 last_change = Some(Instant::now());
             } else if last_change.take_if(|at| at.elapsed() > STALL_MAX).is_some() {
-                warn("No progress for 30 s. If there is a throttle, run again with a higher one.");
+                warn(
+                    "No progress for 30 s. If copying is throttled, run again with a higher \
+                     --throttle rate.",
+                );
             }
             tokio::time::sleep(pause).await;
             pause = POLL_PAUSE_MAX.min(pause * 2);

@@ -188,6 +188,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
         operator.next("2 topics to copy", "NOT READY", "SCRAM[^.]*billing",
                       "--entity-name billing")
         operator.next("(?<!NOT )READY")
+        operator.next("invoices orders")
         rights_to_copy = operator.rights_of_mirror()
         assert "READ" in rights_to_copy
         operator.next(r"The drill passed\.")

@@ -24,8 +24,8 @@ const EXISTS: &str = "The start position applies only to topics that are new on 
                       logs.";
 const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
 const SKIPS: &str = "Records before the start position are not copied. After a failover, a \
-                     consumer group that has not reached the start position skips its unread \
-                     older records.";
+                     consumer group that has not reached the start position skips the records \
+                     between its offset and that position.";
 const TIERED: &str = "The source does not report the size of records in tiered storage, so that \
                       size can only be estimated from a few records.";
 const UNREAD: &str = "The first records of some partitions could not be read in time, so their \

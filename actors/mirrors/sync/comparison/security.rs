@@ -72,8 +72,8 @@ pub fn local_findings(
         let text =
             format!("the source uses {protocol}{with}, but no listener of the standby does");
         findings.push(subject.finding(Blocker, text).advise(format!(
-            "Add such a listener. If applications connect differently, add {protocol} to \
-             {CHECK_EXCLUDE}."
+            "Add such a listener. If your applications will not use {protocol}{with} to connect \
+             to the standby, add {protocol} to {CHECK_EXCLUDE}."
         )));
     } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");

@@ -38,8 +38,9 @@ pub fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
     let count: usize = partitions.iter().map(|partition| partition.totals.stranded).sum();
     (count > 0).then(|| {
         format!(
-            "Some transactions are committed on the standby, but not at the source. Their \
-             records are written to the source again, before the newer ones: {} in {}.",
+            "Some transactions are committed on the standby, but not at the source. Their records \
+             are written to the source again, followed by the standby's newer records. This \
+             affects {} in {}.",
             plural(count, "record"),
             short_list(affected.map(|partition| &partition.id))
         )
@@ -179,8 +180,9 @@ fn set_back_note(group: &Group) -> Option<String> {
     let offsets = Vec::from_iter(offsets).join(", ");
     (!offsets.is_empty()).then(|| {
         format!(
-            "Group {} had read further at the source ({offsets}) than on the standby. Its \
-             offsets at the source have been set back, so it may read some records again.",
+            "Group {} had read further at the source ({offsets}) than on the standby. Its offsets \
+             at the source have been set back to match the standby, so the group may read some \
+             records again.",
             group.id
         )
     })

@@ -16,11 +16,11 @@ use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
-const MAPPING_ADVICE: &str = "This command converts only consumer groups' offsets to the \
-    matching offsets at the source. If an application stores its own positions, as Spark and \
-    Flink do, change them as follows before it reads from the source. Otherwise the application \
-    may skip records. A position that is lower than those listed for its partition needs no \
-    change.";
+const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
+    offsets at the source, but not positions that are stored elsewhere. If an application stores \
+    its own positions, as Spark and Flink do, change them as follows before it reads from the \
+    source. Otherwise the application may skip records. If a stored position is below every \
+    POSITION-HERE of its partition, it needs no change.";
 
 pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     let failures = failures(&report.ending, command);

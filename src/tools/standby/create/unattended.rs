@@ -48,7 +48,7 @@ pub(super) async fn create(
     if !writable.is_empty() {
         return Err(Halt::Skipped(format!(
             "The standby has topics of its own that copying would make read-only: {}. Exclude or \
-             delete them, and apply this again.",
+             delete them, and repeat the deployment.",
             some_of(&writable)
         )));
     }
@@ -66,11 +66,11 @@ fn skip_after_intervention(rows: &[PartitionRow], stored: &StoredSettings) -> St
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
-        "The standby is failing back. Apply this again after the failback."
+        "The standby is failing back. Repeat the deployment after the failback."
     } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
-        "The standby has failed over. Apply this again after the failback."
+        "The standby has failed over. Repeat the deployment after the failback."
     } else if rows.iter().any(is_paused) {
-        "The standby has paused topics. Apply this again after you have resumed them."
+        "The standby has paused topics. Repeat the deployment after you have resumed them."
     } else {
         return Ok(());
     };
@@ -83,7 +83,9 @@ fn is_outage(error: &anyhow::Error) -> bool {
 }
 
 fn skip_outage(error: &anyhow::Error) -> Halt {
-    Halt::Skipped(format!("Kafka does not respond. Apply this again when it does.\n{error:#}"))
+    Halt::Skipped(format!(
+        "Kafka does not respond. Repeat the deployment when it does.\n{error:#}"
+    ))
 }
 
 /// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left

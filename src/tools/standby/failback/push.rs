@@ -129,8 +129,8 @@ impl Push<'_> {
             lines.push(format!(
                 "Both clusters have written to {SCHEMAS_TOPIC}, so one id may stand for two \
                  schemas, and records would be decoded wrongly without any error. Compare the \
-                 newest schemas on both clusters. If no id stands for two different schemas, add \
-                 --force."
+                 newest schemas on both clusters. If each id that both clusters use stands for \
+                 the same schema on both, add --force."
             ));
         }
         if lines.is_empty() {
@@ -177,9 +177,10 @@ impl Push<'_> {
         }
         if needs_fillers {
             lines.push(
-                "ClusterAction is as powerful as a broker, so revoke that right after the \
-                 failback. It lets the copied records have the same offsets on Kafka as on the \
-                 standby. If you cannot grant ClusterAction, add --shift-offsets."
+                "A user with ClusterAction is as powerful as a broker, so revoke that right after \
+                 the failback. The failback needs it to give the copied records the same offsets \
+                 on Kafka as on the standby. If you cannot grant ClusterAction, add \
+                 --shift-offsets."
                     .to_owned(),
             );
         }
