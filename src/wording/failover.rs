@@ -120,8 +120,8 @@ fn losses(report: &Report) -> [String; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
-        "Records: the standby has every write with acks=all that went through it. It may lack the \
-         last writes that went to Kafka directly."
+        "Records: the standby has every write with acks=all that went through it. The standby \
+         may lack the last writes of producers that were connected to Kafka instead."
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {

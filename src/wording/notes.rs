@@ -39,8 +39,8 @@ fn line(note: &Note, mode: Mode) -> String {
         Note::RewindsUnknown(errors) => {
             let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
             format!(
-                "Warning: it is not known which groups this command {sets} back to earlier \
-                 offsets, making them reread records. The check failed: {errors}."
+                "Warning: some groups may read records again. The check for groups whose offsets \
+                 this command {sets} back has failed: {errors}."
             )
         }
         Note::RecordsDiscarded(preview) => {

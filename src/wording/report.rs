@@ -54,7 +54,7 @@ pub fn details(report: &Report) -> Vec<String> {
     }
     if report.source.is_unconfirmed {
         lines.push(
-            "The source did not answer a second check in time, so it is not known whether \
+            "The source did not report its latest offsets in time, so it is not known whether \
              producers still write to it."
                 .to_owned(),
         );

@@ -307,7 +307,7 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
                                 "RECORDS-LOST"]
     # On a busy machine, the source's second response may miss the tool's deadline.
     lost = ["0"]
-    if lines[-2].startswith("The source did not answer a second check in time"):
+    if lines[-2].startswith("The source did not report its latest offsets in time"):
         del lines[-2]
         lost = ["at", "least", "0"]
     assert lines[-2].startswith("The source is alive: it answered at 2"), lines

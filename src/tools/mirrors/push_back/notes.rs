@@ -166,9 +166,9 @@ fn held_back_note(group: &Group) -> Option<String> {
     (!offsets.is_empty()).then(|| {
         format!(
             "Warning: group {} is not moved forward at the source, and resumes at these offsets \
-             ({}). The source still has older records that the group has not read, and that the \
-             standby lacked at the failover. After reading those records, the group will read \
-             again what it has already read on the standby.",
+             ({}). The source still has records from before the failover that never reached the \
+             standby. The group has not read them. After reading those records, the group will \
+             read again what it has already read on the standby.",
             group.id,
             offsets.join(", ")
         )

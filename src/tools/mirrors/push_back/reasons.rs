@@ -77,7 +77,7 @@ pub fn refusal_text(refusal: &Refusal, command: &Command) -> String {
                 Right::AlterTopics => "Alter the topics",
                 Right::ReadGroups => "Read the groups",
             };
-            format!("Error: the login at the source may not {action} {}.", names.join(", "))
+            format!("Error: the source does not allow this user to {action} {}.", names.join(", "))
         }
         Refusal::TopicsStayBehind(topics) => format!("Error: {}", staying_text(topics, command)),
         Refusal::OpenTransaction(partition) => open_transaction_advice(partition),

@@ -19,8 +19,8 @@ const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SO
 const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
     offsets at the source, but not positions that are stored elsewhere. If an application stores \
     its own positions, as Spark and Flink do, change them as follows before it reads from the \
-    source. Otherwise the application may skip records. If a stored position is below every \
-    POSITION-HERE of its partition, it needs no change.";
+    source. Otherwise the application may skip records. Positions below a partition's first row \
+    in the table are the same on both clusters.";
 
 pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     let failures = failures(&report.ending, command);
