@@ -112,7 +112,8 @@ fn confirm() -> Result<()> {
 fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     let Plan { cluster_id, generation, .. } = plan;
     let mut lines = vec![format!(
-        "Node {node} becomes the only voter of cluster {cluster_id}, in generation {generation}."
+        "Each rebuild has a number, called a generation.\nNode {node} becomes the only voter of \
+         cluster {cluster_id}, in generation {generation}."
     )];
     if plan.is_resumed {
         lines.push("This finishes a rebuild that was interrupted.".to_owned());
@@ -129,7 +130,8 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
         lines.push(format!(
             "WARNING: these controllers still run with their data: {}. If they and node {node} \
              together are a majority of the voters, start node {node} instead of rebuilding. If \
-             one of them has newer data, rebuild from that one.",
+             one of those controllers has newer data than this node, rebuild from that \
+             controller.",
             listed(running)
         ));
     }
@@ -142,17 +144,19 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     }
     lines.push(format!(
         "If this directory is a backup, or node {node} stopped before the others, the directory \
-         lacks the topics, settings and records that were added after the backup or the stop. \
-         Passwords and rights that were revoked after that moment become valid again. Topics that \
-         had failed over by that moment will be writable on this cluster. If you failed a topic \
-         back to the source after the backup or the stop, do not let clients use that topic on \
-         this cluster. If the cluster has had generation {generation} before, choose a higher one \
-         with --generation."
+         has the cluster's data only up to the moment of the backup or the stop. It lacks the \
+         topics, settings and records that were added later. Passwords and rights that were \
+         revoked after that moment become valid again. Topics that had failed over by that \
+         moment will be writable on this cluster. The directory has no record of later \
+         failbacks. If a topic has been failed back to the source, do not let clients use that \
+         topic on this cluster. Each rebuild needs a new number, called its generation. If an \
+         earlier rebuild printed generation {generation} or higher, pass --generation with a \
+         number above any used so far."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(
-            "Partitions with a replica on these brokers wait until the brokers are started: {}. \
-             The most complete replica then leads.",
+            "Partitions with a replica on these brokers have no leader until the brokers are \
+             started: {}. The most complete replica then leads.",
             listed(&plan.brokers)
         ));
     }
@@ -196,14 +200,15 @@ fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
 
 fn next_steps(config: &BrokerConfig) -> String {
     let joining = if config.voters.is_empty() && !config.discovery.auto_join {
-        "Make each a voter with 'heliograph kafka-metadata-quorum add-controller'."
+        "Make each of those controllers a voter with 'heliograph kafka-metadata-quorum \
+             add-controller'."
     } else {
         "They become voters by themselves."
     };
     format!(
         "Next steps ('heliograph guide recovery' explains them):\n\
          1. Start this node. Do not rebuild any other node.\n\
-         2. Restart the nodes that are only brokers, with their data.\n\
+         2. Restart the broker-only nodes. Keep their data.\n\
          3. Start the other controllers with empty directories and --format. {joining} Writes \
          with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
          4. If partitions still have no leader, accept the loss of their missing records, and \

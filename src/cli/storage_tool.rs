@@ -105,7 +105,10 @@ fn format(arguments: &FormatArguments) -> Result<String> {
         "--feature is not built: set features with 'kafka-features' once the cluster runs"
     );
     if arguments.release_version.is_some() {
-        eprintln!("Warning: --release-version is ignored: Heliograph has formats of its own.");
+        eprintln!(
+            "Warning: --release-version is ignored: Heliograph's storage formats do not \
+             depend on a Kafka release."
+        );
     }
     let config = node_settings::read(&arguments.config, &Properties::new())?;
     let quorum = initial_quorum(arguments, &config)?;

@@ -356,12 +356,15 @@ fn of_cause(cause: Cause) -> Finding {
             .advise("To see why, run kafka-mirrors --describe.")
             .with_remedy(Remedy::RecoverTopics),
         Cause::Paused => finding
-            .advise("If your applications have left the source, fail over instead of resuming.")
+            .advise(
+                "If your applications no longer use the source, fail over instead of \
+             resuming the mirror.",
+            )
             .with_remedy(Remedy::ResumeTopics),
         Cause::PartlyStopped => finding
             .advise(
-                "Mirror the topics again. If you have moved them to the standby for good, add \
-                 them to mirror.topics.exclude instead.",
+                "Mirror the topics again. If you have moved their applications to the standby \
+                 for good, add the topics to mirror.topics.exclude instead.",
             )
             .with_remedy(Remedy::StartTopics),
         Cause::NoTopics
@@ -442,8 +445,8 @@ pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
     };
     let text = format!("{records} written to the source directly");
     let finding = Subject::Writes.finding(Severity::Warning, text).advise(
-        "If the source is lost, the newest of those records can be lost with it, so give their \
-         producers the standby's address.",
+        "If the source is lost, records that are not mirrored yet are lost too. Set \
+         bootstrap.servers of the producers to the standby's address.",
     );
     let names = forwarding.direct_writers.iter().map(ToString::to_string).collect();
     Some(Finding { names, count: forwarding.direct_writer_count, ..finding })

@@ -30,8 +30,8 @@ Exit codes:
 
 /// Kafka 4.4 gave UnregisterController a key that KIP-1279 also uses, so we cannot send it.
 pub(crate) const NO_CONTROLLER_REGISTRATIONS: &str = "Unregistering a controller is not \
-    supported. In Heliograph, 'kafka-metadata-quorum remove-controller' without --unregister is \
-    enough; for Apache Kafka, use its own tool.";
+    supported. To remove a Heliograph controller, run 'kafka-metadata-quorum remove-controller' \
+    without --unregister. For an Apache Kafka controller, use the tool that comes with Kafka.";
 
 /// Show a cluster's id and nodes, or unregister a broker.
 #[derive(clap::Args, Debug)]

@@ -203,9 +203,9 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     if !had_topics {
         return Ok(deleted);
     }
-    let note = "Without the mirror, a failback cannot find out which records this cluster and the \
-                source have in common. To mirror the topics back, you must first delete them at \
-                the source.";
+    let note = "Without the mirror, a failback cannot find out which records this cluster and \
+                the source have in common. If you later want to mirror the topics from this \
+                cluster back to the source, you must first delete them at the source.";
     let notes = vec![note.to_owned()];
     Ok(Printout { notes, ..deleted })
 }

@@ -17,29 +17,31 @@ fn advice(application: Application) -> Advice {
     match application {
         Application::Connect => Advice {
             name: "Kafka Connect",
-            risk: "A connector such as Debezium can lose rows without any error. Its database \
-                discards each change once Kafka has acknowledged it, so a change that never \
-                reached the standby cannot be read again.",
+            risk: "A connector such as Debezium can lose rows without any error. The database \
+                drops a change from its log once Kafka has acknowledged the change. If Kafka dies \
+                before the standby has that change, the connector cannot read the change again.",
             before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
                 not the standby. For Debezium, restore a spare replication slot first, or take a \
                 new snapshot.",
-            after_shift: "Check the sink connectors that store Kafka's offsets in their target.",
+            after_shift: "If a sink connector stores offsets in its target system, check those \
+                offsets: the copied records can have other offsets on Kafka.",
         },
         Application::SchemaRegistry => Advice {
             name: "A schema registry",
             risk: "The registry can give a lost schema's id to another schema, and records are \
                    then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, write a placeholder schema \
-                to its topic, with an id 1,000 above the highest one there. This keeps the \
+                to its topic, with an id 1,000 above the highest id in that topic. This keeps the \
                 registry from reusing the ids of lost schemas.",
             after_shift: "Restart the registry, so that it reads its topic again.",
         },
         Application::Streams => Advice {
             name: "Kafka Streams",
             risk: "The application can repeat output, and count some input twice.",
-            before_start_on_standby: "Delete its state directories before you start it. It may \
-                repeat output; if its state must be exact, reset the application.",
-            after_shift: "Delete its state directories before you start it.",
+            before_start_on_standby: "Before you start the application, delete its state \
+                directories. The application can repeat output. If you need exact state, reset \
+                the application with kafka-streams-application-reset.sh.",
+            after_shift: "Before you start the application, delete its state directories.",
         },
     }
 }
@@ -64,8 +66,9 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
             "A disaster loses the newest records, which harms these applications:".into(),
         );
         risks.push(
-            "To prevent that, add --forward and let the applications connect to the standby. \
-             Forwarded transactions need Kafka 4 and its transaction protocol."
+            "To prevent this loss, add --forward and connect the applications to the standby, \
+             which then forwards their writes to Kafka. Forwarded transactions need Kafka 4 with \
+             transaction.version=2, and clients that support it."
                 .to_owned(),
         );
     }

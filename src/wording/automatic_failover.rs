@@ -10,15 +10,19 @@ pub fn status(status: &Status) -> String {
     let reason = status.reason.as_deref().unwrap_or_default();
     match status.state {
         State::Armed if status.reason.is_some() => format!(
-            "Automatic failover is still armed, and begins once Kafka is silent for {after}. The \
-             standby relies on an earlier check that a failover is safe, because {reason}."
+            "Automatic failover is still armed: the standby takes over if Kafka is silent for \
+             {after}. The standby relies on an earlier check that a failover is safe, because \
+             {reason}."
         ),
         State::Armed => {
-            format!("Automatic failover is armed, and begins once Kafka is silent for {after}.")
+            format!(
+                "Automatic failover is armed: the standby takes over if Kafka is silent for \
+                {after}."
+            )
         }
         State::NotArmed => format!(
-            "Automatic failover is not armed, because {reason}. The standby turns it on as soon \
-             as a failover would be safe."
+            "Automatic failover is not armed, because {reason}. The standby turns automatic \
+             failover on as soon as failing over is safe."
         ),
         State::Disarmed => "Automatic failover is disarmed.".to_owned(),
         State::Refused => format!(

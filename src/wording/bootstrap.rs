@@ -35,10 +35,12 @@ pub fn lines(description: &Description) -> Vec<String> {
 pub fn note(note: &PortNote) -> String {
     match note {
         PortNote::LeadsHere => "The bootstrap port leads clients to this cluster.".into(),
-        PortNote::WouldLeadHere => "The bootstrap port would lead clients to this cluster.".into(),
+        PortNote::WouldLeadHere => "After a real run, the bootstrap port would lead clients to \
+            this cluster."
+            .into(),
         PortNote::LeadsToSource => "The bootstrap port leads clients to the source.".into(),
         PortNote::WouldLeadToSource => {
-            "The bootstrap port would lead clients to the source.".into()
+            "After a real run, the bootstrap port would lead clients to the source.".into()
         }
         PortNote::StillLeadsToSource { redirect_requested } => {
             not_redirected("the source", "--stop", *redirect_requested)

@@ -24,12 +24,12 @@ const WARNINGS_MAX: usize = 3;
 /// Whether Kafka still works. The operator must read this before anything else.
 pub fn headline(assessment: &Assessment) -> &'static str {
     if assessment.unavailable.is_empty() {
-        "Kafka still works. Whatever is written to Kafka from now on is not copied."
+        "Kafka still works. Once you fail over, new writes to Kafka are not copied to the standby."
     } else if assessment.working.is_empty() {
         "The standby cannot read from Kafka."
     } else {
-        "Kafka still serves some partitions, and whatever is written to Kafka from now on is not \
-         copied."
+        "Kafka still serves some partitions. Once you fail over, new writes to Kafka are not \
+         copied to the standby."
     }
 }
 
@@ -102,7 +102,9 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
     let shown = elections.iter().take(WARNINGS_MAX);
     let mut lines = Vec::from_iter(shown.map(|problem| format!("Warning: {problem}.")));
     if elections.len() > WARNINGS_MAX {
-        lines.push("The report of the failover names more such topics.".to_owned());
+        lines.push(
+            "The same warning applies to more topics: see the failover's report.".to_owned(),
+        );
     }
     let advice = applications::before_start_on_standby(standby.topics());
     // A partition that has already failed over no longer shows whether it forwarded writes.
@@ -120,12 +122,13 @@ fn losses(report: &Report) -> [String; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
-        "Records: the standby has every write with acks=all that went through it. The standby \
-         may lack the last writes of producers that were connected to Kafka instead."
+        "Records: the standby has every write with acks=all that producers sent through the \
+         standby. The standby may lack the last writes of producers that were connected to Kafka \
+         instead."
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
-            Count::Exact(0) => "Records: it has all that Kafka has now.".to_owned(),
+            Count::Exact(0) => "Records: the standby has all that Kafka has now.".to_owned(),
             Count::AtLeast(0) => {
                 "Records: the standby may lack the newest ones that Kafka has.".to_owned()
             }

@@ -31,33 +31,34 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{noun} {}: {text}", some_of(topics))
         }
         Note::GroupsRewound(distances) => format!(
-            "Warning: starting the topics {sets} back the offsets of groups that have read \
-             further on this cluster than at the source. That makes these groups read records \
-             again: {}.",
+            "Warning: some groups have read further on this cluster than at the source. \
+             Mirroring {sets} their offsets on this cluster back to the source's offsets. That \
+             makes these groups read records again: {}.",
             rewound_groups(distances)
         ),
         Note::RewindsUnknown(errors) => {
             let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
             format!(
-                "Warning: some groups may read records again. The check for groups whose offsets \
-                 this command {sets} back has failed: {errors}."
+                "Warning: some groups may read records again. If a group has read further on \
+                 this cluster than at the source, mirroring {sets} the group's offsets back to \
+                 the source's offsets. The check for such groups has failed: {errors}."
             )
         }
         Note::RecordsDiscarded(preview) => {
             format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
         }
         Note::ReadOnlyAgain(name) => format!(
-            "Topic {name} was stopped and is read-only again. If clients wrote to the stopped \
-             topic on this cluster, their records are discarded unless the source has them too \
-             (see recordsTruncated in --describe --json)."
+            "Topic {name} is read-only again, because mirroring has restarted. Any records \
+             written to the topic on this cluster while mirroring was stopped are discarded \
+             unless the source has them too (see recordsTruncated in --describe --json)."
         ),
         Note::DiscoveryDeferred => {
             "This cluster looks for matching topics at its next sync.".to_owned()
         }
         Note::RunningTopicsExcluded(topics) => format!(
-            "Running topics match --exclude: {}. They {are} stopped, which makes them writable on \
-             this cluster. Topics that were started by name, rather than by a pattern, keep \
-             running.",
+            "Running topics match --exclude: {}. They {are} no longer mirrored, which makes them \
+             writable on this cluster. However, mirroring continues for topics that you added by \
+             name rather than by a pattern.",
             topics.join(", ")
         ),
         Note::PatternsRemoved(removed) => {
@@ -75,11 +76,12 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("The drain has waited for {}.", drain::quiet_period(period))
         }
         Note::ForwardedWritesHeld => {
-            "Forwarded writes were held back while the topics were being stopped.".to_owned()
+            "Writes sent through this cluster had to wait while mirroring was being stopped."
+                .to_owned()
         }
         Note::RareWrites(partitions) => format!(
-            "Warning: writes to {} are so rare that the drain may have missed a producer. Make \
-             sure that all producers have left the source.",
+            "Warning: writes to {} are so rare that --drain may have missed a running producer. \
+             Make sure that no producer still writes to the source.",
             partition_list(partitions)
         ),
         Note::Port(note) => bootstrap::note(note),

@@ -35,7 +35,7 @@ pub fn failure_lines(outcome: &Outcome, mirror: &str) -> Vec<String> {
 pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
     vec![match error {
         OperationError::Topic(topic) => topic.failure_line().unwrap_or_default(),
-        OperationError::NoTopics => format!("No topic of mirror {mirror} matches."),
+        OperationError::NoTopics => format!("No topic of mirror {mirror} matches your selection."),
         OperationError::NotInMirror(topic) => format!("Topic {topic} is not in mirror {mirror}."),
         OperationError::UnmatchedPattern(pattern) => {
             format!("Pattern '{pattern}' matches no topic of mirror {mirror}.")
@@ -63,11 +63,12 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
             Some(denial) => format!(
                 "Nothing was stopped. Cannot drain {denial}. Grant that right, or get the \
-                 source's replicas back in sync, and drain again."
+                 source's replicas back in sync. Then run this command again."
             ),
             None => format!(
-                "Nothing was stopped. Cannot drain {}. Bring the source's replicas back and \
-                 drain again. To give those records up instead, run --stop without --drain.",
+                "Nothing was stopped. Cannot drain {}. Bring the source's replicas back in sync, \
+                 then run this command again. To stop mirroring without the uncopied records \
+                 instead, run --stop without --drain.",
                 min_isr::problem(partitions).unwrap_or_default()
             ),
         },
@@ -81,7 +82,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         }
         OperationError::SourceAhead(topics) => source_ahead(topics),
         OperationError::WrittenAfterDrain => {
-            "The topics are stopped, but a producer wrote to the source after the drain."
+            "The topics are stopped, but a producer wrote to the source after the wait for the \
+             last records had ended."
                 .to_owned()
         }
     }]
@@ -89,8 +91,9 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
 
 pub(crate) fn source_ahead(topics: &[String]) -> String {
     format!(
-        "The source has newer records in these stopped topics: {}. This cluster lacks those \
-         records, unless they were written here first and then mirrored to the source.",
+        "The source has newer records in these stopped topics: {}. This \
+         cluster lacks those records, unless they were written to this cluster first and then \
+         mirrored to the source.",
         some_of(topics)
     )
 }

@@ -63,8 +63,8 @@ pub fn details(report: &Report) -> Vec<String> {
     let stale: Vec<&PartitionRow> = stale.collect();
     if !stale.is_empty() {
         lines.push(format!(
-            "For {}, the source last responded {}. Any records that the source received after \
-             that are not counted in this report.",
+            "For {}, the source last responded {}. Records written to the source since then are \
+             not counted in this report.",
             places_of(&stale),
             problems::last_heard(&stale)
         ));
@@ -95,8 +95,9 @@ fn uncompared_line(report: &Report) -> Option<String> {
         format!(
             "The failover came before {} had been compared with the source. In those partitions, \
              this cluster has {} after the last mirrored record. The source may have different \
-             records at those offsets, unless this cluster's were pushed or mirrored back to the \
-             source. So each of those offsets may mean one more lost record.",
+             records at those offsets, unless you copied this cluster's records to the source \
+             with --push-back or a mirror. This cluster lacks any such different records, so each \
+             of those offsets may mean one more lost record.",
             places_of(&rows),
             plural(offsets, "offset")
         )
@@ -117,10 +118,10 @@ fn rewind_line(report: &Report) -> Option<String> {
     let rewinds: Vec<String> = rewinds.collect();
     (!rewinds.is_empty()).then(|| {
         format!(
-            "New records get the offsets of any lost ones, so applications that store their own \
-             offsets, such as Spark, may skip records. If such an application had read records \
-             that the standby lacks, change its stored offsets before it reads from the standby: \
-             rewind {} (rewindOffset in --json).",
+            "The standby reuses the offsets of any lost records for new records. So applications \
+             that store their own offsets, such as Spark, may skip those new records. If such an \
+             application had read records that the standby lacks, change its stored offsets \
+             before it reads from the standby: rewind {} (rewindOffset in --json).",
             some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
         )
     })

@@ -31,15 +31,15 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
     let topic = &outcome.topic;
     let deleted = (deleted.minimum() > 0).then(|| {
         format!(
-            "Topic {topic} has {} that the source has deleted, but that this cluster would keep \
-             under the topic's retention settings.",
+            "Topic {topic} has {} that the source has deleted. On this cluster, those records \
+             are still within the topic's retention limits.",
             plural(deleted, "old record")
         )
     });
     let copied_again = (copied_again.minimum() > 0).then(|| {
         format!(
-            "Topic {topic} has {} in compacted logs that must be emptied and copied again: until \
-             that is done, only the source has them.",
+            "Topic {topic} has {} in compacted logs that must be emptied and copied again from \
+             the source. Until the copying ends, only the source has those records.",
             plural(copied_again, "record")
         )
     });

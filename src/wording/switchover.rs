@@ -18,8 +18,8 @@ pub const FINISH_FAILBACK: &str = "Finish the failback first.";
 /// What a switchover will do.
 pub fn plan(timeout: Duration) -> String {
     format!(
-        "The switchover waits up to {} for you to stop the applications that use Kafka. Once the \
-         standby has everything, it takes over.",
+        "The switchover waits up to {} for you to stop the applications that use Kafka. The \
+         standby takes over once it has copied everything from Kafka.",
         format_duration(timeout)
     )
 }

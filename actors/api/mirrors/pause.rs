@@ -29,7 +29,7 @@ pub async fn pause(
         .map(|(name, (partition, state))| {
             let message = format!(
                 "Partition {partition} of topic '{name}' is {state}: wait until every partition \
-                 is MIRRORING, or stop the topic."
+                 is MIRRORING, or stop mirroring the topic."
             );
             let result = MirrorTopicResult {
                 name: name.clone(),

@@ -260,8 +260,9 @@ fn refused_transactions(
         .finding(Severity::Warning, text)
         .advise(
             "Use a client with that protocol, such as Java's from 4.0 on, or connect these \
-             applications to the source. If you run Flink: whichever client it uses, a failover \
-             aborts Flink's prepared transactions, which can lose Flink's output.",
+             applications to the source. If you run Flink, a newer client does not make a \
+             failover safe: a failover aborts Flink's prepared transactions, which can lose \
+             Flink's output.",
         )
         .about(described.refused_ids.iter().filter(|id| !ignored.matches(id)))
 }

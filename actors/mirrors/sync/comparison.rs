@@ -203,8 +203,9 @@ impl Comparer<'_> {
                 .about(denied.iter().map(TopicName::as_str)),
             blocker("topics are not copied, because other topics on the standby have their names")
                 .advise(
-                    "Exclude these topics from the mirror, or delete the standby's topics, which \
-                     loses their records.",
+                    "Exclude these topics from the mirror, or delete the standby's topics of the \
+                     same names. Deleting a topic on the standby loses the records stored \
+                     there.",
                 )
                 .with_remedy(Remedy::ExcludeTopics)
                 .about(taken.iter().map(TopicName::as_str)),
@@ -270,7 +271,10 @@ impl Comparer<'_> {
                     Warning,
                     "share groups would get other records on the standby than at the source",
                 )
-                .advise("Compare the groups' share.* settings, and the standby's limits on them.")
+                .advise(
+                    "Compare the groups' share.* settings on both clusters. Also check the \
+                         standby's limits on those settings.",
+                )
                 .about(differing),
             subject
                 .finding(
@@ -326,8 +330,8 @@ impl Comparer<'_> {
             subject
                 .finding(Blocker, "topics would refuse writes that the source accepts")
                 .advise(
-                    "Give these topics the source's values with kafka-configs, or remove the \
-                     settings from mirror.topic.properties.exclude.",
+                    "Use kafka-configs on the standby to give these settings the source's \
+                     values, or remove the settings from mirror.topic.properties.exclude.",
                 )
                 .with_remedy(Remedy::AlterTopics)
                 .about(refusing),

@@ -225,7 +225,11 @@ impl<'a> Rehearsal<'a> {
         let all = Vec::from_iter(rows.map(|row| TopicPartition::new(&row.topic, row.partition)));
         self.ends =
             self.copy.admin.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
-        ensure!(self.ends.len() == all.len(), "Some partitions of the copy are offline.");
+        ensure!(
+            self.ends.len() == all.len(),
+            "Some partitions of the temporary cluster are \
+                                               offline."
+        );
         self.groups = groups::read(&self.standby.admin, &self.ends).await?;
         let errors = catch_up::copy_group_offsets(&self.copy, NAME, names).await;
         fail_if_any(wording::wait::offset_warnings(&errors))?;
@@ -252,7 +256,10 @@ impl<'a> Rehearsal<'a> {
         self.report.failover_ms = Some(failover_ms);
         // Delete the mirror, so that the users of a kept cluster cannot use its login.
         self.copy.delete(NAME).await?;
-        Ok(format!("Every partition of the copy was writable after {}.", span(failover_ms)))
+        Ok(format!(
+            "Every partition of the temporary cluster was writable after {}.",
+            span(failover_ms)
+        ))
     }
 
     async fn compare_groups(&mut self) -> Result<String> {
@@ -262,7 +269,9 @@ impl<'a> Rehearsal<'a> {
         let all = plural(groups.len(), "group");
         let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
             _ if groups.is_empty() => {
-                "No group with offsets in these topics is visible to your login.".into()
+                "No group with offsets in these topics is visible to the user that the drill \
+                 logs in as."
+                    .into()
             }
             0 => format!("{all} would resume as on the standby."),
             skipping => format!(
@@ -292,14 +301,15 @@ impl<'a> Rehearsal<'a> {
         if !empty.is_empty() {
             let names = some_of(&empty);
             let line = format!(
-                "Whether records of {names} can be read: the drill copied none of those records."
+                "Reading the records of {names} was not tested, because the drill copied none of \
+                 those records."
             );
             self.report.not_proven.push(line);
         }
         Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {
             0 => "There were no records to compare.".to_owned(),
             equal => format!(
-                "The drill compared {}, and its copy matches the standby.",
+                "The drill compared {}, and the temporary cluster matches the standby.",
                 plural(equal, "offset")
             ),
         })
@@ -319,7 +329,9 @@ impl<'a> Rehearsal<'a> {
         for name in &self.topics.literals {
             self.probe(&Topic::open(client, name).await?).await?;
         }
-        Ok("A test record was written to every partition of the copy and read back.".to_owned())
+        Ok("A test record was written to every partition of the temporary cluster and read \
+            back."
+            .to_owned())
     }
 
     /// Writes a record to each partition and reads it back. It reads only committed records, so

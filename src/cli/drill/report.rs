@@ -75,29 +75,34 @@ impl Report {
 /// that the drill does not copy.
 pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     let always = [
-        "Whether applications can reach the standby, log in and resume their work. The drill ran \
-         no application, and tested none of their addresses, passwords, certificates and rights.",
-        "How long a real outage lasts. The failover was timed with one node on the drill's \
-         machine. That time leaves out noticing the outage, deciding, and moving the clients.",
-        "Whether the standby can handle the production load, and whether all its replicas are \
-         intact. The drill read only from the standby's partition leaders, and wrote nothing to \
-         the standby.",
-        "Whether the standby's records and group offsets equal the source's. The drill compared \
-         its own copy with the standby; kafka-mirrors --verify compares records with the source.",
-        "How much data a failover would lose at another time (the recovery point), and whether a \
-         failback to the source works.",
+        "The drill did not test whether applications can reach the standby, log in and resume \
+         their work. It ran no application, and tested none of their addresses, passwords, \
+         certificates and rights.",
+        "The drill did not measure how long a real outage lasts. The failover was timed with one \
+         node on the drill's machine. That time leaves out noticing the outage, deciding, and \
+         moving the clients.",
+        "The standby was not tested under production load, and its replicas were not all checked \
+         for damage. The drill read only from the standby's partition leaders, and wrote nothing \
+         to the standby.",
+        "The standby's records and group offsets were compared with the drill's temporary \
+         cluster, not with the source. To compare records with the source, run kafka-mirrors \
+         --verify.",
+        "A real failover can lose more or less data than the drill reports (the recovery point). \
+         A failback to the source was not tested.",
     ];
     let mut lines = Vec::from(always.map(str::to_owned));
     if left_out > 0 {
         lines.push(format!(
-            "Whether every topic can fail over: the drill left out {left_out} of the mirror's \
-             topics."
+            "The drill left out {left_out} of the mirror's topics, so it does not prove that \
+             every topic can fail over."
         ));
     }
     if arguments.from != StartPosition::Earliest {
         let from = arguments.from;
-        lines
-            .push(format!("Whether older records can be read: the drill ran with --from {from}."));
+        lines.push(format!(
+            "The drill ran with --from {from}, so it does not prove that records \
+                           before that point can be read."
+        ));
     }
     lines
 }

@@ -85,8 +85,8 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
     if new.iter().any(|preview| preview.bytes_to_copy.is_none()) {
-        let note = "The source did not report the sizes of some topics. To see them, the mirror's \
-                    user needs DESCRIBE on the source cluster.";
+        let note = "The source did not report the sizes of some topics. To read the sizes, the \
+                    mirror's user needs DESCRIBE on the source cluster.";
         outcome.notes.push(note.to_owned());
     }
 }
@@ -141,8 +141,8 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
         }
         None if preview.records_to_truncate < 0 => Ok(format!(
-            "Topic {topic} would be mirrored. It is not known yet whether the topic has records \
-             on this cluster that the source lacks."
+            "Topic {topic} would be mirrored. It is not known yet whether some of the topic's \
+             records exist only on this cluster."
         )),
         None => Ok(format!("Topic {topic} would be mirrored, and nothing would be truncated.")),
     }

@@ -55,8 +55,9 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
         ));
     }
     if export.has_records_copied_again {
-        let note = "The file leaves out the records that the mirror removes from this cluster and \
-                    then copies again from the source.";
+        let note = "Some records are not in the file, because the source still has them. The \
+                    mirror removes those records from this cluster, and then copies them again \
+                    from the source.";
         printout.notes.push(note.to_owned());
     }
     match &export.truncation {

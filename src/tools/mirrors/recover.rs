@@ -29,7 +29,10 @@ pub(super) async fn run(
     // Leave out paused topics, because the resume request would also end their pause.
     for row in rows_in(Paused).chain(rows_in(Pausing)) {
         if failed_topics.remove(&row.topic) {
-            printout.failures.push(format!("Topic {} is paused: --resume retries it.", row.topic));
+            printout.failures.push(format!(
+                "Topic {} is paused. To retry its failed partitions, run --resume.",
+                row.topic
+            ));
         }
     }
     if failed_topics.is_empty() {

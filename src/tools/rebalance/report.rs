@@ -38,8 +38,8 @@ pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Opti
     });
     let hidden = hidden.first().map(|first| {
         format!(
-            "The plan leaves out {} that you may not describe, or that someone has just deleted. \
-             The first such topic is {first}.",
+            "The plan leaves out {} that you have no permission to describe, or that someone has \
+             just deleted. The first such topic is {first}.",
             plural(hidden.len(), "topic")
         )
     });

@@ -52,8 +52,10 @@ impl Throttle<'_> {
         {
             bail!(
                 "Topic {topic} throttles all its replicas with '*', and --throttle would \
-                 overwrite the rate limits that apply to them now. Leave out --throttle, or \
-                 delete the topic's throttle."
+                 overwrite the rate limits that apply to those replicas now. Leave out \
+                 --throttle, or use kafka-configs to delete the topic's \
+                 leader.replication.throttled.replicas and \
+                 follower.replication.throttled.replicas."
             );
         }
         for broker in self.admin.retry(|| self.admin.brokers()).await? {

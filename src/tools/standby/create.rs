@@ -155,8 +155,8 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
         && !connection.is_at(&other.on)
     {
         dialog.say(&format!(
-            "This machine will forget its other standby named {}, on {}. To remember both \
-             standbys, give this one another name with --name.",
+            "This machine remembers another standby named {}, on {}, and will forget that \
+             address. To remember both standbys, give this one another name with --name.",
             connection.mirror, other.on
         ));
     }
@@ -231,15 +231,15 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         Error::Pattern(cause) => cause.into(),
         Error::SameCluster => anyhow!("--from and --on name the same cluster."),
         Error::OtherCluster(other) => anyhow!(
-            "The standby {} copies the cluster {}, but {servers} is the cluster {}. For a second \
-             standby, add --name.",
+            "The standby {} copies the cluster {}, but {servers} is the cluster {}. To create a \
+             second standby, add --name with a new name.",
             other.mirror,
             other.expected,
             other.found
         ),
         Error::NothingMatches { available } if available.is_empty() => anyhow!(
-            "Kafka at {servers} has no topics, or this login may not describe any. Nothing was \
-             changed."
+            "Kafka at {servers} has no topics, or this user has no permission to describe any. \
+             Nothing was changed."
         ),
         Error::NothingMatches { available } => anyhow!(
             "No topic matches, so nothing was changed. Patterns are regular expressions, such as \
@@ -247,15 +247,15 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
             some_of(&available)
         ),
         Error::UnknownTopics(topics) => anyhow!(
-            "Kafka does not have these topics, or this login may not describe them: {}. Nothing \
-             was changed.",
+            "Kafka does not have these topics, or this user has no permission to describe them: \
+             {}. Nothing was changed.",
             some_of(&topics)
         ),
         Error::WouldStop(topics) => {
             return Halt::Refused(format!(
                 "These topics are being copied, and excluding them would make them writable on \
                  the standby: {}. Nothing was changed. To exclude the topics anyway, first stop \
-                 them with kafka-mirrors --stop.",
+                 mirroring them with kafka-mirrors --stop.",
                 some_of(&topics)
             ));
         }
@@ -273,7 +273,10 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         dialog.say_all(difference_lines(plan));
     }
     if plan.ignores_topics {
-        dialog.say("The standby has failed over, so its topics stay as they are.");
+        dialog.say(
+            "The standby has failed over, so this command does not change which topics are \
+             mirrored.",
+        );
     }
     if !plan.unselected_topics.is_empty() {
         let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
@@ -386,7 +389,7 @@ fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
 fn question(plan: &Plan, connection: &Connection) -> String {
     match plan.is_new {
         true => format!("Copy them to the standby at {}?", connection.servers),
-        false => format!("Apply this to the standby at {}?", connection.servers),
+        false => format!("Apply these settings to the standby at {}?", connection.servers),
     }
 }
 

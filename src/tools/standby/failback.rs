@@ -154,8 +154,8 @@ fn remind_of_exports(dialog: &Dialog, failback: &Failback, path: &Path, is_resum
          records, or have reported an error. To avoid duplicates, resend a record only if its \
          producer wrote directly to Kafka or did not use acks=all."
     } else {
-        "Your consumers may never have processed those records, so send the ones that matter \
-         again."
+        "Your consumers may never have processed those records, so resend any that you still \
+         need."
     };
     dialog.say(&format!(
         "\nLook through {files}. {advice} The records' keys and values are in base64."
@@ -168,7 +168,7 @@ async fn show_nothing_to_do(
     failback: &Failback,
 ) -> Step {
     refuse_if_blocked(connection, &failback.blocked_topics)?;
-    dialog.say("No topic has failed over, so there is nothing to take back to Kafka.");
+    dialog.say("No topic has failed over, so there is nothing to fail back.");
     Box::pin(super::create::finish(dialog, connection, &[])).await?;
     // An earlier run may have been killed before it could say so.
     let instruction = start_applications(connection, failback);
@@ -202,8 +202,8 @@ async fn confirm_without_push(
     dialog.say_all(new_topics::remaining_line(failback));
     if failback.is_pushed {
         dialog.say(
-            "An earlier run has begun this failback. Only its last step is left: to make \
-             the standby follow Kafka again.",
+            "An earlier run has begun this failback. Only the last step is left: to make the \
+             standby mirror Kafka again.",
         );
     } else {
         match Box::pin(connect_to_kafka(connection, arguments)).await {
@@ -213,11 +213,11 @@ async fn confirm_without_push(
             }
         }
         dialog.say(
-            "Nothing was written to the mirrored topics since the failover, so Kafka lacks no \
-             record. Stop the applications that use the standby.",
+            "Nothing was written to the mirrored topics since the failover, so no records need to \
+             be copied to Kafka. Stop the applications that use the standby.",
         );
     }
-    dialog.confirm("Make the standby read-only, and let it follow Kafka again?").await
+    dialog.confirm("Make the standby read-only, and start mirroring Kafka again?").await
 }
 
 /// Lets the operator decide about running topics that have records which Kafka lacks.
@@ -249,7 +249,8 @@ fn start_applications(connection: &Connection, failback: &Failback) -> String {
             connection.servers
         )
     } else if failback.turns_port {
-        "Start your applications. The bootstrap port leads to Kafka again.".to_owned()
+        "Start your applications. The standby's bootstrap port connects clients to Kafka again."
+            .to_owned()
     } else {
         format!("Start your applications on Kafka, at {}.", connection.kafka_servers())
     }
@@ -292,7 +293,8 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
     lines.insert(0, cannot_follow.to_owned());
     lines.push(
         "If Kafka is still starting, try again. To fail back without a topic, name it in \
-         --leave-behind. That topic's new records then stay on the standby."
+         --leave-behind. The records written to that topic on the standby then stay there, and \
+         are not copied to Kafka."
             .to_owned(),
     );
     Err(Halt::failed(&lines))

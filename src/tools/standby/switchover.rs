@@ -92,7 +92,7 @@ async fn refuse_unless_ready(dialog: &Dialog, connection: &Connection, is_forced
     }
     let refusal = match status.verdict().is_stopped() {
         true => FINISH_FAILBACK,
-        false => "Fix the problems first, or add --force.",
+        false => "Fix the problems first, or add --force to switch over despite them.",
     };
     status.show(dialog, false)?;
     Err(Halt::Refused(format!("\nThe standby is not ready, so nothing was changed. {refusal}")))

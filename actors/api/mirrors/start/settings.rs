@@ -128,9 +128,9 @@ impl StartSettings {
         stricter.retain(|key, there| ours.get(key).is_some_and(|it| keeps_less(key, it, there)));
         if !stricter.is_empty() {
             self.warnings.entry(topic.to_string()).or_default().push(format!(
-                "The source keeps less: {}. Older records on this cluster will be deleted by the \
-                 source's rules, even records that the source never had. To keep those records, \
-                 change the source's settings.",
+                "The source keeps less: {}. This cluster will apply the source's settings and \
+                 delete the records that they do not retain. That includes records that the \
+                 source never had. To keep those records, change the source's settings.",
                 differences(ours, &stricter, false).join("; ")
             ));
         }

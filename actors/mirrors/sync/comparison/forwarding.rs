@@ -49,12 +49,15 @@ impl Comparer<'_> {
                 .with_remedy(Remedy::AllowWriting)
                 .about(rights.denied(Operation::Write)),
             needs("CREATE", "create topics like these", Remedy::AllowCreating)
-                .advise("An application that needs a new topic stalls or fails.")
+                .advise("Without CREATE, an application that needs a new topic stalls or fails.")
                 .about(examples),
             needs("ALTER", "add partitions", Remedy::AllowAddingPartitions)
                 .about(denied(Operation::Alter)),
             needs("DELETE", "delete records", Remedy::AllowDeletingRecords)
-                .advise("Kafka Streams deletes records from its repartition topics.")
+                .advise(
+                    "Kafka Streams needs this right to delete records from its repartition \
+                         topics.",
+                )
                 .about(denied(Operation::Delete)),
         ];
         Ok(or_ok(Subject::Writes, faults, "the mirror's user may forward writes to the source"))
@@ -83,8 +86,9 @@ impl Comparer<'_> {
             let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
                         the source to forward transactions";
             let advice = format!(
-                "If the user has these rights only for your applications' ids, add the test group \
-                 {PROBE}, and any ids that your applications do not use, to mirror.check.exclude."
+                "If you granted these rights only for your applications' ids, add the test group \
+                 {PROBE} to mirror.check.exclude. Also add any transactional ids that your \
+                 applications do not use."
             );
             let finding = subject.finding(Warning, text).advise(advice);
             Some(finding.with_remedy(Remedy::AllowForwardingTransactions))

@@ -64,8 +64,8 @@ pub fn local_findings(
     if matches!(sasl, Some(SaslConfig::Aws(_))) {
         let text = "applications that log in to the source with IAM cannot do so on the standby";
         findings.push(subject.finding(Blocker, text).advise(format!(
-            "Give these applications another login for the standby, and then add {protocol} to \
-             {CHECK_EXCLUDE}."
+            "Give these applications a way to log in to the standby without IAM, and then add \
+             {protocol} to {CHECK_EXCLUDE}."
         )));
     } else if !is_offered {
         let with = mechanism.map(|name| format!(" with {name}")).unwrap_or_default();
@@ -77,9 +77,10 @@ pub fn local_findings(
         )));
     } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");
-        findings.push(
-            subject.finding(Unknown, text).advise("Try the applications' logins on the standby."),
-        );
+        findings.push(subject.finding(Unknown, text).advise(
+            "Test that each application can log in to the \
+                                                   standby.",
+        ));
     } else if mechanism.is_some()
         && image.scram.records().next().is_none()
         && !of_source.iter().any(|finding| finding.text == MISSING_USERS)
@@ -153,8 +154,9 @@ impl Comparer<'_> {
         let fault =
             Subject::Logins.finding(Blocker, MISSING_USERS).with_remedy(Remedy::CreateUsers);
         let fault = fault.advise(format!(
-            "Passwords cannot be copied: create the users with kafka-configs and enable their \
-             mechanism, or add them to {CHECK_EXCLUDE}."
+            "Passwords cannot be copied: create the users on the standby with kafka-configs, and \
+             enable their SCRAM mechanism. If a user does not need the standby, add that user to \
+             {CHECK_EXCLUDE}."
         ));
         let text = "no SCRAM user is missing; passwords and the mirror's user are not compared";
         Ok(or_ok(Subject::Logins, [fault.about(missing)], text))
@@ -223,7 +225,10 @@ impl Comparer<'_> {
                     Warning,
                     "topics have no ACL, so only super users can use them on the standby",
                 )
-                .advise("Compare super.users and allow.everyone.if.no.acl.found with the source.")
+                .advise(
+                    "Compare super.users and allow.everyone.if.no.acl.found on the standby \
+                         and at the source.",
+                )
                 .about(inaccessible),
             (invalid > 0).then(|| {
                 subject.finding(Warning, "some of the source's ACLs are invalid on the standby")

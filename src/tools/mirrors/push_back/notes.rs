@@ -38,9 +38,9 @@ pub fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
     let count: usize = partitions.iter().map(|partition| partition.totals.stranded).sum();
     (count > 0).then(|| {
         format!(
-            "Some transactions are committed on the standby, but not at the source. Their records \
-             are written to the source again, followed by the standby's newer records. This \
-             affects {} in {}.",
+            "Some transactions are committed on the standby, but not at the source. The records \
+             of those transactions are written to the source again, followed by the standby's \
+             newer records. This affects {} in {}.",
             plural(count, "record"),
             short_list(affected.map(|partition| &partition.id))
         )
@@ -148,8 +148,8 @@ fn unavailable_note(group: &Group) -> Option<String> {
         format!(
             "Warning: group {} will miss as many as {} that it has not read, because the source \
              has deleted them. The group resumes at the source's oldest record in {}. The \
-             standby may still have the deleted records, but only until it follows the source \
-             again.",
+             standby may still have the deleted records, but only until it starts mirroring the \
+             source again.",
             group.id,
             plural(count, "record"),
             short_list(affected.map(|(id, _)| id))
@@ -165,10 +165,11 @@ fn held_back_note(group: &Group) -> Option<String> {
         .collect();
     (!offsets.is_empty()).then(|| {
         format!(
-            "Warning: group {} is not moved forward at the source, and resumes at these offsets \
-             ({}). The source still has records from before the failover that never reached the \
-             standby. The group has not read them. After reading those records, the group will \
-             read again what it has already read on the standby.",
+            "Warning: group {} is not moved forward to match its progress on the standby. At the \
+             source, the group resumes at these offsets ({}). The source still has records from \
+             before the failover that never reached the standby. The group has not read them. \
+             After reading those records, the group will read again what it has already read on \
+             the standby.",
             group.id,
             offsets.join(", ")
         )
@@ -180,9 +181,9 @@ fn set_back_note(group: &Group) -> Option<String> {
     let offsets = Vec::from_iter(offsets).join(", ");
     (!offsets.is_empty()).then(|| {
         format!(
-            "Group {} had read further at the source ({offsets}) than on the standby. Its offsets \
-             at the source have been set back to match the standby, so the group may read some \
-             records again.",
+            "Group {} had read further at the source ({offsets}) than on the standby. The \
+             group's offsets at the source have been rewound to match its progress on the \
+             standby, so the group may read some records again.",
             group.id
         )
     })
@@ -192,13 +193,15 @@ fn warning_text(warning: &Warning) -> String {
     match warning {
         Warning::UnmirroredTopics(topics) => {
             format!(
-                "These topics are in no mirror, and stay on the standby: {}.",
+                "These topics are in no mirror, so they stay on the standby and are not copied \
+             to the source: {}.",
                 short_list(topics)
             )
         }
         Warning::TombstonesNotKept(topics) => format!(
             "Warning: mirror.keep.tombstones is not set. If a key was deleted on the standby \
-             more than delete.retention.ms ago, it may still exist at the source, in {}.",
+             more than delete.retention.ms ago, its tombstone may have expired before being \
+             copied. The key may therefore still exist at the source, in {}.",
             short_list(topics)
         ),
         Warning::OpenTransaction(partition) => open_transaction_advice(partition),

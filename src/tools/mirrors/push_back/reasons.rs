@@ -116,10 +116,10 @@ fn conflicts_text(conflicts: &[OffsetConflict]) -> String {
         format!("{group} ({partition}: {here} on the standby, {at_source} at the source)")
     });
     format!(
-        "These groups have committed on the standby, and also have offsets at the source that the \
-         mirror has not copied: {}. Add --prefer-offsets standby to resume them where they are on \
-         the standby, or --prefer-offsets source to leave those offsets at the source as they \
-         are. If the groups have not run at the source since the failover, choose \
+        "These groups have committed on the standby, and also have offsets at the source that \
+         were never mirrored: {}. Add --prefer-offsets standby to make the groups continue from \
+         where they stopped on the standby. Or add --prefer-offsets source to keep the source's \
+         offsets. If the groups have not run at the source since the failover, choose \
          --prefer-offsets standby.",
         short_list(examples)
     )

@@ -17,10 +17,11 @@ use crate::terminal_width;
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
 const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
 const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
-    offsets at the source, but not positions that are stored elsewhere. If an application stores \
-    its own positions, as Spark and Flink do, change them as follows before it reads from the \
-    source. Otherwise the application may skip records. Positions below a partition's first row \
-    in the table are the same on both clusters.";
+    offsets at the source. It does not convert offsets that are stored elsewhere. If an \
+    application stores its own offsets (positions), as Spark and Flink do, change them as the \
+    table shows before the application reads from the source. Otherwise the application may skip \
+    records. If an offset is lower than the first one listed for its partition, leave it \
+    unchanged.";
 
 pub(super) fn printout(report: &Report, command: &Command) -> Printout {
     let failures = failures(&report.ending, command);
@@ -63,7 +64,7 @@ fn failures(ending: &Ending, command: &Command) -> Vec<String> {
         }
     };
     if !command.is_dry_run {
-        lines.push("It is safe to repeat the command: no record is pushed twice.".to_owned());
+        lines.push("It is safe to repeat the command: no record is copied twice.".to_owned());
     }
     lines
 }

@@ -62,16 +62,17 @@ impl View {
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
             Event::WaitingForTransaction { partition, waited } => say(&format!(
-                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts it \
-                 when its producer's transaction.timeout.ms has passed. If Kafka's crash has \
-                 left the transaction hanging, see `heliograph guide troubleshooting`.",
+                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts the \
+                 transaction when the producer's transaction.timeout.ms has passed. If Kafka's \
+                 crash has left the transaction hanging, see `heliograph guide troubleshooting`.",
                 waited.as_secs()
             )),
             Event::NotCatchingUp { last_pass } => say(&format!(
-                "Applications write as fast as their records are pushed to the source. Once the \
-                 applications have stopped, pushing the remaining records will take about {} s. \
-                 If they write many small transactions, it is much faster to press Ctrl-C and \
-                 run the command again with --shift-offsets.",
+                "The source is not catching up, because applications write to this cluster as \
+                 fast as this command copies their records. Once the applications have stopped, \
+                 copying the remaining records will take about {} s. If the applications write \
+                 many small transactions, it is much faster to press Ctrl-C and run the command \
+                 again with --shift-offsets.",
                 last_pass.as_secs()
             )),
             Event::Draining => {

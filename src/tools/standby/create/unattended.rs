@@ -47,8 +47,9 @@ pub(super) async fn create(
     let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
     if !writable.is_empty() {
         return Err(Halt::Skipped(format!(
-            "The standby has topics of its own that copying would make read-only: {}. Exclude or \
-             delete them, and repeat the deployment.",
+            "The standby has topics of its own that copying would make read-only: {}. Exclude \
+             those topics from the mirror, or delete them on the standby. Then repeat the \
+             deployment.",
             some_of(&writable)
         )));
     }
@@ -70,7 +71,8 @@ fn skip_after_intervention(rows: &[PartitionRow], stored: &StoredSettings) -> St
     } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
         "The standby has failed over. Repeat the deployment after the failback."
     } else if rows.iter().any(is_paused) {
-        "The standby has paused topics. Repeat the deployment after you have resumed them."
+        "The standby has paused topics. Resume mirroring with kafka-mirrors --resume, and then \
+         repeat the deployment."
     } else {
         return Ok(());
     };

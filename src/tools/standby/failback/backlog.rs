@@ -28,8 +28,8 @@ impl BacklogDialog<'_> {
         self.dialog.say(&format!(
             "Kafka is not catching up: your applications write faster than their records are \
              copied.\n\
-             - You can stop the applications early, which changes no offsets. They will be down \
-             for {rest} or more, while the rest is copied."
+             - You can stop the applications early, which changes no offsets. The applications \
+             will be down for {rest} or more, while the remaining records are copied."
         ));
         if !backlog.slowed_by_fillers.is_empty() && !self.has_declined.get() {
             self.dialog.say(&format!(
@@ -46,12 +46,12 @@ impl BacklogDialog<'_> {
             }
             self.has_declined.set(true);
             self.dialog.say(
-                "The offsets are kept. To shift them, press Ctrl-C and run the command again with \
-                 --shift-offsets.",
+                "The offsets are kept. To let records get other offsets on Kafka, press Ctrl-C \
+                 and run the command again with --shift-offsets.",
             );
         }
         self.dialog
-            .say("The copy goes on, and catches up once the applications stop or slow down.");
+            .say("Copying continues. Kafka catches up once the applications stop or slow down.");
         BacklogChoice::KeepOffsets
     }
 }

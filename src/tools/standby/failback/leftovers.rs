@@ -23,9 +23,9 @@ pub async fn warn(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan:
     let groups = active_groups(kafka, plan).await?;
     if !groups.is_empty() {
         dialog.say(&format!(
-            "Warning: these groups still have consumers on Kafka: {}. Stop those consumers, \
-             because they would process the copied records again. Nothing is copied until those \
-             consumers have left their groups.",
+            "Warning: these groups still have consumers on Kafka: {}. Stop those consumers. \
+             Otherwise they would reprocess the records that the failback copies from the \
+             standby. Nothing is copied until those consumers have left their groups.",
             some_of(&groups)
         ));
     }

@@ -129,8 +129,8 @@ impl Push<'_> {
             lines.push(format!(
                 "Both clusters have written to {SCHEMAS_TOPIC}, so one id may stand for two \
                  schemas, and records would be decoded wrongly without any error. Compare the \
-                 newest schemas on both clusters. If each id that both clusters use stands for \
-                 the same schema on both, add --force."
+                 newest schemas on both clusters. If no id stands for two different schemas, add \
+                 --force."
             ));
         }
         if lines.is_empty() {
@@ -177,10 +177,10 @@ impl Push<'_> {
         }
         if needs_fillers {
             lines.push(
-                "A user with ClusterAction is as powerful as a broker, so revoke that right after \
-                 the failback. The failback needs it to give the copied records the same offsets \
-                 on Kafka as on the standby. If you cannot grant ClusterAction, add \
-                 --shift-offsets."
+                "A user with ClusterAction is as powerful as a broker, so revoke ClusterAction \
+                 after the failback. The failback needs ClusterAction to give the copied records \
+                 the same offsets on Kafka as on the standby. If you cannot grant ClusterAction, \
+                 add --shift-offsets."
                     .to_owned(),
             );
         }
@@ -231,8 +231,8 @@ impl Push<'_> {
         let choice = match self.options.keep_kafka_offsets {
             true => "These groups will keep their offsets on Kafka.",
             false => {
-                "These groups will resume on Kafka from the positions that they reached on the \
-                 standby, unless you add --keep-kafka-offsets."
+                "These groups will resume on Kafka from where they left off on the standby, \
+                 unless you add --keep-kafka-offsets."
             }
         };
         Some(format!("- These groups have committed on both clusters: {groups}. {choice}"))
