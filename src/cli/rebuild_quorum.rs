@@ -112,8 +112,7 @@ fn confirm() -> Result<()> {
 fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     let Plan { cluster_id, generation, .. } = plan;
     let mut lines = vec![format!(
-        "Each rebuild has a number, called a generation.\nNode {node} becomes the only voter of \
-         cluster {cluster_id}, in generation {generation}."
+        "Node {node} becomes the only voter of cluster {cluster_id}, in generation {generation}."
     )];
     if plan.is_resumed {
         lines.push("This finishes a rebuild that was interrupted.".to_owned());
@@ -138,7 +137,8 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     if !plan.mirrors.is_empty() {
         lines.push(format!(
             "These mirrors will be paused: {}. While a mirror is paused after the rebuild, \
-             clients cannot reach the source through that mirror's bootstrap port.",
+             its bootstrap port on this cluster does not send clients to the source, so clients \
+             that rely on that port cannot reach the source.",
             listed(&plan.mirrors)
         ));
     }
@@ -148,9 +148,11 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
          topics, settings and records that were added later. Passwords and rights that were \
          revoked after that moment become valid again. Topics that had failed over by that \
          moment will be writable on this cluster. The directory has no record of later \
-         failbacks. If a topic has been failed back to the source, do not let clients use that \
+         failbacks, so a topic could be writable both here and on the source. \
+         If a topic has been failed back to the source, do not let clients use that \
          topic on this cluster. Each rebuild needs a new number, called its generation. If an \
-         earlier rebuild printed generation {generation} or higher, pass --generation with a \
+         earlier rebuild, which this directory does not know of, printed generation \
+         {generation} or higher, pass --generation with a \
          number above any used so far."
     ));
     if !plan.brokers.is_empty() {
@@ -211,12 +213,13 @@ fn next_steps(config: &BrokerConfig) -> String {
          2. Restart the broker-only nodes. Keep their data.\n\
          3. Start the other controllers with empty directories and --format. {joining} Writes \
          with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
-         4. If partitions still have no leader, accept the loss of their missing records, and \
-         elect leaders with 'heliograph kafka-leader-election --election-type unclean \
-         --all-topic-partitions'.\n\
-         5. Mirrors are paused. If your applications use the source, resume the mirrors with \
-         'heliograph kafka-mirrors --resume'. If your applications use this cluster, run \
-         'heliograph standby failover', and add --force if the source still works."
+         4. If partitions still have no leader, elect leaders with 'heliograph \
+         kafka-leader-election --election-type unclean --all-topic-partitions'. This loses any \
+         records that the new leaders lack.\n\
+         5. Mirrors are paused. If your applications use the cluster that the mirrors copy from \
+         (the source), resume the mirrors with 'heliograph kafka-mirrors --resume'. If your \
+         applications use this cluster, run 'heliograph standby failover', and add --force if \
+         the source still works."
     )
 }
 

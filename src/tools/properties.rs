@@ -94,7 +94,10 @@ impl Properties {
     /// properties they are.
     pub fn finish(self, owner: &str) {
         for key in self.0.into_keys() {
-            warn(&format!("Warning: '{key}' is ignored: --help lists the {owner}'s properties."));
+            warn(&format!(
+                "Warning: '{key}' is ignored, because the {owner} does not use it. See --help \
+                 for the supported properties."
+            ));
         }
     }
 

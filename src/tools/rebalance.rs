@@ -153,7 +153,8 @@ fn next_moves(
     for running in &survey.running {
         if let Some(down) = running.adding().find(|id| !survey.layout.racks.contains_key(id)) {
             bail!(
-                "Broker {down} is to receive {}, but is down. Start it, or add it to --drain.",
+                "Broker {down} is to receive {}, but is down. Start the broker, or add its id to \
+                 --drain to move its replicas elsewhere.",
                 running.partition
             );
         }

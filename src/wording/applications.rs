@@ -21,15 +21,15 @@ fn advice(application: Application) -> Advice {
                 drops a change from its log once Kafka has acknowledged the change. If Kafka dies \
                 before the standby has that change, the connector cannot read the change again.",
             before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
-                not the standby. For Debezium, restore a spare replication slot first, or take a \
-                new snapshot.",
+                not the standby. For Debezium to recover those rows, first switch it to a spare \
+                PostgreSQL replication slot if you kept one, or take a new snapshot.",
             after_shift: "If a sink connector stores offsets in its target system, check those \
                 offsets: the copied records can have other offsets on Kafka.",
         },
         Application::SchemaRegistry => Advice {
             name: "A schema registry",
-            risk: "The registry can give a lost schema's id to another schema, and records are \
-                   then decoded wrongly without any error.",
+            risk: "If the newest schema is lost, the registry can give its id to another schema, \
+                   and records are then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, write a placeholder schema \
                 to its topic, with an id 1,000 above the highest id in that topic. This keeps the \
                 registry from reusing the ids of lost schemas.",

@@ -11,8 +11,8 @@ pub fn status(status: &Status) -> String {
     match status.state {
         State::Armed if status.reason.is_some() => format!(
             "Automatic failover is still armed: the standby takes over if Kafka is silent for \
-             {after}. The standby relies on an earlier check that a failover is safe, because \
-             {reason}."
+             {after}. An earlier check found a failover safe, but the standby cannot confirm \
+             that now, because {reason}."
         ),
         State::Armed => {
             format!(
@@ -21,8 +21,8 @@ pub fn status(status: &Status) -> String {
             )
         }
         State::NotArmed => format!(
-            "Automatic failover is not armed, because {reason}. The standby turns automatic \
-             failover on as soon as failing over is safe."
+            "Automatic failover is not armed, because {reason}. The standby arms it as soon as \
+             failing over is safe."
         ),
         State::Disarmed => "Automatic failover is disarmed.".to_owned(),
         State::Refused => format!(

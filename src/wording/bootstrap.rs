@@ -11,7 +11,8 @@ const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connec
                            stay there, and their writes are not copied to this cluster. Restart \
                            those clients, or shut the source down.";
 
-const UNCHECKED: &str = "Warning: the bootstrap port could not be checked. Run --describe.";
+const UNCHECKED: &str = "Warning: it is not known to which cluster the mirror's bootstrap port \
+    leads clients. Run --describe.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, because the \
     source does not know their sequence numbers and leader epochs. No restart is needed if the \
@@ -34,13 +35,15 @@ pub fn lines(description: &Description) -> Vec<String> {
 /// The sentence for one note on the port.
 pub fn note(note: &PortNote) -> String {
     match note {
-        PortNote::LeadsHere => "The bootstrap port leads clients to this cluster.".into(),
-        PortNote::WouldLeadHere => "After a real run, the bootstrap port would lead clients to \
+        PortNote::LeadsHere => "The mirror's bootstrap port leads clients to this cluster.".into(),
+        PortNote::WouldLeadHere => "The mirror's bootstrap port would lead clients to \
             this cluster."
             .into(),
-        PortNote::LeadsToSource => "The bootstrap port leads clients to the source.".into(),
+        PortNote::LeadsToSource => {
+            "The mirror's bootstrap port leads clients to the source.".into()
+        }
         PortNote::WouldLeadToSource => {
-            "After a real run, the bootstrap port would lead clients to the source.".into()
+            "The mirror's bootstrap port would lead clients to the source.".into()
         }
         PortNote::StillLeadsToSource { redirect_requested } => {
             not_redirected("the source", "--stop", *redirect_requested)
@@ -68,7 +71,9 @@ pub fn note(note: &PortNote) -> String {
 fn not_redirected(target: &str, action: &str, was_requested: bool) -> String {
     let remedy = match was_requested {
         true => "Clients are redirected only if the command succeeds for every topic.".to_owned(),
-        false => format!("To move the clients, run {action} with --redirect-clients."),
+        false => {
+            format!("To lead them to the other cluster, run {action} with --redirect-clients.")
+        }
     };
     format!("The bootstrap port still leads clients to {target}. {remedy}")
 }

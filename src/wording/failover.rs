@@ -78,11 +78,14 @@ pub fn question(standby: &Standby, servers: &str) -> String {
 pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
     let leads_here = |port: &BootstrapPort| port.leads_to == BootstrapTarget::Here;
     if standby.rows.iter().all(|row| row.forwarding.is_some()) {
-        format!("Applications on the standby keep running. Point all others at {servers}.")
+        format!(
+            "Applications that are already connected to the standby keep running. Point all \
+             others at {servers}."
+        )
     } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
         format!(
-            "The bootstrap port now leads to the standby. Restart the applications that are still \
-             connected to Kafka, and point all others at {servers}."
+            "The standby's bootstrap port now leads to the standby instead of Kafka. Restart the \
+             applications that are still connected to Kafka, and point all others at {servers}."
         )
     } else {
         format!(
@@ -103,7 +106,8 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter(shown.map(|problem| format!("Warning: {problem}.")));
     if elections.len() > WARNINGS_MAX {
         lines.push(
-            "The same warning applies to more topics: see the failover's report.".to_owned(),
+            "The same warning applies to more topics: see `heliograph standby status --report`."
+                .to_owned(),
         );
     }
     let advice = applications::before_start_on_standby(standby.topics());
@@ -128,7 +132,9 @@ fn losses(report: &Report) -> [String; 3] {
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
-            Count::Exact(0) => "Records: the standby has all that Kafka has now.".to_owned(),
+            Count::Exact(0) => {
+                "Records: the standby has every record that Kafka has now.".to_owned()
+            }
             Count::AtLeast(0) => {
                 "Records: the standby may lack the newest ones that Kafka has.".to_owned()
             }
@@ -152,7 +158,10 @@ fn losses(report: &Report) -> [String; 3] {
     };
     let groups = match rows.iter().map(|row| row.offsets_copied_ms).filter(|ms| *ms >= 0).min() {
         Some(copied_ms) => {
-            format!("Groups: consumers repeat the work that they did after {}.", utc(copied_ms))
+            format!(
+                "Groups: offsets were last copied at {}, so consumers repeat any later work.",
+                utc(copied_ms)
+            )
         }
         None => "Groups: consumers resume at the last copied offsets, and may repeat work.".into(),
     };
@@ -180,13 +189,18 @@ fn warnings(report: &Report) -> Vec<String> {
     let incomplete = Vec::from_iter(incomplete);
     let mut warnings = Vec::from_iter((!incomplete.is_empty()).then(|| {
         let places = crate::text::places_of(&incomplete);
-        format!("Warning: the first copy of these partitions is not complete: {places}.")
+        format!(
+            "Warning: the standby has not finished its first copy of these partitions, so it \
+             lacks some of their records: {places}."
+        )
     }));
     warnings.extend(crate::report::warnings(report));
     if warnings.len() > WARNINGS_MAX {
         let more = plural(warnings.len() - WARNINGS_MAX, "more warning");
         warnings.truncate(WARNINGS_MAX);
-        warnings.push(format!("The report of the failover will have {more}."));
+        warnings.push(format!(
+            "After the failover, run `heliograph standby status --report` to see {more}."
+        ));
     }
     warnings
 }

@@ -53,7 +53,9 @@ fn line(note: &Note, mode: Mode) -> String {
              unless the source has them too (see recordsTruncated in --describe --json)."
         ),
         Note::DiscoveryDeferred => {
-            "This cluster looks for matching topics at its next sync.".to_owned()
+            "This cluster looks for topics that match your patterns at its next sync with the \
+             source, so they may not be mirrored yet."
+                .to_owned()
         }
         Note::RunningTopicsExcluded(topics) => format!(
             "Running topics match --exclude: {}. They {are} no longer mirrored, which makes them \
@@ -76,7 +78,8 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("The drain has waited for {}.", drain::quiet_period(period))
         }
         Note::ForwardedWritesHeld => {
-            "Writes sent through this cluster had to wait while mirroring was being stopped."
+            "Producers that wrote to the source through this cluster had to wait while mirroring \
+             was being stopped."
                 .to_owned()
         }
         Note::RareWrites(partitions) => format!(
@@ -99,14 +102,18 @@ fn rewound_groups(distances: &BTreeMap<String, i64>) -> String {
 /// What is known without reading the mirror's patterns, for which the caller may lack the right.
 fn note_without_list(stopped: &[String], are: &str) -> String {
     if stopped.iter().any(|pattern| is_everything(pattern)) {
-        return format!("All patterns {are} removed from {INCLUDE}.");
+        return format!(
+            "All patterns {are} removed from {INCLUDE}. Without patterns, the mirror does not \
+             pick up new topics from the source."
+        );
     }
     if stopped.is_empty() {
         return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
     }
     format!(
         "These patterns {are} removed from {INCLUDE}, if it has them: {}. That setting could not \
-         be read, so it is not known whether other patterns remain in it.",
+         be read, so it is not known whether other patterns remain in it and still add new \
+         topics to the mirror.",
         stopped.join(",")
     )
 }

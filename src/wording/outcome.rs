@@ -41,13 +41,16 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
             format!("Pattern '{pattern}' matches no topic of mirror {mirror}.")
         }
         OperationError::OnlyStoppedTopics(pattern) => {
-            format!("Pattern '{pattern}' matches only stopped topics of {mirror}.")
+            format!(
+                "Pattern '{pattern}' matches only stopped topics of mirror {mirror}. Stopped \
+                 topics cannot be used with this command."
+            )
         }
         OperationError::Blocked(previews, policy) => return obstacles(previews, *policy),
         OperationError::ExistingTopics(topics) => {
             let why = "Nothing was started: this cluster is not Heliograph, and cannot say which \
-                       records --start would discard. The topics could lose all their records. To \
-                       start anyway, add --discard-local-records.";
+                       records --start would discard. The existing topics could lose all their \
+                       records on this cluster. To start anyway, add --discard-local-records.";
             let existing = topics
                 .iter()
                 .map(|topic| format!("Topic {topic} already exists on this cluster."));
@@ -78,12 +81,14 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
             why_pending(cause)
         ),
         OperationError::SourceUnavailable => {
-            "Nothing was drained, and the source does not answer.".to_owned()
+            "Nothing was drained, and the source does not answer. The topics were already \
+             stopped, and it is not known whether the source has newer records."
+                .to_owned()
         }
         OperationError::SourceAhead(topics) => source_ahead(topics),
         OperationError::WrittenAfterDrain => {
             "The topics are stopped, but a producer wrote to the source after the wait for the \
-             last records had ended."
+             last records had ended. This cluster lacks those late records."
                 .to_owned()
         }
     }]
@@ -182,7 +187,8 @@ mod tests {
         assert_eq!(
             Vec::from_iter(none.failures.iter().flat_map(|failure| error_lines(failure, "m"))),
             [
-                "Pattern 'old.*' matches only stopped topics of m.",
+                "Pattern 'old.*' matches only stopped topics of mirror m. Stopped topics cannot \
+                 be used with this command.",
                 "Pattern 'y.*' matches no topic of mirror m."
             ]
         );

@@ -32,7 +32,7 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
     let deleted = (deleted.minimum() > 0).then(|| {
         format!(
             "Topic {topic} has {} that the source has deleted. On this cluster, those records \
-             are still within the topic's retention limits.",
+             are still within the topic's retention limits, but mirroring would delete them.",
             plural(deleted, "old record")
         )
     });

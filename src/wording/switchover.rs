@@ -9,7 +9,8 @@ use humantime::format_duration;
 /// caller can add how to cancel.
 pub const STOP_APPLICATIONS: &str = "Stop the applications that use Kafka now";
 /// The exception for a standby that forwards writes.
-pub const FORWARDING: &str = "Applications that use the standby can keep running.";
+pub const FORWARDING: &str = "Applications that use the standby can keep running: \
+    it forwards their writes to Kafka until it takes over.";
 /// Where things stand after a switchover that was cancelled, or gave up.
 pub const ABANDONED: &str = "Kafka is still in charge, so your applications can run there.";
 /// Why a switchover is refused during a failback.

@@ -33,7 +33,10 @@ pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
     let lines = topics.into_iter().map(|(time, topics)| {
         let topics = some_of(&Vec::from_iter(topics));
         match time {
-            0.. => format!("The offsets of consumer groups in {topics} are as of {}.", utc(time)),
+            0.. => format!(
+                "The offsets of consumer groups in {topics} were last copied at {}.",
+                utc(time)
+            ),
             _ if time == NO_GROUPS.0 => {
                 format!("The last sync found no offsets of consumer groups to copy in {topics}.")
             }
@@ -79,7 +82,7 @@ mod tests {
                 "The last sync found no offsets of consumer groups to copy in c.",
                 "It is not known when the offsets of consumer groups were last copied for b. \
                  Brokers forget that time when they restart, but they keep the offsets.",
-                "The offsets of consumer groups in a are as of 2026-12-23T21:04:05Z."
+                "The offsets of consumer groups in a were last copied at 2026-12-23T21:04:05Z."
             ]
         );
     }

@@ -9,7 +9,9 @@ use crate::text::some_of;
 pub fn explanation(unmatched: &UnmatchedPattern) -> String {
     let pattern = &unmatched.pattern;
     if unmatched.matches_excluded_topics {
-        return format!("Pattern '{pattern}' matches only topics that are excluded.");
+        return format!(
+            "Pattern '{pattern}' matches only topics that are excluded from mirroring."
+        );
     }
     explain(pattern, &Vec::from_iter(unmatched.similar_topics.iter().map(String::as_str)))
 }

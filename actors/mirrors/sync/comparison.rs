@@ -271,10 +271,7 @@ impl Comparer<'_> {
                     Warning,
                     "share groups would get other records on the standby than at the source",
                 )
-                .advise(
-                    "Compare the groups' share.* settings on both clusters. Also check the \
-                         standby's limits on those settings.",
-                )
+                .advise("Compare the groups' share.* settings, and the standby's limits on them.")
                 .about(differing),
             subject
                 .finding(

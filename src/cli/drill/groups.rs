@@ -43,8 +43,9 @@ pub async fn compare(
         let mut result = GroupResult { group: group.clone(), ..GroupResult::default() };
         for (partition, &offset_before) in offsets {
             let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
-            let found = find(&copied)
-                .with_context(|| format!("Group {group} has lost its offset in {partition}."))?;
+            let found = find(&copied).with_context(|| {
+                format!("Group {group} has lost its offset in {partition} in the drill's copy.")
+            })?;
             let start = starts.get(partition).copied().unwrap_or(0);
             let end = ends[partition];
             let offset_after = find(&after).unwrap_or(offset_before);

@@ -152,7 +152,8 @@ impl<'a> Rehearsal<'a> {
             None => "of unknown size (that needs DESCRIBE on the cluster)".to_owned(),
         };
         self.arguments.print(&format!(
-            "The drill copies {}, {size}, to {}. That disk has {} free.",
+            "The drill copies {}, {size}, from the standby to a temporary cluster in the local \
+             directory {}. That disk has {} free.",
             plural(previews.len(), "topic"),
             disk.display(),
             DecimalBytes(free)
@@ -257,7 +258,7 @@ impl<'a> Rehearsal<'a> {
         // Delete the mirror, so that the users of a kept cluster cannot use its login.
         self.copy.delete(NAME).await?;
         Ok(format!(
-            "Every partition of the temporary cluster was writable after {}.",
+            "Every partition of the temporary cluster was writable {} after its failover began.",
             span(failover_ms)
         ))
     }
@@ -270,7 +271,7 @@ impl<'a> Rehearsal<'a> {
         let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
             _ if groups.is_empty() => {
                 "No group with offsets in these topics is visible to the user that the drill \
-                 logs in as."
+                 logs in as, so no group offsets were compared."
                     .into()
             }
             0 => format!("{all} would resume as on the standby."),
@@ -309,7 +310,8 @@ impl<'a> Rehearsal<'a> {
         Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {
             0 => "There were no records to compare.".to_owned(),
             equal => format!(
-                "The drill compared {}, and the temporary cluster matches the standby.",
+                "The drill compared the records at {}, and the temporary cluster matches the \
+                 standby.",
                 plural(equal, "offset")
             ),
         })
@@ -322,7 +324,8 @@ impl<'a> Rehearsal<'a> {
             topic::delete(client, NAME).await?;
             return Ok(
                 "A test record was written to a new topic and read back. No test record was \
-                 written to the copied topics, because applications would read it."
+                 written to the copied topics, because applications that you test with --keep \
+                 would read it."
                     .to_owned(),
             );
         }

@@ -84,10 +84,10 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
         "The standby was not tested under production load, and its replicas were not all checked \
          for damage. The drill read only from the standby's partition leaders, and wrote nothing \
          to the standby.",
-        "The standby's records and group offsets were compared with the drill's temporary \
-         cluster, not with the source. To compare records with the source, run kafka-mirrors \
-         --verify.",
-        "A real failover can lose more or less data than the drill reports (the recovery point). \
+        "The standby's records and group offsets were not compared with the source. To compare \
+         records with the source, run kafka-mirrors --verify.",
+        "The recovery point shows what a failover would have lost at the time of the drill. A \
+         real failover can lose more or less data. \
          A failback to the source was not tested.",
     ];
     let mut lines = Vec::from(always.map(str::to_owned));
@@ -100,8 +100,8 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     if arguments.from != StartPosition::Earliest {
         let from = arguments.from;
         lines.push(format!(
-            "The drill ran with --from {from}, so it does not prove that records \
-                           before that point can be read."
+            "The drill ran with --from {from}, so it does not prove that the standby's older \
+             records can be read."
         ));
     }
     lines

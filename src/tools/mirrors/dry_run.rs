@@ -17,8 +17,8 @@ use wording::start::in_the_way;
 
 use super::printout::Printout;
 
-const FOLLOWS_DELETIONS: &str = "From then on, whatever the source deletes would be deleted on \
-    this cluster too, regardless of this cluster's retention.";
+const FOLLOWS_DELETIONS: &str = "Once mirroring starts, whatever the source deletes would be \
+    deleted on this cluster too, regardless of this cluster's retention.";
 
 /// Previews `--start`, with or without `--discard-local-records`.
 pub(super) async fn start(
@@ -141,10 +141,14 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
         }
         None if preview.records_to_truncate < 0 => Ok(format!(
-            "Topic {topic} would be mirrored. It is not known yet whether some of the topic's \
-             records exist only on this cluster."
+            "Topic {topic} already exists on this cluster, and would be mirrored. It is not \
+             known yet whether it has records that the source lacks, which would have to be \
+             discarded first."
         )),
-        None => Ok(format!("Topic {topic} would be mirrored, and nothing would be truncated.")),
+        None => Ok(format!(
+            "Topic {topic} already exists on this cluster, and would be mirrored \
+            without being truncated."
+        )),
     }
 }
 

@@ -55,14 +55,15 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
         ));
     }
     if export.has_records_copied_again {
-        let note = "Some records are not in the file, because the source still has them. The \
-                    mirror removes those records from this cluster, and then copies them again \
-                    from the source.";
+        let note = "Some records are not in the export file, because the source still has them. \
+            The mirror removes those records from this cluster, and then copies them again from \
+            the source.";
         printout.notes.push(note.to_owned());
     }
     match &export.truncation {
         Truncation::Withheld => printout.failures.push(
-            "Nothing was discarded: the source lost more records during the export.\n\
+            "Nothing was discarded: the source lost more records during the export, so the file \
+             may lack records that now exist only on this cluster.\n\
              Export again, to another file."
                 .to_owned(),
         ),

@@ -59,11 +59,15 @@ fn show_drain(progress: DrainProgress) {
     match progress {
         DrainProgress::Began => {
             eprintln!(
-                "Draining. Stop the source's producers and consumers, or cancel with Ctrl-C."
+                "Draining: waiting for clients to leave the source. Stop its producers and \
+                 consumers, or cancel with Ctrl-C."
             );
         }
         DrainProgress::Forwards => {
-            eprintln!("The mirror forwards writes, so clients of this cluster can keep running.");
+            eprintln!(
+                "The mirror forwards this cluster's writes to the source, so clients of this \
+                 cluster can keep running."
+            );
         }
         DrainProgress::WaitingFor(active) => {
             let lines = active

@@ -124,7 +124,10 @@ impl<'a> Planner<'a> {
         let (with, without): (Vec<i32>, Vec<i32>) =
             receivers.iter().partition(|id| layout.racks[id].is_some());
         if let (Some(with), Some(without)) = (with.first(), without.first()) {
-            bail!("Broker {with} has a rack, but broker {without} has none. Set its broker.rack.");
+            bail!(
+                "Broker {with} has a rack, but broker {without} has none. To rebalance, set \
+                 broker.rack on all brokers or on none."
+            );
         }
         for (partition, replicas) in &layout.replicas {
             let moves = drained.is_empty() || replicas.iter().any(|id| drained.contains(id));

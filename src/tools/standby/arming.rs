@@ -51,7 +51,9 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> Step {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::failover_after_ms(&settings).is_none() {
-        return Err(Halt::Skipped("This standby never fails over by itself.".to_owned()));
+        return Err(Halt::Skipped(
+            "This standby never fails over by itself, so there is nothing to disarm.".to_owned(),
+        ));
     }
     dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
     set_disarmed(&connection.admin, &connection.mirror, true).await?;

@@ -231,8 +231,8 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         Error::Pattern(cause) => cause.into(),
         Error::SameCluster => anyhow!("--from and --on name the same cluster."),
         Error::OtherCluster(other) => anyhow!(
-            "The standby {} copies the cluster {}, but {servers} is the cluster {}. To create a \
-             second standby, add --name with a new name.",
+            "The standby {} already copies the cluster with id {}, but {servers} has cluster id \
+             {}. To create a second standby, add --name with a new name.",
             other.mirror,
             other.expected,
             other.found
@@ -253,9 +253,9 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         ),
         Error::WouldStop(topics) => {
             return Halt::Refused(format!(
-                "These topics are being copied, and excluding them would make them writable on \
-                 the standby: {}. Nothing was changed. To exclude the topics anyway, first stop \
-                 mirroring them with kafka-mirrors --stop.",
+                "Excluding these topics from the mirror would stop their copying, and so make \
+                 their read-only copies on the standby writable: {}. Nothing was changed. To \
+                 exclude the topics anyway, first stop mirroring them with kafka-mirrors --stop.",
                 some_of(&topics)
             ));
         }
@@ -281,7 +281,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     if !plan.unselected_topics.is_empty() {
         let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
         dialog.say(&format!(
-            "These topics are no longer selected, but stay in the mirror: {topics}."
+            "Your new selection of topics leaves these out, but they are already in the mirror \
+             and will stay in it: {topics}."
         ));
     }
     let turns_on = |key: &str, is_on: fn(&str) -> bool| {
@@ -305,9 +306,9 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         dialog.say(FORWARDING);
         if config::transactional_ids(&plan.settings).is_empty() {
             dialog.say(
-                "Transactions will be refused. To forward transactions to Kafka, set \
-                 mirror.transactional.ids. Only one mirror on the standby cluster can have that \
-                 setting.",
+                "Transactions will be refused by the standby. To forward transactions to Kafka, \
+                 set mirror.transactional.ids. Only one mirror on the standby cluster can have \
+                 that setting.",
             );
         }
     }

@@ -117,8 +117,8 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
     if !needs_push && failback.needs_push(admin, &previews).await? {
-        let text = "Applications have just used the standby, so there is now something to copy \
-             to Kafka. Run the command again.";
+        let text = "Applications have just used the standby, so it may now have records or group \
+             offsets that must first be copied to Kafka. Run the command again.";
         return Err(Halt::Refused(text.to_owned()));
     }
     let started = Box::pin(follow_kafka(dialog, connection, failback, &previews)).await?;
@@ -188,7 +188,7 @@ async fn connect_to_kafka(
         return Kafka::connect(connection, endpoint).await;
     }
     let servers = Endpoint::Servers(connection.kafka_servers().to_owned());
-    let advice = "If Kafka needs TLS or a login, add --from with its client properties file.";
+    let advice = "If Kafka needs TLS or a login, pass a client properties file to --from.";
     Kafka::connect(connection, servers).await.map_err(|error| anyhow!("{error:#}\n{advice}"))
 }
 
@@ -343,8 +343,8 @@ async fn follow_kafka(
     dialog.say_all(printout.failures);
     if !failback.ensure_port_is_turned(admin).await? {
         let text = "The standby follows Kafka again, but its bootstrap port still leads to the \
-                    standby. To make the port lead to Kafka, run kafka-mirrors --start with \
-                    --redirect-clients.";
+                    standby, so clients that use that port are not sent to Kafka. To send them \
+                    there, run kafka-mirrors --start with --redirect-clients.";
         return Err(Halt::failed(&[text.to_owned()]));
     }
     Ok(printout.started)

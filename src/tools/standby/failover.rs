@@ -130,7 +130,10 @@ pub(super) async fn continue_stop(
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
     let question = match is_stopped {
-        true => "The bootstrap port still leads to Kafka. Point it at the standby instead?",
+        true => {
+            "Clients that connect to the standby's bootstrap port are still sent to Kafka. Send \
+             them to the standby instead?"
+        }
         false => "Wait for the failover to finish?",
     };
     dialog.confirm(question).await?;

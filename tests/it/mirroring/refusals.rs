@@ -176,7 +176,7 @@ async fn a_failed_partition_cannot_be_paused(here: &Fixture, id: TopicId) {
     assert_eq!(
         refused.error_message.as_ref().unwrap(),
         "Partition 0 of topic 'held' is FAILED: wait until every partition is MIRRORING, or stop \
-         the topic."
+         mirroring the topic."
     );
     here.stop_mirroring("held").await;
     here.wait_for_mirror_state("held", 0, "STOPPED").await;

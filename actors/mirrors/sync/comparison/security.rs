@@ -225,10 +225,7 @@ impl Comparer<'_> {
                     Warning,
                     "topics have no ACL, so only super users can use them on the standby",
                 )
-                .advise(
-                    "Compare super.users and allow.everyone.if.no.acl.found on the standby \
-                         and at the source.",
-                )
+                .advise("Compare super.users and allow.everyone.if.no.acl.found on both clusters.")
                 .about(inaccessible),
             (invalid > 0).then(|| {
                 subject.finding(Warning, "some of the source's ACLs are invalid on the standby")

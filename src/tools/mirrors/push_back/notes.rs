@@ -26,7 +26,10 @@ pub fn all(report: &Report) -> Vec<String> {
     notes.extend(groups.iter().filter_map(held_back_note));
     notes.extend(groups.iter().filter_map(set_back_note));
     for blocked in BlockedGroups::among(groups) {
-        notes.push(format!("The push-back does not move the {}.", blocked_groups_text(&blocked)));
+        notes.push(format!(
+            "The push-back does not update the source's offsets for the {}.",
+            blocked_groups_text(&blocked)
+        ));
     }
     notes.extend(warnings.iter().map(warning_text));
     notes
@@ -147,9 +150,9 @@ fn unavailable_note(group: &Group) -> Option<String> {
     (count > 0).then(|| {
         format!(
             "Warning: group {} will miss as many as {} that it has not read, because the source \
-             has deleted them. The group resumes at the source's oldest record in {}. The \
-             standby may still have the deleted records, but only until it starts mirroring the \
-             source again.",
+             has deleted them. The group resumes at the source's oldest record in these \
+             partitions: {}. The standby may still have the deleted records, but only until it \
+             starts mirroring the source again.",
             group.id,
             plural(count, "record"),
             short_list(affected.map(|(id, _)| id))
@@ -165,11 +168,11 @@ fn held_back_note(group: &Group) -> Option<String> {
         .collect();
     (!offsets.is_empty()).then(|| {
         format!(
-            "Warning: group {} is not moved forward to match its progress on the standby. At the \
-             source, the group resumes at these offsets ({}). The source still has records from \
-             before the failover that never reached the standby. The group has not read them. \
-             After reading those records, the group will read again what it has already read on \
-             the standby.",
+            "Warning: group {} is not moved forward to match its progress on the standby, \
+             because it would skip unread records. At the source, the group resumes at these \
+             offsets ({}). The source still has records from before the failover that never \
+             reached the standby. The group has not read them. After reading those records, the \
+             group will read again what it has already read on the standby.",
             group.id,
             offsets.join(", ")
         )
@@ -201,7 +204,7 @@ fn warning_text(warning: &Warning) -> String {
         Warning::TombstonesNotKept(topics) => format!(
             "Warning: mirror.keep.tombstones is not set. If a key was deleted on the standby \
              more than delete.retention.ms ago, its tombstone may have expired before being \
-             copied. The key may therefore still exist at the source, in {}.",
+             copied. The key may therefore still exist at the source, in these topics: {}.",
             short_list(topics)
         ),
         Warning::OpenTransaction(partition) => open_transaction_advice(partition),

@@ -76,8 +76,10 @@ impl View {
                 last_pass.as_secs()
             )),
             Event::Draining => {
-                say("Draining. Stop this cluster's producers and consumers, or cancel with \
-                     Ctrl-C.");
+                say(
+                    "Draining: waiting for clients to leave this cluster. Stop its producers and \
+                     consumers, or cancel with Ctrl-C.",
+                );
                 self.last_drain_notice = Instant::now();
             }
             Event::DrainWaiting(activities) => self.show_activities(activities),

@@ -28,8 +28,9 @@ impl BacklogDialog<'_> {
         self.dialog.say(&format!(
             "Kafka is not catching up: your applications write faster than their records are \
              copied.\n\
-             - You can stop the applications early, which changes no offsets. The applications \
-             will be down for {rest} or more, while the remaining records are copied."
+             - You can stop the applications early so that Kafka can catch up. That changes no \
+             offsets, but the applications will be down for {rest} or more, while the remaining \
+             records are copied."
         ));
         if !backlog.slowed_by_fillers.is_empty() && !self.has_declined.get() {
             self.dialog.say(&format!(
@@ -46,12 +47,15 @@ impl BacklogDialog<'_> {
             }
             self.has_declined.set(true);
             self.dialog.say(
-                "The offsets are kept. To let records get other offsets on Kafka, press Ctrl-C \
-                 and run the command again with --shift-offsets.",
+                "The offsets are kept. To copy faster by letting records get different offsets on \
+                 Kafka than on the standby, press Ctrl-C and run the command again with \
+                 --shift-offsets.",
             );
         }
-        self.dialog
-            .say("Copying continues. Kafka catches up once the applications stop or slow down.");
+        self.dialog.say(
+            "Copying continues. Kafka catches up once the applications on the standby stop \
+                  or slow down.",
+        );
         BacklogChoice::KeepOffsets
     }
 }

@@ -36,8 +36,8 @@ pub async fn create(
         return Ok(());
     }
     Err(Halt::Refused(format!(
-        "On Kafka, give the mirror's user the rights Read and DescribeConfigs on the new topics, \
-         and run this command again: {}.",
+        "On Kafka, give the mirror's user the rights Read and DescribeConfigs on the new topics \
+         ({}), and run this command again.",
         some_of(&denied)
     )))
 }

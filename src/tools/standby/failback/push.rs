@@ -180,7 +180,7 @@ impl Push<'_> {
                 "A user with ClusterAction is as powerful as a broker, so revoke ClusterAction \
                  after the failback. The failback needs ClusterAction to give the copied records \
                  the same offsets on Kafka as on the standby. If you cannot grant ClusterAction, \
-                 add --shift-offsets."
+                 add --shift-offsets to let those offsets differ."
                     .to_owned(),
             );
         }
@@ -229,7 +229,7 @@ impl Push<'_> {
         })?;
         let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
         let choice = match self.options.keep_kafka_offsets {
-            true => "These groups will keep their offsets on Kafka.",
+            true => "These groups will resume from the offsets that they committed on Kafka.",
             false => {
                 "These groups will resume on Kafka from where they left off on the standby, \
                  unless you add --keep-kafka-offsets."
