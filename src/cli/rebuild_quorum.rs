@@ -151,7 +151,7 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
          failbacks, so a topic could be writable both here and on the source. \
          If a topic has been failed back to the source, do not let clients use that \
          topic on this cluster. Each rebuild needs a new number, called its generation. If an \
-         earlier rebuild, which this directory does not know of, printed generation \
+         earlier rebuild that this directory does not know of printed generation \
          {generation} or higher, pass --generation with a \
          number above any used so far."
     ));

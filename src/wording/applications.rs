@@ -28,7 +28,7 @@ fn advice(application: Application) -> Advice {
         },
         Application::SchemaRegistry => Advice {
             name: "A schema registry",
-            risk: "If the newest schema is lost, the registry can give its id to another schema, \
+            risk: "If a recent schema is lost, the registry can give its id to another schema, \
                    and records are then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, write a placeholder schema \
                 to its topic, with an id 1,000 above the highest id in that topic. This keeps the \

@@ -271,7 +271,10 @@ impl Comparer<'_> {
                     Warning,
                     "share groups would get other records on the standby than at the source",
                 )
-                .advise("Compare the groups' share.* settings, and the standby's limits on them.")
+                .advise(
+                    "Compare each group's share.* settings on both clusters. The standby's \
+                         broker settings may limit their values.",
+                )
                 .about(differing),
             subject
                 .finding(
