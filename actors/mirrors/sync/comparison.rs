@@ -271,10 +271,7 @@ impl Comparer<'_> {
                     Warning,
                     "share groups would get other records on the standby than at the source",
                 )
-                .advise(
-                    "Compare each group's share.* settings on both clusters. The standby's \
-                         broker settings may limit their values.",
-                )
+                .advise("Check that both clusters have the same share.* settings and limits.")
                 .about(differing),
             subject
                 .finding(
