@@ -84,7 +84,9 @@ def test_every_query_has_data_and_real_faults_raise_their_alerts(tmp_path):
             contextlib.closing(Prometheus(tmp_path, standby=standby)) as prometheus:
         produce(source, create_topic(source, "orders"), 100)
         mirrors = standby.mirrors()
-        mirrors.create("dr", source.bootstrap)
+        # Only a mirror with automatic failover has the metric for it.
+        mirrors.create("dr", source.bootstrap,
+                       **{"mirror.writes": "forward", "mirror.failover.after.ms": 600_000})
         mirrors.start("dr", "orders")
         harness.create_topic(standby, "local", 1, replicas=[[3]])
         confluent.write_read_and_commit(standby, "local")
