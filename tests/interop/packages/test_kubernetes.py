@@ -295,7 +295,8 @@ def test_no_record_is_lost_through_new_volumes_secrets_upgrades_and_a_failover(r
 
         for right in "Write --topic orders", "Read --group *", "ClusterAction --cluster":
             allow(kafka, "mirror", right)
-        assert "follows Kafka again" in release.standby("failback --yes", "standby-2")
+        failback = "failback --yes --leave-behind local-audit"
+        assert "follows Kafka again" in release.standby(failback, "standby-2")
         assert "no setting differs" in release.upgrade()
         produce(kafka, "orders", 30, "after-")
         local.check()
