@@ -12,7 +12,9 @@ from harness.mirrors import first_write, wait_equal
 from harness.topics import produce, wait_in_sync
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(240)]
-LOGGING = {"RUST_LOG": "warn,actors::partition=info"}  # followers' truncations, too
+# Adds the followers' truncations to the default log. openraft stays off, because it logs an error
+# whenever a caller stops waiting for it, as that of a crashed node does.
+LOGGING = {"RUST_LOG": "warn,actors::partition=info,openraft=off"}
 
 
 @pytest.fixture
