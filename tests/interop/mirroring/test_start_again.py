@@ -12,9 +12,7 @@ from harness.mirrors import first_write, wait_equal
 from harness.topics import produce, wait_in_sync
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(240)]
-# Adds the followers' truncations to the default log. openraft stays off, because it logs an error
-# whenever a caller stops waiting for it, as that of a crashed node does.
-LOGGING = {"RUST_LOG": "warn,actors::partition=info,openraft=off"}
+LOGGING = {"RUST_LOG": "warn,actors::partition=info"}  # followers' truncations, too
 
 
 @pytest.fixture
@@ -50,7 +48,9 @@ def assert_mirrored_again(source, destination, cli, topic):
             == sorted(load.read_all(source.bootstrap, topic, PARTITIONS)))
     assert len(epochs(source, topic)) > 1, "the source's epoch rose in between"
     log = destination.process.log.read_text(errors="replace").splitlines()
-    assert not [line for line in log if " ERROR " in line]
+    # openraft logs this whenever a caller stops waiting, as that of a crashed node does.
+    cancelled = "with_raft_state: to-Raft tx send error"
+    assert not [line for line in log if " ERROR " in line and cancelled not in line]
     truncations = [line for line in log if "truncated records to match the source" in line]
     assert len(truncations) == PARTITIONS, truncations
     # Each follower truncates its log only once, and keeps what came from the source.

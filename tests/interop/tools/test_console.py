@@ -229,7 +229,8 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
-    expect(dialog).to_contain_text("bootstrap port now leads to the standby")
+    expect(dialog).to_contain_text(
+        "The standby's bootstrap port now leads to the standby instead of Kafka.")
     button(dialog, "Continue").click()
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
