@@ -65,10 +65,10 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let rebuild = match runtime.block_on(Survivor::of_server(config).plan(arguments.generation)) {
         Err(Error::AlreadyRebuilt(generation)) => {
             say(&format!(
-                "Nothing was changed: this directory was rebuilt already, as generation \
-                 {generation}. If you have only just rebuilt it, start the node. If the quorum \
-                 has been lost again since that rebuild, or if this directory is a backup, \
-                 rebuild again with --generation {}.",
+                "Nothing was changed: this directory was rebuilt already, in the cluster's \
+                 rebuild number {generation}. If you have only just rebuilt it, start the node. \
+                 If the quorum has been lost again since that rebuild, or if this directory is a \
+                 backup, rebuild again with --generation {}.",
                 u16::from(generation) + 1
             ));
             return Ok(());
@@ -112,7 +112,8 @@ fn confirm() -> Result<()> {
 fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     let Plan { cluster_id, generation, .. } = plan;
     let mut lines = vec![format!(
-        "Node {node} becomes the only voter of cluster {cluster_id}, in generation {generation}."
+        "Node {node} becomes the only voter of cluster {cluster_id}.\n\
+         Rebuilds are numbered: this one puts the cluster in generation {generation}."
     )];
     if plan.is_resumed {
         lines.push("This finishes a rebuild that was interrupted.".to_owned());
@@ -128,17 +129,17 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     if !running.is_empty() {
         lines.push(format!(
             "WARNING: these controllers still run with their data: {}. If they and node {node} \
-             together are a majority of the voters, start node {node} instead of rebuilding. If \
-             one of those controllers has newer data than this node, rebuild from that \
-             controller.",
+             together are a majority of the voters, start node {node} instead of rebuilding. \
+             Otherwise, stop them. They may have newer data than this node. Unless you mean to \
+             restore a backup, rebuild from the controller with the newest data.",
             listed(running)
         ));
     }
     if !plan.mirrors.is_empty() {
         lines.push(format!(
-            "These mirrors will be paused: {}. While a mirror is paused after the rebuild, \
-             its bootstrap port on this cluster does not send clients to the source, so clients \
-             that rely on that port cannot reach the source.",
+            "These mirrors will be paused: {}. Until you resume a mirror, clients that connect \
+             to its bootstrap port on this cluster are not sent to the source. To reach the \
+             source, they need the source's own address.",
             listed(&plan.mirrors)
         ));
     }
@@ -148,12 +149,11 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
          topics, settings and records that were added later. Passwords and rights that were \
          revoked after that moment become valid again. Topics that had failed over by that \
          moment will be writable on this cluster. The directory has no record of later \
-         failbacks, so a topic could be writable both here and on the source. \
-         If a topic has been failed back to the source, do not let clients use that \
-         topic on this cluster. Each rebuild needs a new number, called its generation. If an \
-         earlier rebuild that this directory does not know of printed generation \
-         {generation} or higher, pass --generation with a \
-         number above any used so far."
+         failbacks, so a topic could be writable both here and on the source. If a topic has \
+         been failed back to the source, do not let clients use that topic on this cluster. Each \
+         rebuild needs a new number, called its generation. This rebuild gets number \
+         {generation}. If the cluster was rebuilt after the backup or the stop, pass \
+         --generation with a number above any used so far."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(
@@ -203,7 +203,7 @@ fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
 fn next_steps(config: &BrokerConfig) -> String {
     let joining = if config.voters.is_empty() && !config.discovery.auto_join {
         "Make each of those controllers a voter with 'heliograph kafka-metadata-quorum \
-             add-controller'."
+         add-controller'."
     } else {
         "They become voters by themselves."
     };
@@ -211,15 +211,16 @@ fn next_steps(config: &BrokerConfig) -> String {
         "Next steps ('heliograph guide recovery' explains them):\n\
          1. Start this node. Do not rebuild any other node.\n\
          2. Restart the broker-only nodes. Keep their data.\n\
-         3. Start the other controllers with empty directories and --format. {joining} Writes \
-         with acks=all wait until 'min.insync.replicas' replicas have caught up.\n\
+         3. Start the other controllers with empty directories and 'heliograph server --format'. \
+         {joining} Expect writes with acks=all to wait until 'min.insync.replicas' replicas have \
+         caught up.\n\
          4. If partitions still have no leader, elect leaders with 'heliograph \
          kafka-leader-election --election-type unclean --all-topic-partitions'. This loses any \
          records that the new leaders lack.\n\
          5. Mirrors are paused. If your applications use the cluster that the mirrors copy from \
          (the source), resume the mirrors with 'heliograph kafka-mirrors --resume'. If your \
-         applications use this cluster, run 'heliograph standby failover', and add --force if \
-         the source still works."
+         applications have moved to this cluster, run 'heliograph standby failover', because \
+         this node may have missed the failover. Add --force if the source still works."
     )
 }
 

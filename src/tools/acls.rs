@@ -152,7 +152,7 @@ async fn remove(admin: &Admin, acls: Acls, force: bool) -> Result<()> {
         if (force || confirm(&filter, &entries)?)
             && admin::delete(admin, &filter, &entries).await? == 0
         {
-            eprintln!("No ACL of `{filter}` matched, so none was removed.");
+            eprintln!("Found no matching ACL for `{filter}`, so none was removed.");
         }
     }
     Ok(())

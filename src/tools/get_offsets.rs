@@ -144,7 +144,9 @@ async fn list_offsets(
     // A broker that does not know a special timestamp would read it as a time before 1970.
     let version = Box::pin(admin.version(leader, 0, ApiKey::ListOffsets)).await?;
     if TIMES.iter().any(|time| time.timestamp == timestamp && version < time.version_min) {
-        return Err(client::Error::Failed(format!("Broker {leader} is too old for this --time.")));
+        return Err(client::Error::Failed(format!(
+            "Broker {leader} is too old for this --time. Use earliest, latest or a timestamp."
+        )));
     }
     let request = offsets::request(&Vec::from_iter(&partitions), OffsetSpec::Timestamp(timestamp));
     let response: ListOffsetsResponse = admin.call(leader, request).await?;

@@ -21,18 +21,21 @@ fn advice(application: Application) -> Advice {
                 drops a change from its log once Kafka has acknowledged the change. If Kafka dies \
                 before the standby has that change, the connector cannot read the change again.",
             before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
-                not the standby. For Debezium to recover those rows, first switch it to a spare \
-                PostgreSQL replication slot if you kept one, or take a new snapshot.",
-            after_shift: "If a sink connector stores offsets in its target system, check those \
-                offsets: the copied records can have other offsets on Kafka.",
+    not the standby. To recover those rows with Debezium, take a new snapshot. If you kept a \
+    spare PostgreSQL replication slot that lags behind Debezium's own, you can instead switch to \
+    that slot before you start Connect.",
+            after_shift: "The copied records can have other offsets on Kafka than on the standby. \
+                If a sink connector stores offsets in its target system, correct them to point to \
+                the same records on Kafka.",
         },
         Application::SchemaRegistry => Advice {
             name: "A schema registry",
             risk: "If a recent schema is lost, the registry can give its id to another schema, \
                    and records are then decoded wrongly without any error.",
-            before_start_on_standby: "Before you start the registry, write a placeholder schema \
-                to its topic, with an id 1,000 above the highest id in that topic. This keeps the \
-                registry from reusing the ids of lost schemas.",
+            before_start_on_standby: "Before you start the registry, find the highest schema id \
+    in its topic on the standby, and add 1,000. Write a placeholder schema with that id to the \
+    topic, in the format of the topic's other records. This keeps the registry from reusing the \
+    ids of lost schemas.",
             after_shift: "Restart the registry, so that it reads its topic again.",
         },
         Application::Streams => Advice {
@@ -68,7 +71,8 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         risks.push(
             "To prevent this loss, add --forward and connect the applications to the standby, \
              which then forwards their writes to Kafka. Forwarded transactions need Kafka 4 with \
-             transaction.version=2, and clients that support it."
+             transaction.version=2. Clients must use version 2 of the transaction protocol, as \
+             Java clients 4.0 and later do."
                 .to_owned(),
         );
     }

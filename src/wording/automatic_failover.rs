@@ -11,8 +11,8 @@ pub fn status(status: &Status) -> String {
     match status.state {
         State::Armed if status.reason.is_some() => format!(
             "Automatic failover is still armed: the standby takes over if Kafka is silent for \
-             {after}. An earlier check found a failover safe, but the standby cannot confirm \
-             that now, because {reason}."
+             {after}. Failing over was safe at an earlier check. The standby cannot confirm that \
+             it is still safe, because {reason}."
         ),
         State::Armed => {
             format!(

@@ -11,12 +11,12 @@ const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connec
                            stay there, and their writes are not copied to this cluster. Restart \
                            those clients, or shut the source down.";
 
-const UNCHECKED: &str = "Warning: it is not known to which cluster the mirror's bootstrap port \
-    leads clients. Run --describe.";
+const UNCHECKED: &str = "Warning: the mirror's bootstrap port could not be checked. Run \
+    --describe to see where its clients are sent.";
 
-const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, because the \
-    source does not know their sequence numbers and leader epochs. No restart is needed if the \
-    source has mirrored the topics back from this cluster.";
+const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster (the mirror's \
+    destination), unless the source has mirrored these topics from this cluster. The source does \
+    not know those clients' sequence numbers and leader epochs.";
 
 /// A line for each port.
 pub fn lines(description: &Description) -> Vec<String> {
@@ -35,15 +35,19 @@ pub fn lines(description: &Description) -> Vec<String> {
 /// The sentence for one note on the port.
 pub fn note(note: &PortNote) -> String {
     match note {
-        PortNote::LeadsHere => "The mirror's bootstrap port leads clients to this cluster.".into(),
-        PortNote::WouldLeadHere => "The mirror's bootstrap port would lead clients to \
+        PortNote::LeadsHere => "Clients that connect to the mirror's bootstrap port are sent to \
             this cluster."
             .into(),
+        PortNote::WouldLeadHere => "After a real run, clients that connect to the mirror's \
+            bootstrap port would be sent to this cluster."
+            .into(),
         PortNote::LeadsToSource => {
-            "The mirror's bootstrap port leads clients to the source.".into()
+            "Clients that connect to the mirror's bootstrap port are sent to the source.".into()
         }
         PortNote::WouldLeadToSource => {
-            "The mirror's bootstrap port would lead clients to the source.".into()
+            "After a real run, clients that connect to the mirror's bootstrap port would be sent \
+             to the source."
+                .into()
         }
         PortNote::StillLeadsToSource { redirect_requested } => {
             not_redirected("the source", "--stop", *redirect_requested)
@@ -72,8 +76,11 @@ fn not_redirected(target: &str, action: &str, was_requested: bool) -> String {
     let remedy = match was_requested {
         true => "Clients are redirected only if the command succeeds for every topic.".to_owned(),
         false => {
-            format!("To lead them to the other cluster, run {action} with --redirect-clients.")
+            format!("To redirect clients, run {action} with --redirect-clients.")
         }
     };
-    format!("The bootstrap port still leads clients to {target}. {remedy}")
+    format!(
+        "Clients that connect to the mirror's bootstrap port are still sent to {target}. \
+         {remedy}"
+    )
 }

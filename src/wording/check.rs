@@ -130,7 +130,7 @@ pub fn verdict(readiness: &Readiness) -> String {
 pub fn age_line(readiness: &Readiness) -> Option<String> {
     let time = utc(readiness.checked_ms?);
     let age = span(readiness.age_ms?);
-    Some(format!("The last check against the source was {age} ago, at {time}."))
+    Some(format!("The standby was last compared with the source {age} ago, at {time}."))
 }
 
 /// The findings that the preview of a stop shows. The preview's own report already covers the

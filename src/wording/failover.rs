@@ -84,12 +84,14 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
         )
     } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
         format!(
-            "The standby's bootstrap port now leads to the standby instead of Kafka. Restart the \
-             applications that are still connected to Kafka, and point all others at {servers}."
+            "Clients that connect to the standby's bootstrap port are now sent to the standby, \
+             not to Kafka. Restart those that are still connected to Kafka. If an application \
+             does not use that port, give it the address {servers}."
         )
     } else {
         format!(
-            "Restart your applications with the address {servers}, unless they use it already."
+            "Restart your applications with the address {servers}. Those that already use it need \
+             no restart."
         )
     }
 }
@@ -106,7 +108,8 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter(shown.map(|problem| format!("Warning: {problem}.")));
     if elections.len() > WARNINGS_MAX {
         lines.push(
-            "The same warning applies to more topics: see `heliograph standby status --report`."
+            "The warning above also applies to other topics. See `heliograph standby status \
+             --report`."
                 .to_owned(),
         );
     }
@@ -126,9 +129,9 @@ fn losses(report: &Report) -> [String; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
-        "Records: the standby has every write with acks=all that producers sent through the \
-         standby. The standby may lack the last writes of producers that were connected to Kafka \
-         instead."
+        "Records: the standby has every write with acks=all from producers that were connected to \
+         the standby. The standby may lack the last writes of producers that were connected to \
+         Kafka instead."
             .to_owned()
     } else if report.losses.iter().all(|loss| loss.is_fresh) {
         match uncopied {
@@ -168,8 +171,8 @@ fn losses(report: &Report) -> [String; 3] {
     let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
         Count::Exact(0) => "Transactions: none is open.".to_owned(),
         _ if rows.iter().all(|row| row.forwarding.is_some()) => {
-            "Transactions: those that went through the standby take effect either completely or \
-             not at all. Other open transactions get aborted."
+            "Transactions: if the producer was connected to the standby, each is either fully \
+             committed or fully aborted. Other open transactions get aborted."
                 .to_owned()
         }
         Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),

@@ -48,9 +48,9 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{} They {are} discarded.", start::in_the_way(preview).unwrap_or_default())
         }
         Note::ReadOnlyAgain(name) => format!(
-            "Topic {name} is read-only again, because mirroring has restarted. Any records \
-             written to the topic on this cluster while mirroring was stopped are discarded \
-             unless the source has them too (see recordsTruncated in --describe --json)."
+            "Topic {name} is read-only again, because mirroring has restarted. Records that were \
+             written to it on this cluster are discarded if the source lacks them. For their \
+             number, see recordsTruncated in --describe --json."
         ),
         Note::DiscoveryDeferred => {
             "This cluster looks for topics that match your patterns at its next sync with the \
@@ -58,9 +58,9 @@ fn line(note: &Note, mode: Mode) -> String {
                 .to_owned()
         }
         Note::RunningTopicsExcluded(topics) => format!(
-            "Running topics match --exclude: {}. They {are} no longer mirrored, which makes them \
-             writable on this cluster. However, mirroring continues for topics that you added by \
-             name rather than by a pattern.",
+            "These mirrored topics match --exclude: {}. They {are} no longer copied from the \
+             source, and so become writable on this cluster. However, mirroring continues for \
+             topics that you added by name rather than by a pattern.",
             topics.join(", ")
         ),
         Note::PatternsRemoved(removed) => {
@@ -78,8 +78,8 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("The drain has waited for {}.", drain::quiet_period(period))
         }
         Note::ForwardedWritesHeld => {
-            "Producers that wrote to the source through this cluster had to wait while mirroring \
-             was being stopped."
+            "Writes from producers connected to this cluster were delayed while mirroring was \
+             being stopped."
                 .to_owned()
         }
         Note::RareWrites(partitions) => format!(
@@ -111,9 +111,8 @@ fn note_without_list(stopped: &[String], are: &str) -> String {
         return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
     }
     format!(
-        "These patterns {are} removed from {INCLUDE}, if it has them: {}. That setting could not \
-         be read, so it is not known whether other patterns remain in it and still add new \
-         topics to the mirror.",
+        "These patterns {are} removed from {INCLUDE}, if it has them: {}. The setting could not \
+         be read. Check it for other patterns, which would still add new topics to the mirror.",
         stopped.join(",")
     )
 }

@@ -65,8 +65,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         }
         OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
             Some(denial) => format!(
-                "Nothing was stopped. Cannot drain {denial}. Grant that right, or get the \
-                 source's replicas back in sync. Then run this command again."
+                "Nothing was stopped. Cannot drain {denial}. Either fix is enough: grant that \
+                 right, or get the source's replicas back in sync. Then run this command again."
             ),
             None => format!(
                 "Nothing was stopped. Cannot drain {}. Bring the source's replicas back in sync, \
@@ -81,14 +81,15 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
             why_pending(cause)
         ),
         OperationError::SourceUnavailable => {
-            "Nothing was drained, and the source does not answer. The topics were already \
-             stopped, and it is not known whether the source has newer records."
+            "Nothing more was copied, because the topics were already stopped. The source does \
+             not answer, and may have newer records. To find out, run this command again when it \
+             answers."
                 .to_owned()
         }
         OperationError::SourceAhead(topics) => source_ahead(topics),
         OperationError::WrittenAfterDrain => {
-            "The topics are stopped, but a producer wrote to the source after the wait for the \
-             last records had ended. This cluster lacks those late records."
+            "The topics are stopped, but a producer wrote to the source after copying had ended. \
+             This cluster lacks those late records."
                 .to_owned()
         }
     }]
@@ -96,9 +97,9 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
 
 pub(crate) fn source_ahead(topics: &[String]) -> String {
     format!(
-        "The source has newer records in these stopped topics: {}. This \
-         cluster lacks those records, unless they were written to this cluster first and then \
-         mirrored to the source.",
+        "The source has newer records in these stopped topics: {}. If producers wrote them to the \
+         source, this cluster lacks them. If the source mirrored them from this cluster, they are \
+         not missing.",
         some_of(topics)
     )
 }

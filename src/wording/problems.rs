@@ -193,9 +193,9 @@ pub fn last_heard(rows: &[&PartitionRow]) -> String {
 pub fn state_topic_warning(replicas: Option<usize>) -> Option<String> {
     replicas.filter(|count| *count < STATE_REPLICAS_MIN).map(|count| {
         format!(
-            "Warning: {STATE_TOPIC} has {}, fewer than {STATE_REPLICAS_MIN}: losing {} loses the \
-             mirrors' state. If you have added nodes, run 'heliograph rebalance' to add \
-             replicas.",
+            "Warning: {STATE_TOPIC} has {}, fewer than {STATE_REPLICAS_MIN}. If you lose {}, the \
+             mirrors' saved progress is lost. If you have added nodes, run 'heliograph rebalance' \
+             to add replicas.",
             plural(count, "replica"),
             plural(count, "node")
         )

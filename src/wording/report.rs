@@ -93,12 +93,11 @@ fn uncompared_line(report: &Report) -> Option<String> {
     let offsets: i64 = rows.iter().map(|row| past_copy(row, &report.source)).sum();
     (offsets > 0).then(|| {
         format!(
-            "The failover came before {} had been compared with the source to find where the \
-             two logs differ. In those partitions, this cluster has {} after the last mirrored \
-             record. The source may have different records at those offsets, unless you copied \
-             this cluster's records to the source with --push-back or a mirror. If the source's \
-             records differ, they were never copied here, so each of those offsets may mean one \
-             more lost record.",
+            "The failover came before {} had been compared with the source, so more records may \
+             be lost. In those partitions, this cluster has {} after the last mirrored record. \
+             Compare the records at those offsets in both clusters. Any that differ at the source \
+             are missing from this cluster. Records that you copied from this cluster to the \
+             source are not lost.",
             places_of(&rows),
             plural(offsets, "offset")
         )
@@ -107,8 +106,8 @@ fn uncompared_line(report: &Report) -> Option<String> {
 
 fn forwarding_line(report: &Report) -> Option<String> {
     report.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
-    let text = "Every forwarded write that was acknowledged with acks=all is on the standby. \
-        (A forwarded write is one that the standby passed on to the source for a producer.) \
+    let text = "Writes that producers send to the standby are forwarded to the source until the \
+        failover. Every forwarded write that was acknowledged with acks=all is on the standby. \
         Other writes, such as direct writes to the source, can be missing.";
     report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0)).then(|| text.to_owned())
 }

@@ -259,10 +259,10 @@ fn refused_transactions(
     Subject::Transactions
         .finding(Severity::Warning, text)
         .advise(
-            "Use a client with that protocol, such as Java's from 4.0 on, or connect these \
-             applications to the source. If you run Flink, a newer client does not make a \
-             failover safe: a failover aborts Flink's prepared transactions, which can lose \
-             Flink's output.",
+            "Use a client with Kafka 4's transaction protocol, such as Java's from 4.0 on, or \
+             connect these applications to the source. Even with a newer client, a failover \
+             aborts Flink's prepared transactions, which can lose Flink's output. If you run \
+             Flink, read 'heliograph guide applications'.",
         )
         .about(described.refused_ids.iter().filter(|id| !ignored.matches(id)))
 }
@@ -349,7 +349,10 @@ fn only_here(image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
     let names = local.map(|topic| topic.name.as_str());
     Subject::Topics
         .finding(Severity::Warning, ONLY_HERE)
-        .advise(format!("If that is intended, add the topics to {}.", config::CHECK_EXCLUDE))
+        .advise(format!(
+            "If a listed topic is meant to exist only on the standby, add it to {}.",
+            config::CHECK_EXCLUDE
+        ))
         .about(names.filter(|name| !raft::is_internal(name) && !ignored.matches(name)))
 }
 

@@ -211,8 +211,8 @@ impl Comparer<'_> {
                 .about(taken.iter().map(TopicName::as_str)),
             blocker("topics match the mirror's patterns, but are not copied")
                 .advise(
-                    "Unless the topics are new, run kafka-mirrors --describe to see why they \
-                     are not copied.",
+                    "If the topics were just created, wait and check again. Otherwise, run \
+                     kafka-mirrors --describe to see why they are not copied.",
                 )
                 .about(others.iter().map(TopicName::as_str)),
         ]

@@ -51,8 +51,9 @@ pub async fn compare(
             let offset_after = find(&after).unwrap_or(offset_before);
             ensure!(
                 expected(offset_before, offset_after, start..end).contains(&found.max(start)),
-                "Group {group} resumes {partition} at offset {found} in the drill's temporary \
-                 cluster, but on the standby at offset {offset_after}."
+                "Group {group} resumes reading {partition} at offset {found} in the drill's \
+                 temporary cluster, but at offset {offset_after} on the standby. The offsets \
+                 should match. Run the drill again."
             );
             result.partitions += 1;
             result.lag += (end - found).max(0);

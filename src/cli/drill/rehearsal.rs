@@ -270,8 +270,8 @@ impl<'a> Rehearsal<'a> {
         let all = plural(groups.len(), "group");
         let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
             _ if groups.is_empty() => {
-                "No group with offsets in these topics is visible to the user that the drill \
-                 logs in as, so no group offsets were compared."
+                "No group offsets were compared. The drill's user sees no group with offsets in \
+                 these topics."
                     .into()
             }
             0 => format!("{all} would resume as on the standby."),
@@ -323,10 +323,10 @@ impl<'a> Rehearsal<'a> {
             self.probe(&Topic::create(client, new_topic(NAME, 1, 1, &[])).await?).await?;
             topic::delete(client, NAME).await?;
             return Ok(
-                "A test record was written to a new topic and read back. No test record was \
-                 written to the copied topics, because applications that you test with --keep \
-                 would read it."
-                    .to_owned(),
+                "A test record was written to a new topic and read back. The copied topics got \
+                 no test record, because --keep leaves them for you to test your applications \
+                 on."
+                .to_owned(),
             );
         }
         for name in &self.topics.literals {

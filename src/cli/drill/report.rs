@@ -86,9 +86,9 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
          to the standby.",
         "The standby's records and group offsets were not compared with the source. To compare \
          records with the source, run kafka-mirrors --verify.",
-        "The recovery point shows what a failover would have lost at the time of the drill. A \
-         real failover can lose more or less data. \
-         A failback to the source was not tested.",
+        "The recovery point in this report shows how much data a failover would have lost at the \
+         time of the drill. A real failover can lose more or less data. A failback to the source \
+         was not tested.",
     ];
     let mut lines = Vec::from(always.map(str::to_owned));
     if left_out > 0 {

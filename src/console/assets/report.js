@@ -77,8 +77,8 @@ function copyable(text, label) {
 function clients(mirror, { bootstrap_port, listeners }, redirect) {
   if (mirror.port_leads_to === "here" && bootstrap_port) {
     return [
-      h("p", "The bootstrap port now leads to the standby. Clients that use it keep their ",
-        h("code", "bootstrap.servers"), ":"),
+      h("p", "Clients that connect to the standby's bootstrap port are now sent to the " +
+        "standby. They keep their ", h("code", "bootstrap.servers"), ":"),
       copyable(bootstrap_port, "the address"),
       h("p.note", "Restart clients that are still connected to Kafka. To learn which " +
         "clients move without a restart, run ", h("code", "heliograph guide clients")),
@@ -91,7 +91,8 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
       h("p.note", name === protocol ? `Listener ${name}` : `Listener ${name} (${protocol})`),
     ]),
     mirror.port_leads_to === "source" && h("div.actions",
-      h("p.toned.warn", "The bootstrap port still leads to Kafka."), redirect),
+      h("p.toned.warn", "Clients that connect to the standby's bootstrap port are " +
+        "still sent to Kafka."), redirect),
   ];
 }
 

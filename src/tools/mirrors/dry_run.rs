@@ -141,13 +141,13 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
         }
         None if preview.records_to_truncate < 0 => Ok(format!(
-            "Topic {topic} already exists on this cluster, and would be mirrored. It is not \
-             known yet whether it has records that the source lacks, which would have to be \
-             discarded first."
+            "Topic {topic} already exists on this cluster, and would be mirrored. It is not known \
+             yet whether the topic has records that the source lacks. If it does, mirroring it \
+             requires --discard-local-records, which deletes those records from this cluster."
         )),
         None => Ok(format!(
-            "Topic {topic} already exists on this cluster, and would be mirrored \
-            without being truncated."
+            "Topic {topic} already exists on this cluster, and would be mirrored without being \
+             truncated."
         )),
     }
 }

@@ -62,8 +62,8 @@ fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
     }
     match &export.truncation {
         Truncation::Withheld => printout.failures.push(
-            "Nothing was discarded: the source lost more records during the export, so the file \
-             may lack records that now exist only on this cluster.\n\
+            "Nothing was discarded, because the export file may be incomplete. The source lost \
+             more records during the export, and those records now exist only on this cluster.\n\
              Export again, to another file."
                 .to_owned(),
         ),
@@ -88,8 +88,10 @@ fn explain(error: StartError) -> anyhow::Error {
     match error {
         StartError::Client(cause) => cause.into(),
         StartError::NotSavedAfterRedirect(cause) => anyhow!(
-            "The export failed: {:#}\nNothing was discarded. Clients have already been redirected \
-             to the source, so the topics stay read-only on this cluster. Run the command again.",
+            "The export failed: {:#}\n\
+             Nothing was discarded. Clients have already been redirected to the source. The \
+             topics stay read-only on this cluster, so that clients cannot write to both \
+             clusters. Run the command again.",
             anyhow::Error::new(cause)
         ),
         StartError::NotSaved { cause, rollback } => {

@@ -65,8 +65,8 @@ fn show_drain(progress: DrainProgress) {
         }
         DrainProgress::Forwards => {
             eprintln!(
-                "The mirror forwards this cluster's writes to the source, so clients of this \
-                 cluster can keep running."
+                "Clients of this cluster can keep running: the mirror is set to forward their \
+                 writes to the source."
             );
         }
         DrainProgress::WaitingFor(active) => {

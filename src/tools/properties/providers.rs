@@ -53,9 +53,9 @@ pub fn rotation_note(file: &Path) -> Option<String> {
     reads_files.then(|| {
         format!(
             "The mirror stores its secrets as they are now, and will not notice later changes. \
-             This is because {} sets {PROVIDERS}, so this command reads the secrets once and \
-             sends the brokers only their values. To have the brokers reread the secrets when \
-             they change, see heliograph guide sources.",
+             Because {} sets {PROVIDERS}, this command reads the secrets itself. The brokers are \
+             not told which files the secrets came from. To have the brokers reread the secrets \
+             when they change, see heliograph guide sources.",
             file.display()
         )
     })

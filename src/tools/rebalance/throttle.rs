@@ -51,9 +51,9 @@ impl Throttle<'_> {
             && let Some(topic) = self.throttled_topics().await?.permanent
         {
             bail!(
-                "Topic {topic} throttles all its replicas with '*', and --throttle would \
-                 overwrite the rate limits that apply to those replicas now. Leave out \
-                 --throttle, or use kafka-configs to delete the topic's \
+                "Topic {topic} already throttles all its replicas (a throttled.replicas setting \
+                 is '*'). --throttle would overwrite the brokers' current throttle rates. Leave \
+                 out --throttle, or use kafka-configs to delete the topic's \
                  leader.replication.throttled.replicas and \
                  follower.replication.throttled.replicas."
             );

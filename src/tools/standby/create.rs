@@ -155,8 +155,9 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
         && !connection.is_at(&other.on)
     {
         dialog.say(&format!(
-            "This machine remembers another standby named {}, on {}, and will forget that \
-             address. To remember both standbys, give this one another name with --name.",
+            "The address of another standby named {} ({}) is saved on this machine, and will be \
+             replaced. Commands for the older standby will then need its address in --on. To \
+             keep both addresses, give the new standby another name with --name.",
             connection.mirror, other.on
         ));
     }
@@ -253,9 +254,10 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         ),
         Error::WouldStop(topics) => {
             return Halt::Refused(format!(
-                "Excluding these topics from the mirror would stop their copying, and so make \
-                 their read-only copies on the standby writable: {}. Nothing was changed. To \
-                 exclude the topics anyway, first stop mirroring them with kafka-mirrors --stop.",
+                "Excluding these topics from the mirror would stop their copying: {}. They would \
+                 become writable on the standby, where a topic is read-only while it is \
+                 mirrored. Nothing was changed. To exclude the topics anyway, first stop \
+                 mirroring them with kafka-mirrors --stop.",
                 some_of(&topics)
             ));
         }
@@ -281,8 +283,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     if !plan.unselected_topics.is_empty() {
         let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
         dialog.say(&format!(
-            "Your new selection of topics leaves these out, but they are already in the mirror \
-             and will stay in it: {topics}."
+            "These topics stay in the mirror, although you no longer select them: {topics}. To \
+             stop copying them and make them writable on the standby, use kafka-mirrors --stop."
         ));
     }
     let turns_on = |key: &str, is_on: fn(&str) -> bool| {
@@ -291,9 +293,9 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     };
     if turns_on(config::FAILOVER_AFTER, |value| value != "0") {
         dialog.say(
-            "The standby will fail over by itself, even if only its link to Kafka breaks. You \
-             then have to fail back, which stops your applications for a while. See `heliograph \
-             guide lose-nothing`.",
+            "The standby will fail over by itself. A broken link to Kafka can trigger a failover \
+             even while Kafka is healthy. You then have to fail back, which stops your \
+             applications for a while. See `heliograph guide lose-nothing`.",
         );
     }
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
@@ -307,8 +309,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         if config::transactional_ids(&plan.settings).is_empty() {
             dialog.say(
                 "Transactions will be refused by the standby. To forward transactions to Kafka, \
-                 set mirror.transactional.ids. Only one mirror on the standby cluster can have \
-                 that setting.",
+                 list their transactional ids in the mirror's setting mirror.transactional.ids. \
+                 Only one mirror on the standby cluster can have that setting.",
             );
         }
     }
@@ -347,7 +349,7 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
         format!("- {key}: {} -> {}", shown(old), shown(new))
     };
     let heading = match certain.is_empty() {
-        true => "The standby exists, and no setting differs.",
+        true => "The standby exists, and no setting differs from what you asked for.",
         false => "The standby exists. These settings differ:",
     };
     let mut lines = vec![heading.to_owned()];

@@ -117,8 +117,8 @@ async fn fail_back(dialog: &Dialog, arguments: &Arguments) -> Step {
     }
     let previews = Box::pin(preview_start(connection, failback)).await?;
     if !needs_push && failback.needs_push(admin, &previews).await? {
-        let text = "Applications have just used the standby, so it may now have records or group \
-             offsets that must first be copied to Kafka. Run the command again.";
+        let text = "Applications have just used the standby. Run the command again, so that any \
+            new records and group offsets are copied to Kafka.";
         return Err(Halt::Refused(text.to_owned()));
     }
     let started = Box::pin(follow_kafka(dialog, connection, failback, &previews)).await?;
@@ -150,12 +150,13 @@ fn remind_of_exports(dialog: &Dialog, failback: &Failback, path: &Path, is_resum
         (false, false) => return,
     };
     let advice = if failback.forwards_writes {
-        "Producers that wrote through the standby with acks=all have already resent those \
-         records, or have reported an error. To avoid duplicates, resend a record only if its \
-         producer wrote directly to Kafka or did not use acks=all."
+        "The saved records reached Kafka but not the standby. Producers that were connected to \
+         the standby with acks=all have already resent their records, or have reported an error. \
+         To avoid duplicates, resend a record only if its producer wrote directly to Kafka or \
+         did not use acks=all."
     } else {
-        "Your consumers may never have processed those records, so resend any that you still \
-         need."
+        "The saved records reached Kafka but not the standby, so your consumers may never have \
+         processed them. Resend to Kafka any that you still need."
     };
     dialog.say(&format!(
         "\nLook through {files}. {advice} The records' keys and values are in base64."
@@ -249,7 +250,8 @@ fn start_applications(connection: &Connection, failback: &Failback) -> String {
             connection.servers
         )
     } else if failback.turns_port {
-        "Start your applications. The standby's bootstrap port connects clients to Kafka again."
+        "Start your applications. Clients that connect to the standby's bootstrap port are sent \
+         to Kafka again."
             .to_owned()
     } else {
         format!("Start your applications on Kafka, at {}.", connection.kafka_servers())
@@ -275,7 +277,7 @@ async fn preview_start(connection: &Connection, failback: &Failback) -> Step<Vec
             connection.kafka_servers()
         )]));
     }
-    let cannot_follow = "The standby cannot follow Kafka yet.";
+    let cannot_follow = "The standby cannot copy from Kafka yet.";
     let previews = previews
         .map_err(|error| anyhow::Error::new(error).context(cannot_follow.trim_end_matches('.')))?;
     let blocking = previews.iter().filter(|preview| {
@@ -342,9 +344,9 @@ async fn follow_kafka(
     // These concern topics that are new on Kafka, and the status names them again.
     dialog.say_all(printout.failures);
     if !failback.ensure_port_is_turned(admin).await? {
-        let text = "The standby follows Kafka again, but its bootstrap port still leads to the \
-                    standby, so clients that use that port are not sent to Kafka. To send them \
-                    there, run kafka-mirrors --start with --redirect-clients.";
+        let text = "The standby follows Kafka again. Clients that connect to its bootstrap port \
+            are still sent to the standby. To send them to Kafka, run kafka-mirrors --start with \
+            --redirect-clients.";
         return Err(Halt::failed(&[text.to_owned()]));
     }
     Ok(printout.started)

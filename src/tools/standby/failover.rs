@@ -167,9 +167,9 @@ pub(super) async fn unless_blocked(
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
-    let message = "The topics are not writable yet, because a transaction coordinator is missing. \
-                   A failover that has begun finishes by itself once the coordinator is back. \
-                   Then run this command again.";
+    let message = "The topics are not writable yet, because a transaction coordinator on the \
+        standby is unavailable. A failover that has begun finishes by itself once the coordinator \
+        is back. Then run this command again.";
     Err(Halt::failed(&[message.to_owned()]))
 }
 

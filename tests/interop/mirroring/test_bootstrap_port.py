@@ -86,7 +86,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
         assert cli.describe()[0]["bootstrap"] == {
             "servers": ",".join(addresses), "leadsTo": "source", "problems": []}
         with wire.Connection(addresses[1]) as old:
-            assert "would lead" in notes(standby, "--stop", *ORDERS, REDIRECT, "--dry-run")
+            assert "would be sent" in notes(standby, "--stop", *ORDERS, REDIRECT, "--dry-run")
             assert f"--stop with {REDIRECT}" in notes(standby, "--stop", *ORDERS)
             assert wire.metadata(old).cluster_id == main.cluster_id
             assert "the source is alive" in notes(standby, "--stop", *ORDERS, REDIRECT)

@@ -108,7 +108,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         standby.restart()
         preview = mirrors(admin, "--stop --topics .* --dry-run")
         assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
-        assert "The last check against the source was " in preview.stderr
+        assert "The standby was last compared with the source " in preview.stderr
         assert "still fail over with --stop" in mirrors(admin, "--check").stdout
         admin.run(f"{USER} late {PASSWORD}")
         wait_for(admin, "blocker", copy=[])

@@ -230,7 +230,8 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text(
-        "The standby's bootstrap port now leads to the standby instead of Kafka.")
+        "Clients that connect to the standby's bootstrap port are now sent to the standby, "
+        "not to Kafka.")
     button(dialog, "Continue").click()
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
@@ -291,7 +292,7 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         card(page, "State of the mirrors").get_by_role("link").click()
         button(page, "Redirect clients…").click()
         button(page, "Redirect").click()
-        expect(clients).to_contain_text("now leads to the standby")
+        expect(clients).to_contain_text("now sent to the standby")
 
 
 def test_working_kafka_leads_to_a_switchover_that_waits_and_survives_a_reload(cluster, page):

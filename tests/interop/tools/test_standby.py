@@ -217,7 +217,7 @@ def test_unattended_create_keeps_a_pause_a_failover_and_topics_left_behind(opera
 
     operator.run("failover", "--force", "--yes")
     mirrors.must("--delete", "--mirror", "main")
-    assert "would make read-only" in deploy()
+    assert "would make them read-only" in deploy()
     assert mirrors.must("--list") == "No mirrors found\n"
 
 
@@ -453,7 +453,8 @@ def test_failover_goes_on_if_kafka_has_lost_all_topics_and_turns_the_port_after_
     tool(operator.kafka, "kafka-topics", "--delete", "--topic", operator.orders)
     harness.eventually(lambda: "cannot read from Kafka" in operator.run("failover", "--dry-run"))
     operator.standby.mirrors().stop("main", operator.orders)
-    assert "port now leads to the standby" in operator.run("failover", "--yes")
+    assert "port are now sent to the standby" in " ".join(
+        operator.run("failover", "--yes").split())
 
 
 @pytest.mark.long

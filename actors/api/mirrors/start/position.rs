@@ -19,9 +19,9 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
-const EXISTS: &str = "The start position applies only to topics that are new on this cluster. If \
-                      this cluster already has a topic, mirroring continues from the end of this \
-                      cluster's log.";
+const EXISTS: &str = "The start position applies only to topics that are new on this cluster. \
+                      For a topic that already exists here, mirroring continues from the end of \
+                      this cluster's log.";
 const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
 const SKIPS: &str = "Records before the start position are not copied. After a failover, a \
                      consumer group that has not reached the start position skips the records \

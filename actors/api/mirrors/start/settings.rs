@@ -128,9 +128,10 @@ impl StartSettings {
         stricter.retain(|key, there| ours.get(key).is_some_and(|it| keeps_less(key, it, there)));
         if !stricter.is_empty() {
             self.warnings.entry(topic.to_string()).or_default().push(format!(
-                "The source keeps less: {}. This cluster will apply the source's settings and \
-                 delete the records that they do not retain. That includes records that the \
-                 source never had. To keep those records, change the source's settings.",
+                "The source keeps less data: {}. This cluster will copy these settings from the \
+                 source and delete records accordingly, even records that the source never had. \
+                 To keep the records, first change these settings on the source to this \
+                 cluster's values.",
                 differences(ours, &stricter, false).join("; ")
             ));
         }

@@ -136,7 +136,10 @@ fn merge(result: &mut StartPreview, part: &PartitionPreview) {
 /// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
 fn refuse(result: &mut StartPreview, why: &str) {
     result.error_code = ErrorCode::LeaderNotAvailable.code();
-    result.error_message = Some(format!("It is not known what --start would truncate: {why}."));
+    result.error_message = Some(format!(
+        "It is not known what --start would truncate (delete) from this cluster's copy of the \
+         topic: {why}. Try again later."
+    ));
     result.records_to_truncate = -1;
 }
 

@@ -49,14 +49,17 @@ impl Comparer<'_> {
                 .with_remedy(Remedy::AllowWriting)
                 .about(rights.denied(Operation::Write)),
             needs("CREATE", "create topics like these", Remedy::AllowCreating)
-                .advise("Without CREATE, an application that needs a new topic stalls or fails.")
+                .advise(
+                    "Until the mirror's user has CREATE at the source, an application that needs \
+                     a new topic stalls or fails.",
+                )
                 .about(examples),
             needs("ALTER", "add partitions", Remedy::AllowAddingPartitions)
                 .about(denied(Operation::Alter)),
             needs("DELETE", "delete records", Remedy::AllowDeletingRecords)
                 .advise(
-                    "Kafka Streams needs this right to delete records from its repartition \
-                         topics.",
+                    "Kafka Streams needs the DELETE right to delete records from its repartition \
+                     topics.",
                 )
                 .about(denied(Operation::Delete)),
         ];
@@ -68,8 +71,9 @@ impl Comparer<'_> {
         let subject = Subject::Transactions;
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
             let text = "transactions are refused, because the source lacks transaction.version 2";
-            let advice = "Forwarding transactions needs Kafka 4.0 or later. On Kafka, run: \
-                          kafka-features upgrade --feature transaction.version=2.";
+            let advice = "The standby can pass transactions on to the source only if the source \
+                          runs Kafka 4.0 or later. On Kafka, run: kafka-features upgrade \
+                          --feature transaction.version=2.";
             return Ok(vec![subject.finding(Warning, text).advise(advice)]);
         }
         let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
@@ -86,8 +90,10 @@ impl Comparer<'_> {
             let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
                         the source to forward transactions";
             let advice = format!(
-                "If you granted these rights only for your applications' ids, add the test group \
-                 {PROBE} to mirror.check.exclude. Also add any transactional ids that your \
+                "This check tests the rights on a made-up name, {PROBE}. It also tests them on \
+                 transactional ids that the source lists. If you granted WRITE and READ only for \
+                 your applications' transactional ids and groups, add {PROBE} to \
+                 mirror.check.exclude. Also add the ids that the source lists but your \
                  applications do not use."
             );
             let finding = subject.finding(Warning, text).advise(advice);
@@ -98,7 +104,7 @@ impl Comparer<'_> {
             matching.is_empty().then(|| subject.finding(Unknown, text))
         };
         let text = "transactions are forwarded, but Flink's prepared transactions are not \
-             protected: a failover aborts them";
+                    protected: a failover aborts them";
         Ok(or_ok(subject, [fault], text))
     }
 

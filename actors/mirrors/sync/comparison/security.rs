@@ -77,10 +77,11 @@ pub fn local_findings(
         )));
     } else if let Some(name) = mechanism.filter(|name| ScramMechanism::from_name(name).is_none()) {
         let text = format!("a source cannot list the users who log in with {name}");
-        findings.push(subject.finding(Unknown, text).advise(
-            "Test that each application can log in to the \
-                                                   standby.",
-        ));
+        findings.push(
+            subject
+                .finding(Unknown, text)
+                .advise("Test that each application can log in to the standby."),
+        );
     } else if mechanism.is_some()
         && image.scram.records().next().is_none()
         && !of_source.iter().any(|finding| finding.text == MISSING_USERS)

@@ -27,7 +27,7 @@ pub fn all(report: &Report) -> Vec<String> {
     notes.extend(groups.iter().filter_map(set_back_note));
     for blocked in BlockedGroups::among(groups) {
         notes.push(format!(
-            "The push-back does not update the source's offsets for the {}.",
+            "This command does not copy consumer offsets to the source for {}.",
             blocked_groups_text(&blocked)
         ));
     }
@@ -43,7 +43,8 @@ pub fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
         format!(
             "Some transactions are committed on the standby, but not at the source. The records \
              of those transactions are written to the source again, followed by the standby's \
-             newer records. This affects {} in {}.",
+             newer records. This affects {} in {}. The uncommitted copies stay at the source, so \
+             read_uncommitted consumers can see those records twice.",
             plural(count, "record"),
             short_list(affected.map(|partition| &partition.id))
         )
@@ -168,11 +169,11 @@ fn held_back_note(group: &Group) -> Option<String> {
         .collect();
     (!offsets.is_empty()).then(|| {
         format!(
-            "Warning: group {} is not moved forward to match its progress on the standby, \
-             because it would skip unread records. At the source, the group resumes at these \
-             offsets ({}). The source still has records from before the failover that never \
-             reached the standby. The group has not read them. After reading those records, the \
-             group will read again what it has already read on the standby.",
+            "Warning: group {} is not moved forward at the source, so it will repeat some work. \
+             The source has records from before the failover that never reached the standby, and \
+             the group has not read them. To avoid skipping them, the group resumes at the \
+             source at these offsets ({}). After reading those records, the group will read \
+             again what it has already read on the standby.",
             group.id,
             offsets.join(", ")
         )
@@ -196,8 +197,8 @@ fn warning_text(warning: &Warning) -> String {
     match warning {
         Warning::UnmirroredTopics(topics) => {
             format!(
-                "These topics are in no mirror, so they stay on the standby and are not copied \
-             to the source: {}.",
+                "These topics are in no mirror, so they stay on the standby and are not copied to \
+                 the source: {}.",
                 short_list(topics)
             )
         }

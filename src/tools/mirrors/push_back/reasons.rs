@@ -116,9 +116,9 @@ fn conflicts_text(conflicts: &[OffsetConflict]) -> String {
         format!("{group} ({partition}: {here} on the standby, {at_source} at the source)")
     });
     format!(
-        "These groups have committed on the standby, and also have offsets at the source that \
-         were never mirrored: {}. Add --prefer-offsets standby to make the groups continue from \
-         where they stopped on the standby. Or add --prefer-offsets source to keep the source's \
+        "These groups have committed offsets on both clusters: {}. Their offsets at the source \
+         were never mirrored. Add --prefer-offsets standby to make the groups continue from where \
+         they stopped on the standby. Or add --prefer-offsets source to keep the source's \
          offsets. If the groups have not run at the source since the failover, choose \
          --prefer-offsets standby.",
         short_list(examples)

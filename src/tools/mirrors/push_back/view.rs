@@ -63,16 +63,19 @@ impl View {
             }
             Event::WaitingForTransaction { partition, waited } => say(&format!(
                 "Still waiting for a transaction in {partition}, after {} s. Kafka aborts the \
-                 transaction when the producer's transaction.timeout.ms has passed. If Kafka's \
-                 crash has left the transaction hanging, see `heliograph guide troubleshooting`.",
+                 transaction when the producer's transaction.timeout.ms has passed. If the \
+                 transaction stays open after that timeout, see `heliograph guide \
+                 troubleshooting`.",
                 waited.as_secs()
             )),
             Event::NotCatchingUp { last_pass } => say(&format!(
-                "The source is not catching up, because applications write to this cluster as \
-                 fast as this command copies their records. Once the applications have stopped, \
-                 copying the remaining records will take about {} s. If the applications write \
-                 many small transactions, it is much faster to press Ctrl-C and run the command \
-                 again with --shift-offsets.",
+                "Copying back to the source is not catching up: applications write to this \
+                 cluster as fast as this command copies their records. Once the applications have \
+                 stopped, copying the remaining records will take about {} s. If the applications \
+                 write many small transactions, it is much faster to press Ctrl-C and run the \
+                 command again with --shift-offsets. Records may then get different offsets at \
+                 the source, so you must correct any offsets that applications store outside \
+                 Kafka.",
                 last_pass.as_secs()
             )),
             Event::Draining => {

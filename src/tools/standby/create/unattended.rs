@@ -47,9 +47,9 @@ pub(super) async fn create(
     let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
     if !writable.is_empty() {
         return Err(Halt::Skipped(format!(
-            "The standby has topics of its own that copying would make read-only, because Kafka \
-             has topics with the same names: {}. Exclude those topics from the mirror, or delete \
-             them on the standby. Then repeat the deployment.",
+            "These topics already exist on both Kafka and the standby: {}. Mirroring would make \
+             them read-only on the standby. Exclude those topics from the mirror, or delete them \
+             on the standby. Then repeat the deployment.",
             some_of(&writable)
         )));
     }

@@ -27,10 +27,9 @@ impl BacklogDialog<'_> {
         };
         self.dialog.say(&format!(
             "Kafka is not catching up: your applications write faster than their records are \
-             copied.\n\
-             - You can stop the applications early so that Kafka can catch up. That changes no \
-             offsets, but the applications will be down for {rest} or more, while the remaining \
-             records are copied."
+             copied.\n- You can stop the applications early so that Kafka can catch up. The \
+             applications will be down for {rest} or more, while the remaining records are \
+             copied."
         ));
         if !backlog.slowed_by_fillers.is_empty() && !self.has_declined.get() {
             self.dialog.say(&format!(
@@ -47,14 +46,14 @@ impl BacklogDialog<'_> {
             }
             self.has_declined.set(true);
             self.dialog.say(
-                "The offsets are kept. To copy faster by letting records get different offsets on \
-                 Kafka than on the standby, press Ctrl-C and run the command again with \
-                 --shift-offsets.",
+                "The offsets are kept. If you prefer the faster copy, press Ctrl-C and run the \
+                 command again with --shift-offsets. You must then correct any offsets that \
+                 applications store themselves.",
             );
         }
         self.dialog.say(
-            "Copying continues. Kafka catches up once the applications on the standby stop \
-                  or slow down.",
+            "Copying continues. Kafka catches up once the applications on the standby stop or \
+             slow down.",
         );
         BacklogChoice::KeepOffsets
     }

@@ -127,10 +127,10 @@ impl Push<'_> {
         });
         if has_conflicting_schemas && !self.options.force {
             lines.push(format!(
-                "Both clusters have written to {SCHEMAS_TOPIC}, so one id may stand for two \
-                 schemas, and records would be decoded wrongly without any error. Compare the \
-                 newest schemas on both clusters. If no id stands for two different schemas, add \
-                 --force."
+                "Both clusters have written to {SCHEMAS_TOPIC}. Two different schemas may now \
+                 have the same schema id. Records would then be decoded wrongly without any \
+                 error. Compare the newest schemas on both clusters. If no id stands for two \
+                 different schemas, add --force."
             ));
         }
         if lines.is_empty() {
@@ -229,7 +229,7 @@ impl Push<'_> {
         })?;
         let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
         let choice = match self.options.keep_kafka_offsets {
-            true => "These groups will resume from the offsets that they committed on Kafka.",
+            true => "These groups will resume on Kafka from the offsets they committed there.",
             false => {
                 "These groups will resume on Kafka from where they left off on the standby, \
                  unless you add --keep-kafka-offsets."
