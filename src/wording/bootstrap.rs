@@ -38,15 +38,15 @@ pub fn note(note: &PortNote) -> String {
         PortNote::LeadsHere => "Clients that connect to the mirror's bootstrap port are sent to \
             this cluster."
             .into(),
-        PortNote::WouldLeadHere => "After a real run, clients that connect to the mirror's \
-            bootstrap port would be sent to this cluster."
+        PortNote::WouldLeadHere => "Without --dry-run, clients that connect to the mirror's \
+    bootstrap port would be sent to this cluster."
             .into(),
         PortNote::LeadsToSource => {
             "Clients that connect to the mirror's bootstrap port are sent to the source.".into()
         }
         PortNote::WouldLeadToSource => {
-            "After a real run, clients that connect to the mirror's bootstrap port would be sent \
-             to the source."
+            "Without --dry-run, clients that connect to the mirror's bootstrap port would be \
+             sent to the source."
                 .into()
         }
         PortNote::StillLeadsToSource { redirect_requested } => {

@@ -171,8 +171,8 @@ fn losses(report: &Report) -> [String; 3] {
     let transactions = match report.losses.iter().map(|loss| loss.aborted).sum() {
         Count::Exact(0) => "Transactions: none is open.".to_owned(),
         _ if rows.iter().all(|row| row.forwarding.is_some()) => {
-            "Transactions: if the producer was connected to the standby, each is either fully \
-             committed or fully aborted. Other open transactions get aborted."
+            "Transactions: if its producer was connected to the standby, a transaction is either \
+             fully committed or fully aborted. Other open transactions get aborted."
                 .to_owned()
         }
         Count::Unknown => "Transactions: any that are open get aborted.".to_owned(),

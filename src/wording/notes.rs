@@ -111,8 +111,9 @@ fn note_without_list(stopped: &[String], are: &str) -> String {
         return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
     }
     format!(
-        "These patterns {are} removed from {INCLUDE}, if it has them: {}. The setting could not \
-         be read. Check it for other patterns, which would still add new topics to the mirror.",
+        "These patterns {are} removed from {INCLUDE}, if it has them: {}. The mirror's other \
+         patterns could not be read. If any remain, new topics that match them will still be \
+         mirrored.",
         stopped.join(",")
     )
 }

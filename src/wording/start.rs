@@ -38,9 +38,9 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
     });
     let copied_again = (copied_again.minimum() > 0).then(|| {
         format!(
-            "Topic {topic} has {} in compacted logs that must be emptied on this cluster to match \
-             the source. Mirroring empties them itself, then copies the records again. Until the \
-             copying ends, only the source has those records.",
+            "Topic {topic} has {} in compacted logs that must be emptied on this cluster to \
+             match the source. The mirror empties those logs automatically, and copies their \
+             records again. Until the mirror has caught up, only the source has all the records.",
             plural(copied_again, "record")
         )
     });

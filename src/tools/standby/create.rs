@@ -254,10 +254,10 @@ fn explain(error: Error, kafka: &Kafka) -> Halt {
         ),
         Error::WouldStop(topics) => {
             return Halt::Refused(format!(
-                "Excluding these topics from the mirror would stop their copying: {}. They would \
-                 become writable on the standby, where a topic is read-only while it is \
-                 mirrored. Nothing was changed. To exclude the topics anyway, first stop \
-                 mirroring them with kafka-mirrors --stop.",
+                "Excluding these topics from the mirror would stop their copying: {}. Once the \
+                 copying stops, the topics become writable on the standby. Nothing was changed. \
+                 To exclude the topics anyway, first stop mirroring them with kafka-mirrors \
+                 --stop.",
                 some_of(&topics)
             ));
         }
