@@ -71,10 +71,11 @@ def test_state_is_dumped_as_by_kafka_and_removed_with_its_topic(cluster, tmp_pat
     write(cluster, topic, "RELEASE", "job")
     with Worker(cluster, "workers", topic, tmp_path / "log") as worker:
         harness.eventually(lambda: worker.lines("done"), 60)
-    admin = harness.admin(cluster.bootstrap)
-    admin.delete_topics([topic])[topic].result(30)
+    # Search before the deletion: a directory that disappears would fail the search.
     logs = [log for log in cluster.data().rglob("__share_group_state-*/*.log")
             if log.stat().st_size]
+    admin = harness.admin(cluster.bootstrap)
+    admin.delete_topics([topic])[topic].result(30)
     option = "--share-group-state-decoder"
     harness.eventually(lambda: "<DELETE>" in dump_log.must(logs, option))
     assert dump_log.must(logs, option).splitlines() == dump_log.dump(logs, option)
