@@ -9,6 +9,7 @@ mod sasl;
 mod cost;
 mod holding;
 mod link;
+mod moves;
 mod pacing;
 mod response_writer;
 pub(crate) mod traffic;
@@ -98,7 +99,7 @@ pub enum Error {
     /// The broker does not learn that its partitions have moved, so clients must use another.
     #[error("the controller cannot call this node, so its metadata is outdated")]
     OutdatedMetadata,
-    /// The consumer has to find its coordinator again, probably in another cluster.
+    /// The consumer has to find its coordinator or leader again, probably in another cluster.
     #[error("its topics have become mirror topics")]
     Displaced,
     /// The principal or address has its share of the node's connections.
@@ -323,6 +324,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     pacing: &Pacing,
 ) -> Result<(), Error> {
     let connected = context.disconnected.get_or_insert_default().as_ref().clone().drop_guard();
+    let close_guard = moves::CloseGuard::new(&context);
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
     let mut admitted = cost::admit_connection(&context, pacing, false)?;
@@ -387,7 +389,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         drop(waiting);
         throttle.until_unmuted().await;
     }
-    drop((queue, connected));
+    drop((queue, connected, close_guard));
     tokio::time::sleep(RESPONSES_AFTER_CLOSE).await;
     Ok(())
 }
@@ -459,6 +461,7 @@ async fn begin(
             }
             Err(error) => return Err(Error::Malformed { key, version, error }),
         };
+    moves::check_request(&context, &request)?;
     let is_large = cost::is_large(&context, price);
     let started = if is_large {
         cost::run_large(broker, context.session.owner(), injection::begin(context, request)).await

@@ -7,6 +7,8 @@
 //!
 //! An *old* connection is one that predates the mirror's start. Times are on the monotonic clock.
 
+mod moving_consumers;
+
 use std::collections::BTreeMap;
 use std::mem;
 use std::net::IpAddr;
@@ -17,6 +19,8 @@ use parking_lot::Mutex;
 use protocol::batch::crc32c;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
+
+use moving_consumers::{ConnectionUse, MovingConsumers};
 
 /// How long after the mirror's start a displaced producer gets retriable errors. This is the
 /// default of `delivery.timeout.ms`.
@@ -37,6 +41,7 @@ const CLIENTS_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct DisplacedClients {
     clients: Mutex<BTreeMap<ClientKey, Client>>,
+    pub moving_consumers: MovingConsumers,
 }
 
 /// A request for a topic that a mirror's start has made read-only.
@@ -62,10 +67,12 @@ pub struct ClientConnection {
     refresh_due_at: Mutex<Option<TimestampMs>>,
     /// Shares [`Client::has_disconnected`], once the client is known to be displaced.
     has_disconnected: Mutex<Option<Arc<AtomicBool>>>,
+    usage: Mutex<ConnectionUse>,
 }
 
+/// Identifies a client across its connections, as far as a broker can.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ClientKey {
+pub struct ClientKey {
     address: IpAddr,
     client_id_checksum: u32,
 }
@@ -104,7 +111,8 @@ impl DisplacedClients {
         let is_recent = |at: TimestampMs| request.now.0 - at.0 < MOVE_MS;
         let sent_back_at = *request.connection.sent_back_at.lock();
         let had_time = sent_back_at.is_some_and(|at| at >= request.demoted_at && !is_recent(at));
-        !had_time && self.track(request).is_some_and(is_recent)
+        (!had_time && self.track(request).is_some_and(is_recent))
+            || self.moving_consumers.is_moving(request.client_key(), request.now)
     }
 
     /// Whether the response to a Metadata request sends the client back. It does if the client
@@ -182,7 +190,13 @@ impl DemotedTopicRequest<'_> {
     }
 
     fn client_key(&self) -> ClientKey {
-        ClientKey { address: self.address, client_id_checksum: crc32c(self.client_id.as_bytes()) }
+        ClientKey::new(self.address, self.client_id)
+    }
+}
+
+impl ClientKey {
+    pub fn new(address: IpAddr, client_id: &str) -> ClientKey {
+        ClientKey { address, client_id_checksum: crc32c(client_id.as_bytes()) }
     }
 }
 
@@ -195,6 +209,7 @@ impl ClientConnection {
             client: OnceLock::new(),
             refresh_due_at: Mutex::default(),
             has_disconnected: Mutex::default(),
+            usage: Mutex::default(),
         })
     }
 

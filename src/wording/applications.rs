@@ -21,9 +21,9 @@ fn advice(application: Application) -> Advice {
                 drops a change from its log once Kafka has acknowledged the change. If Kafka dies \
                 before the standby has that change, the connector cannot read the change again.",
             before_start_on_standby: "Connectors will not resend the rows that reached Kafka but \
-    not the standby. To recover those rows with Debezium, take a new snapshot. If you kept a \
-    spare PostgreSQL replication slot that lags behind Debezium's own, you can instead switch to \
-    that slot before you start Connect.",
+                not the standby. To recover those rows with Debezium, take a new snapshot. If \
+                you kept a spare PostgreSQL replication slot that lags behind Debezium's own, \
+                you can instead switch to that slot before you start Connect.",
             after_shift: "The copied records can have other offsets on Kafka than on the standby. \
                 If a sink connector stores offsets in its target system, correct them to point to \
                 the same records on Kafka.",
@@ -33,9 +33,9 @@ fn advice(application: Application) -> Advice {
             risk: "If a recent schema is lost, the registry can give its id to another schema, \
                    and records are then decoded wrongly without any error.",
             before_start_on_standby: "Before you start the registry, find the highest schema id \
-    in its topic on the standby, and add 1,000. Write a placeholder schema with that id to the \
-    topic, in the format of the topic's other records. This keeps the registry from reusing the \
-    ids of lost schemas.",
+                in its topic on the standby, and add 1,000. Write a placeholder schema with that \
+                id to the topic, in the format of the topic's other records. This keeps the \
+                registry from reusing the ids of lost schemas.",
             after_shift: "Restart the registry, so that it reads its topic again.",
         },
         Application::Streams => Advice {

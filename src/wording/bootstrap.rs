@@ -39,7 +39,7 @@ pub fn note(note: &PortNote) -> String {
             this cluster."
             .into(),
         PortNote::WouldLeadHere => "Without --dry-run, clients that connect to the mirror's \
-    bootstrap port would be sent to this cluster."
+            bootstrap port would be sent to this cluster."
             .into(),
         PortNote::LeadsToSource => {
             "Clients that connect to the mirror's bootstrap port are sent to the source.".into()
