@@ -6,7 +6,7 @@ use protocol::api::Request;
 
 use super::{Error, is_client};
 use crate::request::broker::Broker;
-use crate::request::context::RequestContext;
+use crate::request::context::{RequestContext, displacing_demotion};
 use crate::request::displaced::{ClientConnection, ClientKey};
 
 /// Fails if the connection is left over from its consumer's move to another cluster.
@@ -38,10 +38,12 @@ impl CloseGuard {
 
 impl Drop for CloseGuard {
     fn drop(&mut self) {
-        let host = &self.broker.host;
-        if let Some(demoted_at) = host.demotions.latest() {
-            let consumers = &self.broker.displaced_clients.moving_consumers;
-            consumers.on_close(&self.connection, demoted_at, host.clock.now());
-        }
+        let now = self.broker.host.clock.now();
+        let consumers = &self.broker.displaced_clients.moving_consumers;
+        consumers.on_close(
+            &self.connection,
+            |topics| displacing_demotion(&self.broker, topics),
+            now,
+        );
     }
 }

@@ -23,11 +23,6 @@ impl Demotions {
         topics.into_iter().filter_map(|topic| times.get(&topic).copied()).max()
     }
 
-    /// The time of the most recent demotion of any topic.
-    pub fn latest(&self) -> Option<TimestampMs> {
-        self.times.read().values().copied().max()
-    }
-
     /// Applies a change of the metadata image.
     pub(super) fn update(
         &self,

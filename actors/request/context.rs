@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use protocol::api::ApiKey;
-use protocol::ids::{NodeId, TopicId};
+use protocol::ids::{NodeId, TimestampMs, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use super::access::AccessCache;
@@ -54,6 +54,16 @@ pub struct RequestContext {
     pub superseded: CancellationToken,
     /// Cancelled when the client has closed or lost its connection; `None` without one.
     pub(crate) disconnected: Option<Arc<CancellationToken>>,
+}
+
+/// When one of these topics was last demoted. Clients can stay with a topic that forwards their
+/// writes, so such a topic does not count.
+pub(crate) fn displacing_demotion(
+    broker: &Broker,
+    topics: impl IntoIterator<Item = TopicId>,
+) -> Option<TimestampMs> {
+    let topics = topics.into_iter().filter(|id| !broker.host.image().forwards_writes(*id));
+    broker.host.demotions.latest_of(topics)
 }
 
 impl RequestContext {
@@ -151,14 +161,11 @@ impl RequestContext {
         &self,
         topics: impl IntoIterator<Item = TopicId>,
     ) -> Option<DemotedTopicRequest<'_>> {
-        // Clients can stay with a topic that forwards their writes.
-        let topics =
-            topics.into_iter().filter(|id| !self.broker.host.image().forwards_writes(*id));
         Some(DemotedTopicRequest {
             connection: self.connection.as_deref()?,
             address: self.session.address,
             client_id: self.client_id.as_deref().unwrap_or_default(),
-            demoted_at: self.broker.host.demotions.latest_of(topics)?,
+            demoted_at: displacing_demotion(&self.broker, topics)?,
             now: self.broker.host.clock.now(),
         })
     }

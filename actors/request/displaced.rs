@@ -111,8 +111,9 @@ impl DisplacedClients {
         let is_recent = |at: TimestampMs| request.now.0 - at.0 < MOVE_MS;
         let sent_back_at = *request.connection.sent_back_at.lock();
         let had_time = sent_back_at.is_some_and(|at| at >= request.demoted_at && !is_recent(at));
+        let moving = &self.moving_consumers;
         (!had_time && self.track(request).is_some_and(is_recent))
-            || self.moving_consumers.is_moving(request.client_key(), request.now)
+            || moving.end_of_move(request.connection, request.client_key(), request.now).is_some()
     }
 
     /// Whether the response to a Metadata request sends the client back. It does if the client

@@ -4,22 +4,31 @@
 //! leaders, before it has the source's metadata, and keeps those connections for the source's
 //! brokers with the same node ids. An old leader may have seen nothing of this but the close.
 //!
-//! So a consumer that closes an old connection counts as moving for [`MOVE_MS`]. During that time
-//! its Metadata requests send it back. After it, the connections that it opened are closed.
+//! So a consumer of a demoted topic counts as moving for [`MOVE_MS`] after it has closed an old
+//! connection. Metadata responses on the connections that it opens during that time send it back,
+//! and the broker closes those connections afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::Range;
 
 use parking_lot::Mutex;
 use protocol::api::{Request, SOFTWARE_NAME};
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicId};
 
 use super::{CLIENTS_MAX, ClientConnection, ClientKey, GRACE_MS, MOVE_MS};
+
+/// How many fetched topics a connection remembers. One demoted topic among them is enough.
+const TOPICS_MAX: usize = 64;
+
+/// How much later than its new connection the broker may notice that a client has closed the old.
+const OVERTAKE_MS: i64 = 1_000;
 
 /// The consumers that have closed an old connection to this broker.
 #[derive(Debug, Default)]
 pub struct MovingConsumers {
-    /// When each consumer's latest move ends.
-    moves: Mutex<BTreeMap<ClientKey, TimestampMs>>,
+    /// The period of each consumer's latest move.
+    moves: Mutex<BTreeMap<ClientKey, Range<TimestampMs>>>,
 }
 
 /// What the requests on a connection have shown about its client.
@@ -27,10 +36,29 @@ pub struct MovingConsumers {
 pub(super) struct ConnectionUse {
     /// The client, once it has fetched.
     consumer: Option<ClientKey>,
+    /// What it has fetched. Every client that can be sent back names topics by their ids.
+    topics: BTreeSet<TopicId>,
     /// Whether it is a producer, or one of our own mirrors and tools.
     is_exempt: bool,
     /// Whether it is known that the connection was not opened during a move.
     is_settled: bool,
+}
+
+impl ConnectionUse {
+    fn on_request(&mut self, client: ClientKey, request: &Request) {
+        match request {
+            Request::ApiVersions(request) if request.client_software_name == SOFTWARE_NAME => {
+                self.is_exempt = true;
+            }
+            Request::Produce(_) | Request::InitProducerId(_) => self.is_exempt = true,
+            Request::Fetch(request) if !self.is_exempt => {
+                self.consumer = Some(client);
+                let topics = request.topics.iter().map(|topic| TopicId(topic.topic_id));
+                self.topics.extend(topics.take(TOPICS_MAX - self.topics.len()));
+            }
+            _ => {}
+        }
+    }
 }
 
 impl MovingConsumers {
@@ -43,52 +71,54 @@ impl MovingConsumers {
         request: &Request,
         now: TimestampMs,
     ) -> bool {
-        let mut usage = connection.usage.lock();
-        match request {
-            Request::ApiVersions(request) if request.client_software_name == SOFTWARE_NAME => {
-                usage.is_exempt = true;
-            }
-            Request::Produce(_) => usage.is_exempt = true,
-            Request::Fetch(_) if !usage.is_exempt => usage.consumer = Some(client),
-            _ => {}
-        }
-        if usage.is_exempt || usage.is_settled {
-            return false;
-        }
-        // Not decided at the first request, which can overtake the close of the old connection.
-        let ends_at = self.moves.lock().get(&client).copied();
-        let ends_at = ends_at.filter(|ends_at| connection.opened_at < *ends_at);
-        usage.is_settled = ends_at.is_none() && now.0 - connection.opened_at.0 >= MOVE_MS;
-        ends_at.is_some_and(|ends_at| ends_at <= now)
+        connection.usage.lock().on_request(client, request);
+        self.end_of_move(connection, client, now).is_some_and(|end| end <= now)
     }
 
-    /// Notes that a connection was closed. `demoted_at` is the latest demotion of any topic.
+    /// Notes that a connection was closed. `demoted_at` finds the latest demotion among topics.
     pub fn on_close(
         &self,
         connection: &ClientConnection,
-        demoted_at: TimestampMs,
+        demoted_at: impl FnOnce(BTreeSet<TopicId>) -> Option<TimestampMs>,
         now: TimestampMs,
     ) {
-        let consumer = connection.usage.lock().consumer;
-        let Some(consumer) = consumer.filter(|_| connection.opened_at < demoted_at) else {
+        let ConnectionUse { consumer, topics, .. } = mem::take(&mut *connection.usage.lock());
+        let Some(consumer) = consumer else { return };
+        if demoted_at(topics).is_none_or(|at| at <= connection.opened_at) {
             return;
-        };
+        }
         let mut moves = self.moves.lock();
+        let running = moves.remove(&consumer).filter(|period| period.contains(&now));
+        let start = running.map_or(TimestampMs(now.0 - OVERTAKE_MS), |period| period.start);
         if moves.len() >= CLIENTS_MAX {
-            moves.retain(|_, ends_at| now.0 - ends_at.0 < GRACE_MS);
+            moves.retain(|_, period| now.0 - period.end.0 < GRACE_MS);
         }
         if moves.len() < CLIENTS_MAX {
-            moves.insert(consumer, TimestampMs(now.0 + MOVE_MS));
+            moves.insert(consumer, start..TimestampMs(now.0 + MOVE_MS));
         }
     }
 
-    pub(super) fn is_moving(&self, client: ClientKey, now: TimestampMs) -> bool {
-        self.moves.lock().get(&client).is_some_and(|ends_at| now < *ends_at)
+    /// The end of the move during which the connection was opened, if there is one.
+    pub(super) fn end_of_move(
+        &self,
+        connection: &ClientConnection,
+        client: ClientKey,
+        now: TimestampMs,
+    ) -> Option<TimestampMs> {
+        let mut usage = connection.usage.lock();
+        if usage.is_exempt || usage.is_settled {
+            return None;
+        }
+        let moves = self.moves.lock();
+        let period = moves.get(&client).filter(|period| period.contains(&connection.opened_at));
+        usage.is_settled = period.is_none() && now.0 - connection.opened_at.0 > OVERTAKE_MS;
+        period.map(|period| period.end)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::fetch_request::FetchTopic;
     use protocol::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest};
 
     use super::*;
@@ -102,7 +132,7 @@ mod tests {
     }
 
     fn fetch() -> Request {
-        FetchRequest::default().into()
+        FetchRequest { topics: vec![FetchTopic::default()], ..FetchRequest::default() }.into()
     }
 
     /// Client "a" opens a connection, sends the requests, and closes it after the demotion.
@@ -111,7 +141,7 @@ mod tests {
         for request in requests {
             assert!(!consumers.is_left_over(&connection, client("a"), request, opened_at));
         }
-        consumers.on_close(&connection, DEMOTED_AT, CLOSED_AT);
+        consumers.on_close(&connection, |topics| topics.first().map(|_| DEMOTED_AT), CLOSED_AT);
     }
 
     #[test]
@@ -119,12 +149,14 @@ mod tests {
         let is_moving = |opened_at, requests: &[Request]| {
             let consumers = MovingConsumers::default();
             use_and_close(&consumers, TimestampMs(opened_at), requests);
-            assert!(!consumers.is_moving(client("a"), ENDS_AT));
-            consumers.is_moving(client("a"), CLOSED_AT)
+            let new = ClientConnection::new(CLOSED_AT);
+            consumers.end_of_move(&new, client("a"), CLOSED_AT) == Some(ENDS_AT)
         };
         let client_software_name = SOFTWARE_NAME.to_owned();
         let own = ApiVersionsRequest { client_software_name, ..ApiVersionsRequest::default() };
         assert!(is_moving(1, &[fetch()]));
+        assert!(is_moving(1, &[fetch(), FetchRequest::default().into()]), "a fetch session");
+        assert!(!is_moving(1, &[FetchRequest::default().into()]), "no demoted topic");
         assert!(!is_moving(11, &[fetch()]));
         assert!(!is_moving(1, &[MetadataRequest::default().into()]));
         assert!(!is_moving(1, &[own.into(), fetch()]));
@@ -146,6 +178,7 @@ mod tests {
         assert!(is_left_over(CLOSED_AT, "a", MetadataRequest::default().into()));
         assert!(!is_left_over(CLOSED_AT, "a", ProduceRequest::default().into()));
         assert!(!is_left_over(CLOSED_AT, "b", fetch()));
+        assert!(!is_left_over(TimestampMs(-OVERTAKE_MS), "a", fetch()), "it was only idle");
         assert!(!is_left_over(ENDS_AT, "a", fetch()), "a consumer may come back and stay");
     }
 }
