@@ -2,16 +2,19 @@
 mirror topics, and so they reach the other cluster."""
 
 import itertools
+import socket
 import time
 
 import harness
 import pytest
+from harness import wire
 from harness.running_clients import MIRROR, ROLES, Failover
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 
 # Java 3.9 does not know KIP-1102, and franz-go needs an option for it.
 ROWS = [("Java 4.4", "default"), ("librdkafka 2.16", "default"), ("franz-go 1.22", "sample")]
+REBOOTSTRAP_REQUIRED = 129
 
 
 def assert_followed(failover, rows):
@@ -53,3 +56,34 @@ def test_clients_follow_a_failback(tmp_path):
                           "--discard-local-records", "--export", tmp_path / "late.jsonl")
         failover.expect_clients_at(main)
         assert_followed(failover, rows)
+
+
+def metadata_error(connection, topic):
+    """The error of a whole Metadata v13 response, which is its last field."""
+    name = b"\0" * 16 + wire.compact_string(topic) + wire.TAGS
+    body = wire.compact_array([name]) + b"\0\0" + wire.TAGS
+    reader, _ = connection.call(wire.METADATA, 13, body)
+    return int.from_bytes(reader.data[-3:-1], "big")
+
+
+def test_old_leader_does_not_undo_the_move_of_a_consumer_that_only_disconnected():
+    """A Java consumer does this to its other leaders when one broker has sent it back."""
+    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as standby:
+        with wire.Connection(source.bootstrap) as old:
+            harness.create_topic(source, "orders", 1)
+            # The replica id -1 stands for a consumer.
+            wire.fetch_as_follower(old, -1, -1, wire.topic_id(old, "orders"), 0, 0)
+            out, back = standby.mirrors(), source.mirrors()
+            out.create(MIRROR, source.bootstrap)
+            for action in "--start", "--stop":
+                out.must(action, "--mirror", MIRROR, "--topics", "orders", "--wait")
+            back.create("back", standby.bootstrap)
+            back.must("--start", "--mirror", "back", "--topics", "orders", "--wait")
+            old.socket.shutdown(socket.SHUT_WR)
+            assert old.socket.recv(1) == b"", "the broker has seen the close"
+        with wire.Connection(source.bootstrap) as during_move, pytest.raises(ConnectionError):
+            while True:
+                assert metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED
+                time.sleep(0.1)
+        with wire.Connection(source.bootstrap) as later:
+            assert metadata_error(later, "orders") == 0, "a consumer may come back and stay"
