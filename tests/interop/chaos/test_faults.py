@@ -4,7 +4,7 @@ no acknowledged record is lost or duplicated, and no read goes back.
 
 import harness
 import pytest
-from harness import load
+from harness import load, segments
 from harness.topics import create_topic, produce
 
 pytestmark = [
@@ -120,15 +120,15 @@ def test_returning_node_marks_logs_of_deleted_topics_as_stray():
             steady.stop()
         cluster.chaos("crash", node=3)
         away = cluster.data() / "node-3"
-        assert len(list(away.rglob(f"{gone}-*"))) == PARTITIONS
+        assert len(segments.find(away, f"{gone}-*")) == PARTITIONS
         admin = harness.admin(cluster.bootstrap)
         admin.delete_topics([gone])[gone].result(30)
         cluster.chaos("start", node=3)
 
         def all_are_strays():
-            directories = list(away.rglob(f"{gone}-*"))
+            directories = segments.find(away, f"{gone}-*")
             return len(directories) == PARTITIONS and all(
                 directory.name.endswith("-stray") for directory in directories)
 
         harness.eventually(all_are_strays, 30, "the directories to be renamed")
-        assert len(list(away.rglob(f"{kept}-*"))) == PARTITIONS
+        assert len(segments.find(away, f"{kept}-*")) == PARTITIONS

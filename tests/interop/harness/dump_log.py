@@ -4,6 +4,7 @@ import json
 import subprocess
 
 import harness
+from harness import segments
 
 COMPLAINTS = ("ismatch", "isvalid: false", "corrupt", "Found timestamp", "Could not",
               "should be", "not found", "Exception")
@@ -24,8 +25,8 @@ def must(files, *options):
 
 def mirror_states(cluster):
     """The key and value of each record of __mirror_state; a tombstone's value is None."""
-    logs = [log for log in cluster.data().rglob("*.log")
-            if log.parent.name.startswith("__mirror_state-") and log.stat().st_size]
+    logs = [log for log in segments.find(cluster.data(), "__mirror_state-*/*.log")
+            if log.stat().st_size]
     decoder, records = json.JSONDecoder(), []
     for line in must(logs, "--mirror-state-decoder").splitlines():
         if line.startswith("| offset: "):

@@ -3,6 +3,7 @@
 Parses only the fields of a batch header that a comparison needs, and decompresses nothing.
 """
 
+import os
 import struct
 from dataclasses import dataclass
 from pathlib import Path
@@ -67,7 +68,14 @@ def parse(data):
 
 def directories(data, topic, partition):
     """Every directory under `data` that holds a replica of the partition."""
-    return sorted(path for path in Path(data).rglob(f"{topic}-{partition}") if path.is_dir())
+    return sorted(path for path in find(data, f"{topic}-{partition}") if path.is_dir())
+
+
+def find(data, pattern):
+    """Like `Path.rglob`, but skips a directory that a running broker deletes meanwhile."""
+    paths = (Path(parent, name) for parent, directories, files in os.walk(data)
+             for name in directories + files)
+    return [path for path in paths if path.match(pattern)]
 
 
 def read(directory):
