@@ -9,7 +9,7 @@ use crate::request::broker::Broker;
 use crate::request::context::{RequestContext, displacing_demotion};
 use crate::request::displaced::{ClientConnection, ClientKey};
 
-/// Fails if the connection is left over from its consumer's move to another cluster.
+/// Fails if the connection could undo its consumer's move to another cluster.
 pub(super) fn check_request(context: &RequestContext, request: &Request) -> Result<(), Error> {
     let Some(connection) = context.connection.as_ref().filter(|_| is_client(context)) else {
         return Ok(());
@@ -17,7 +17,7 @@ pub(super) fn check_request(context: &RequestContext, request: &Request) -> Resu
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let client = ClientKey::new(context.session.address, client_id);
     let consumers = &context.broker.displaced_clients.moving_consumers;
-    if consumers.is_left_over(connection, client, request, context.broker.host.clock.now()) {
+    if consumers.must_close(connection, client, request, context.broker.host.clock.now()) {
         return Err(Error::Displaced);
     }
     Ok(())

@@ -15,6 +15,7 @@ use std::ops::Range;
 use parking_lot::Mutex;
 use protocol::api::{Request, SOFTWARE_NAME};
 use protocol::ids::{TimestampMs, TopicId};
+use protocol::items::GROUP_KEY_TYPE;
 
 use super::{CLIENTS_MAX, ClientConnection, ClientKey, GRACE_MS, MOVE_MS};
 
@@ -62,9 +63,10 @@ impl ConnectionUse {
 }
 
 impl MovingConsumers {
-    /// Notes a request, and returns whether its connection is left over from a move that has
-    /// ended. The broker must then close the connection without a response.
-    pub fn is_left_over(
+    /// Notes a request, and returns whether the broker must close the connection without a
+    /// response. It must if the connection was opened during a move that has ended, or if the
+    /// moving consumer would find its group's coordinator in this cluster.
+    pub fn must_close(
         &self,
         connection: &ClientConnection,
         client: ClientKey,
@@ -72,7 +74,10 @@ impl MovingConsumers {
         now: TimestampMs,
     ) -> bool {
         connection.usage.lock().on_request(client, request);
-        self.end_of_move(connection, client, now).is_some_and(|end| end <= now)
+        let seeks_coordinator =
+            matches!(request, Request::FindCoordinator(it) if it.key_type == GROUP_KEY_TYPE);
+        self.end_of_move(connection, client, now)
+            .is_some_and(|end| end <= now || seeks_coordinator)
     }
 
     /// Notes that a connection was closed. `demoted_at` finds the latest demotion among topics.
@@ -119,7 +124,9 @@ impl MovingConsumers {
 #[cfg(test)]
 mod tests {
     use protocol::messages::fetch_request::FetchTopic;
-    use protocol::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest};
+    use protocol::messages::{
+        ApiVersionsRequest, FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest,
+    };
 
     use super::*;
 
@@ -139,7 +146,7 @@ mod tests {
     fn use_and_close(consumers: &MovingConsumers, opened_at: TimestampMs, requests: &[Request]) {
         let connection = ClientConnection::new(opened_at);
         for request in requests {
-            assert!(!consumers.is_left_over(&connection, client("a"), request, opened_at));
+            assert!(!consumers.must_close(&connection, client("a"), request, opened_at));
         }
         consumers.on_close(&connection, |topics| topics.first().map(|_| DEMOTED_AT), CLOSED_AT);
     }
@@ -163,22 +170,24 @@ mod tests {
     }
 
     #[test]
-    fn connection_opened_during_a_move_is_left_over_when_the_move_ends() {
+    fn connection_opened_during_a_move_is_closed_when_the_move_ends() {
         let consumers = MovingConsumers::default();
         let overtaking = ClientConnection::new(TimestampMs(19));
-        assert!(!consumers.is_left_over(&overtaking, client("a"), &fetch(), TimestampMs(19)));
+        assert!(!consumers.must_close(&overtaking, client("a"), &fetch(), TimestampMs(19)));
         use_and_close(&consumers, TimestampMs(1), &[fetch()]);
-        assert!(!consumers.is_left_over(&overtaking, client("a"), &fetch(), CLOSED_AT));
-        assert!(consumers.is_left_over(&overtaking, client("a"), &fetch(), ENDS_AT));
+        assert!(!consumers.must_close(&overtaking, client("a"), &fetch(), CLOSED_AT));
+        assert!(consumers.must_close(&overtaking, client("a"), &fetch(), ENDS_AT));
+        let find = FindCoordinatorRequest::for_key(GROUP_KEY_TYPE, "group").into();
+        assert!(consumers.must_close(&overtaking, client("a"), &find, CLOSED_AT));
 
-        let is_left_over = |opened_at, id, request: Request| {
+        let must_close = |opened_at, id, request: Request| {
             let connection = ClientConnection::new(opened_at);
-            consumers.is_left_over(&connection, client(id), &request, ENDS_AT)
+            consumers.must_close(&connection, client(id), &request, ENDS_AT)
         };
-        assert!(is_left_over(CLOSED_AT, "a", MetadataRequest::default().into()));
-        assert!(!is_left_over(CLOSED_AT, "a", ProduceRequest::default().into()));
-        assert!(!is_left_over(CLOSED_AT, "b", fetch()));
-        assert!(!is_left_over(TimestampMs(-OVERTAKE_MS), "a", fetch()), "it was only idle");
-        assert!(!is_left_over(ENDS_AT, "a", fetch()), "a consumer may come back and stay");
+        assert!(must_close(CLOSED_AT, "a", MetadataRequest::default().into()));
+        assert!(!must_close(CLOSED_AT, "a", ProduceRequest::default().into()));
+        assert!(!must_close(CLOSED_AT, "b", fetch()));
+        assert!(!must_close(TimestampMs(-OVERTAKE_MS), "a", fetch()), "it was only idle");
+        assert!(!must_close(ENDS_AT, "a", fetch()), "a consumer may come back and stay");
     }
 }
