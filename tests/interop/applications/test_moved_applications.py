@@ -13,6 +13,7 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from harness import confluent, load
+from harness.mirrors import assert_drain_waits
 from harness.products import java_program
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(1200)]
@@ -232,20 +233,20 @@ def test_streams_group_holds_up_only_its_own_drain_and_continues(kafka, standby,
             "WordCount", cluster.bootstrap, tmp_path / cluster.name, "group.protocol=streams",
             "processing.guarantee=exactly_once_v2", "statestore.cache.max.bytes=0"))
 
-    def stop(topics, *options):
-        return standby.mirrors().run("--stop", "--mirror", "move", "--topics", topics, "--drain",
-                                     "--quiet-period", "1s", *options, timeout=PATIENCE_S)
+    def drain(topics):
+        return "--mirror", "move", "--topics", topics, "--drain", "--quiet-period", "1s"
+
+    cli = standby.mirrors()
     harness.create_topic(kafka, "unrelated", 1)
     create_mirror(kafka, standby)
     with count(kafka) as streams:
         wait_counts(kafka, [1], process=streams)
         copy(standby)
-        assert stop("unrelated").returncode == 0
+        cli.must("--stop", *drain("unrelated"), timeout=PATIENCE_S)
         # The group has no offsets in this topic: only its topology names it.
-        refused = stop(".*-changelog", "--timeout", "5s")
-        assert refused.returncode != 0 and "members" in refused.stdout + refused.stderr
+        assert_drain_waits(cli, "members", *drain(".*-changelog"))
         streams.stop()
-    assert stop("lines|counts|word-count-.*").returncode == 0
+    cli.must("--stop", *drain("lines|counts|word-count-.*"), timeout=PATIENCE_S)
     kafka.kill()
     with count(standby) as streams:
         wait_counts(standby, [1, 2], process=streams)

@@ -31,6 +31,22 @@ def wait_equal(source, destination, topic, partitions, timeout=30):
         timeout, f"equal copies of {topic}", interval=0.2)
 
 
+def assert_drain_waits(cli, reason, *options):
+    """Runs `--stop` with the options of a drain, which must time out and name `reason`. Returns
+    its message.
+
+    A drain can time out before the source has responded, so each attempt gets more time. Kafka
+    can take seconds to describe even a few share groups, which other tests may have left.
+    """
+    for seconds in 5, 15, 45:
+        done = cli.run("--stop", *options, "--timeout", f"{seconds}s", timeout=seconds + 60)
+        message = " ".join(done.stderr.split())
+        assert done.returncode != 0 and "Timed out" in message, done
+        if reason in message:
+            return message
+    raise AssertionError(f"the drain has not waited for {reason!r}: {message}")
+
+
 def assert_refuses_writes(cluster, topic, **settings):
     errors = []
     client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0,

@@ -7,19 +7,10 @@ import pytest
 from confluent_kafka import TopicPartition
 from harness import confluent, push_back, transactions
 from harness.connect import Connect
+from harness.mirrors import assert_drain_waits
 from harness.push_back import DRAIN, RoundTrip
 
 pytestmark = pytest.mark.mirroring
-
-
-def assert_drain_waits(cli, selection, reason):
-    """A slow drain may time out before it has seen the reason, but none may succeed."""
-    def names_the_reason():
-        done = cli.run(*selection, "--stop", *DRAIN, "--timeout", "3s")
-        if done.returncode == 0:
-            pytest.fail(f"the drain has finished: {done.stdout}")
-        return reason in " ".join(done.stderr.split())
-    harness.eventually(names_the_reason, 60, reason)
 
 
 @pytest.mark.parametrize("earlier", [None, pytest.param(3, marks=pytest.mark.long)])
@@ -36,7 +27,7 @@ def test_drain_waits_for_offsets_in_a_transaction(source, destination, unique, t
     with contextlib.closing(confluent.consumer(source, group)) as consumer:
         client.send_offsets_to_transaction([TopicPartition(trip.topic, 0, 7)],
                                            consumer.consumer_group_metadata(), 30)
-    assert_drain_waits(trip.cli, trip.selection(), f"the end of a transaction: {group}")
+    assert_drain_waits(trip.cli, f"the end of a transaction: {group}", *trip.selection(), *DRAIN)
     client.commit_transaction(30)
     trip.must("--stop", *DRAIN)
     assert trip.position(group, destination).offset == 7
@@ -57,7 +48,8 @@ def test_drain_waits_for_the_idle_workers_of_kafka_connect(destination, tmp_path
             harness.eventually(lambda: push_back.ends(kafka, "rows", 1) == [1], 60)
             cli.create("connect", kafka.bootstrap)
             cli.must("--start", *selection, "--wait")
-            assert_drain_waits(cli, selection, "workers of Kafka Connect, in the groups: connect")
+            assert_drain_waits(cli, "workers of Kafka Connect, in the groups: connect",
+                               *selection, *DRAIN)
 
             unrelated = "--mirror", "unrelated", "--topics", "unrelated"
             cli.create("unrelated", kafka.bootstrap, **{"mirror.groups.exclude": "connect"})

@@ -12,7 +12,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaExcepti
 from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from harness import load, segments, steady_producers
 from harness.metrics import Scrape
-from harness.mirrors import EXACTLY_NONE, assert_refuses_writes
+from harness.mirrors import EXACTLY_NONE, assert_drain_waits, assert_refuses_writes
 from harness.steady_producers import PARTITIONS, SteadyProducer, assert_stored_once_in_order
 from harness.topics import delete_records
 
@@ -45,11 +45,6 @@ def mirror(source, standby, topic, settings=FORWARD):
     cli.create(topic, source.bootstrap, **settings)
     cli.must("--start", "--mirror", topic, "--topics", topic, "--wait")
     return cli
-
-
-def drain(cli, topic, timeout):
-    return cli.run("--stop", "--drain", "--mirror", topic, "--topics", topic, "--json",
-                   "--timeout", f"{timeout}s", timeout=timeout + 60)
 
 
 def forwarding(cli, topic):
@@ -125,13 +120,14 @@ def test_rolling_migration_fails_no_send(source, destination, programs, start_pr
                                          moved_before_the_group):
     topic, read = harness.create_topic(source, unique("rolling"), PARTITIONS), []
     old, new = {library: start_producer(library, source) for library in programs}, []
+    drain = "--drain", "--mirror", topic, "--topics", topic, "--json"
 
     def move(libraries):
         for library in libraries:
             new.append(start_producer(library, destination))
             new[-1].write_to(topic)
             new[-1].wait_for_more()
-            assert "written to directly" in drain(cli, topic, 5).stderr
+            assert_drain_waits(cli, "written to directly", *drain)
             old[library].flush()
 
     for producer in old.values():
@@ -141,13 +137,12 @@ def test_rolling_migration_fails_no_send(source, destination, programs, start_pr
         harness.eventually(lambda: forwarding(cli, topic)["directWriterCount"] == 3, 60,
                            interval=0.5)
         move(list(programs)[:moved_before_the_group])
-        assert f"groups with members: {topic}" in drain(cli, topic, 5).stderr
+        assert_drain_waits(cli, f"groups with members: {topic}", *drain)
     harness.eventually(lambda: committed(destination, topic) == committed(source, topic))
     with group(destination, topic, read):
         move(list(programs)[moved_before_the_group:])
-        done = drain(cli, topic, 120)
-        assert done.returncode == 0, done.stderr
-        partitions = json.loads(done.stdout)["partitions"]
+        report = cli.must("--stop", *drain, "--timeout", "120s", timeout=180)
+        partitions = json.loads(report)["partitions"]
         assert [it["recordsLost"] for it in partitions] == [EXACTLY_NONE] * PARTITIONS
         for producer in new:
             producer.wait_for_more()

@@ -3,6 +3,7 @@
 import harness
 import pytest
 from harness import confluent, servers
+from harness.mirrors import assert_drain_waits
 from harness.push_back import DRAIN, RoundTrip
 from harness.queues import configure
 from harness.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
@@ -30,10 +31,6 @@ def groups(trip, suffix=""):
 
 
 def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip):
-    def drain_that_waits_for_members():
-        done = trip.cli.run(*trip.selection(), "--stop", *DRAIN, "--timeout", "2s")
-        return done.returncode and "members" in done.stderr and done.stderr
-
     there, here = groups(trip)
     for offset, copied in (7, 7), (3, 3), (99, 10):
         assert there.alter(offset) == 0
@@ -47,7 +44,8 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
     here.wait_start(5)
     with ShareGroup(trip.kafka, "unrelated", "other").member():
         with there.member():
-            assert "unrelated" not in harness.eventually(drain_that_waits_for_members, 60)
+            message = assert_drain_waits(trip.cli, "members", *trip.selection(), *DRAIN)
+            assert "unrelated" not in message
         assert there.alter(6) == 0
         trip.must("--stop", *DRAIN)
     assert here.start() == 6
