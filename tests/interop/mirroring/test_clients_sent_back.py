@@ -81,9 +81,10 @@ def test_old_leader_does_not_undo_the_move_of_a_consumer_that_only_disconnected(
             back.must("--start", "--mirror", "back", "--topics", "orders", "--wait")
             old.socket.shutdown(socket.SHUT_WR)
             assert old.socket.recv(1) == b"", "the broker has seen the close"
-        with wire.Connection(source.bootstrap) as during_move, pytest.raises(ConnectionError):
-            while True:
-                assert metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED
-                time.sleep(0.1)
+        with wire.Connection(source.bootstrap) as during_move:
+            assert metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED
+            with pytest.raises(ConnectionError):
+                while metadata_error(during_move, "orders") == REBOOTSTRAP_REQUIRED:
+                    time.sleep(0.1)
         with wire.Connection(source.bootstrap) as later:
             assert metadata_error(later, "orders") == 0, "a consumer may come back and stay"
