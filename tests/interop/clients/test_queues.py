@@ -7,7 +7,7 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import dump_log, load, servers
+from harness import dump_log, load, segments, servers
 from harness.metrics import Scrape
 from harness.package_sources import build_go
 from harness.queues import Worker, configure
@@ -72,7 +72,7 @@ def test_state_is_dumped_as_by_kafka_and_removed_with_its_topic(cluster, tmp_pat
     with Worker(cluster, "workers", topic, tmp_path / "log") as worker:
         harness.eventually(lambda: worker.lines("done"), 60)
     # Search before the deletion: a directory that disappears would fail the search.
-    logs = [log for log in cluster.data().rglob("__share_group_state-*/*.log")
+    logs = [log for log in segments.find(cluster.data(), "__share_group_state-*/*.log")
             if log.stat().st_size]
     admin = harness.admin(cluster.bootstrap)
     admin.delete_topics([topic])[topic].result(30)

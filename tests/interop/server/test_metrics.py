@@ -6,7 +6,7 @@ import time
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import guides, servers, wire
+from harness import guides, segments, servers, wire
 from harness.confluent import commit
 from harness.dev_tool import assert_one_sentence, dev
 from harness.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
@@ -133,7 +133,7 @@ def test_log_sizes_match_the_files_and_every_response_is_timed(single, unique):
     topic = create_topic(single, unique("sized"), 1)
     produce(single, topic, 100, size=1000)
     now = Scrape(single)
-    on_disk = sum(file.stat().st_size for file in single.data().rglob(f"{topic}-0/*.log"))
+    on_disk = sum(file.stat().st_size for file in segments.find(single.data(), f"{topic}-0/*.log"))
     assert now.values("log_size_bytes", topic=topic, partition="0") == [on_disk]
     assert on_disk > 100_000
     assert now.types["request_duration_seconds"] == "histogram"

@@ -73,7 +73,7 @@ def commit_and_abort(cluster, topic):
 
 def logs_of(cluster, topic="__consumer_offsets"):
     """The segments of an internal topic that have records."""
-    logs = sorted(log for log in cluster.data(1).rglob("*.log")
+    logs = sorted(log for log in segments.find(cluster.data(1), "*.log")
                   if log.parent.name.startswith(f"{topic}-") and log.stat().st_size)
     assert logs, f"{topic} is empty"
     return logs
