@@ -71,7 +71,6 @@ def test_state_is_dumped_as_by_kafka_and_removed_with_its_topic(cluster, tmp_pat
     write(cluster, topic, "RELEASE", "job")
     with Worker(cluster, "workers", topic, tmp_path / "log") as worker:
         harness.eventually(lambda: worker.lines("done"), 60)
-    # Search before the deletion: a directory that disappears would fail the search.
     logs = [log for log in segments.find(cluster.data(), "__share_group_state-*/*.log")
             if log.stat().st_size]
     admin = harness.admin(cluster.bootstrap)
