@@ -243,12 +243,17 @@ step needs 60 scripts/setup.sh --check ${long:+long}
 step crates 900 scripts/setup.sh rust
 if [ -n "$long" ]; then
   step setup 900 scripts/setup.sh long
+  # As in the gate, the release build and then the simulation run at the lowest priority. They take
+  # the processor time that the other steps leave, so their limits include those steps.
+  start release 5400 nice -n 19 cargo build --locked -q --release
   step doc 900 bash -c documentation
   step build 1200 bash -c 'cargo_test -q --no-run'
   step rust 2400 bash -c 'ignored long'
-  step sim 7200 bash -c 'simulation --profile simulation -- --include-ignored'
+  finish release
+  start sim 21600 nice -n 19 bash -c 'simulation --profile simulation -- --include-ignored'
   step interop 10800 bash -c interop
   step kafka 7200 bash -c kafka
+  finish sim
 else
   # Downloads and tests mostly wait, so each runs beside a compiler.
   start linters 900 scripts/setup.sh linters

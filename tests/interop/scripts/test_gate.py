@@ -66,7 +66,8 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
     ([], "--no-run", ["rust", "java", "kafka", "interop", "sim"]),
     ([], "setup.sh --check", ["setup", "deny", "java", "kafka", "interop"]),
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
-    (["--long"], "--no-run", ["rust", "sim", "interop", "kafka"]),
+    (["--long"], "--no-run", ["rust", "interop", "kafka", "sim"]),
+    (["--long"], "--release", ["interop"]),
 ])
 def test_only_steps_that_depend_on_a_failed_one_are_left_out(tmp_path, arguments, failing,
                                                              not_run):
