@@ -152,8 +152,8 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
          failbacks, so a topic could be writable both here and on the source. If a topic has \
          been failed back to the source, do not let clients use that topic on this cluster. Each \
          rebuild needs a new number, called its generation. This rebuild gets number \
-         {generation}. If the cluster was rebuilt after the backup or the stop, pass \
-         --generation with a number above any used so far."
+         {generation}. If you have run rebuild-quorum before, and this directory is older than \
+         that rebuild, pass --generation with a number above any used so far."
     ));
     if !plan.brokers.is_empty() {
         lines.push(format!(

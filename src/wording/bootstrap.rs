@@ -12,7 +12,7 @@ const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connec
                            those clients, or shut the source down.";
 
 const UNCHECKED: &str = "Warning: the mirror's bootstrap port could not be checked. Run \
-    --describe to see where its clients are sent.";
+    --describe to see to which cluster that port sends clients.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster (the mirror's \
     destination), unless the source has mirrored these topics from this cluster. The source does \

@@ -75,7 +75,8 @@ fn line(note: &Note, mode: Mode) -> String {
         }
         Note::SourceAhead(topics) => outcome::source_ahead(topics),
         Note::DrainWaited(period) => {
-            format!("The drain has waited for {}.", drain::quiet_period(period))
+            let period = drain::quiet_period(period);
+            format!("To check that writes to the source had ended, the drain waited for {period}.")
         }
         Note::ForwardedWritesHeld => {
             "Writes from producers connected to this cluster were delayed while mirroring was \
@@ -111,9 +112,9 @@ fn note_without_list(stopped: &[String], are: &str) -> String {
         return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
     }
     format!(
-        "These patterns {are} removed from {INCLUDE}, if it has them: {}. The mirror's other \
-         patterns could not be read. If any remain, new topics that match them will still be \
-         mirrored.",
+        "The mirror's setting {INCLUDE} could not be read. If the setting lists these patterns, \
+         they {are} removed from it: {}. New topics that match any other pattern in the setting \
+         will still be mirrored.",
         stopped.join(",")
     )
 }

@@ -42,8 +42,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         }
         OperationError::OnlyStoppedTopics(pattern) => {
             format!(
-                "Pattern '{pattern}' matches only stopped topics of mirror {mirror}. Stopped \
-                 topics cannot be used with this command."
+                "Pattern '{pattern}' matches only stopped topics, which the mirror '{mirror}' no \
+                 longer copies. This command cannot be used on stopped topics."
             )
         }
         OperationError::Blocked(previews, policy) => return obstacles(previews, *policy),
@@ -188,8 +188,8 @@ mod tests {
         assert_eq!(
             Vec::from_iter(none.failures.iter().flat_map(|failure| error_lines(failure, "m"))),
             [
-                "Pattern 'old.*' matches only stopped topics of mirror m. Stopped topics cannot \
-                 be used with this command.",
+                "Pattern 'old.*' matches only stopped topics, which the mirror 'm' no longer \
+                 copies. This command cannot be used on stopped topics.",
                 "Pattern 'y.*' matches no topic of mirror m."
             ]
         );

@@ -15,7 +15,7 @@ Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
 chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
 The token and the login of your own `dev --user` are found automatically.
 Each command has its own --help, and `heliograph guide chaos` explains faults.
-For reset, run-*, expire-*, add-node and move-*: `heliograph guide test-api`.
+`heliograph guide test-api` explains the commands for tests, such as reset.
 
 Exit codes:
   0    done; also --help
@@ -98,8 +98,8 @@ Examples:
 
 pub const DISK: &str = "\
 A full disk refuses new records, and a replica that has space takes over.
-A partition notices a failing disk when it next uses it; after about 6 s it goes
-offline, and another replica takes over. Clients get errors that they retry.
+A replica notices a failing disk at its next read or write. About 6 s later, the
+replica goes offline and another takes over. Clients get errors that they retry.
 The node keeps running, and its metadata is not affected.
 
 Examples:
@@ -138,15 +138,17 @@ Examples:
 
 pub const CLEANING: &str = "\
 Returns once all in-sync replicas are done. The topic's own settings apply, such
-as cleanup.policy, retention.ms and min.compaction.lag.ms. Only in `dev`.
+as cleanup.policy, retention.ms and min.compaction.lag.ms.
+These commands work only in `dev`.
 
 Examples:
   heliograph chaos run-retention orders
   heliograph chaos run-compaction";
 
 pub const EXPIRY: &str = "\
-Acts as if offsets.retention.minutes or transaction.timeout.ms had passed. A
-group keeps the offsets of topics that its members subscribe to. Only in `dev`.
+Acts as if offsets.retention.minutes or transaction.timeout.ms had passed.
+Offsets do not expire for topics that the group's current members subscribe to.
+These commands work only in `dev`.
 
 Examples:
   heliograph chaos expire-offsets billing

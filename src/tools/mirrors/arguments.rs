@@ -103,10 +103,10 @@ clients, the port refuses connections. Clients that are connected to a running
 source stay there. --describe shows whether they still write to it.
 
 Going back:
-Do not --delete a mirror if you may want to go back. It stores the offsets up to
-which both clusters are equal. Without them, --push-back is impossible, and a
-mirror in the opposite direction cannot keep the records that both clusters
-have.
+Do not --delete a mirror if you may want to go back to the source. The mirror
+stores the offsets up to which both clusters have the same records. --push-back
+needs those offsets. A mirror in the opposite direction needs them too, or else
+it must discard its records and copy everything again.
 
 --push-back copies new records to a source that cannot mirror, such as Apache
 Kafka. It deletes nothing on the source. If it is interrupted, run it again on

@@ -222,9 +222,8 @@ impl Status<'_> {
         let coverage = remedy::coverage(finding);
         if !commands.is_empty() && coverage < finding.count {
             let count = finding.count;
-            lines.push(format!(
-                "  That fixes {coverage} of the {count}. Do the same for the rest."
-            ));
+            lines.push(format!("  That fixes {coverage} of the {count} cases of this problem."));
+            lines.push("  Afterwards, check the status again to see the others.".to_owned());
         }
         lines.join("\n")
     }

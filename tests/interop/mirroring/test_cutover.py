@@ -131,7 +131,7 @@ def test_quiet_period_follows_the_gaps_between_batches(source, destination, uniq
         for step in range(32):
             write(source.bootstrap, topic, timestamp=now - 1_500 * step)
         assert drain.child.wait(60) == 0, drain.tail()
-    assert "has waited for a quiet period of 3s, because" in drain.tail()
+    assert "drain waited for a quiet period of 3s, because" in drain.tail()
 
 
 @pytest.mark.promise_acknowledged_is_kept

@@ -102,7 +102,8 @@ impl fmt::Display for Verdict {
         if self.passed {
             return writeln!(f, "\nPASSED: every acknowledged record is there, once and in order");
         }
-        writeln!(f, "\nVIOLATION in topic {}, which is kept:", self.topic)?;
+        writeln!(f, "\nVIOLATION in topic {}", self.topic)?;
+        writeln!(f, "The topic was not deleted, so you can inspect these problems:")?;
         writeln!(f, "  {}", self.examples.join("\n  "))
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn create(
         return Err(Halt::Skipped(format!(
             "These topics already exist on both Kafka and the standby: {}. Mirroring would make \
              them read-only on the standby. Exclude those topics from the mirror, or delete them \
-             on the standby. Then repeat the deployment.",
+             on the standby. Then run this command again.",
             some_of(&writable)
         )));
     }
@@ -67,12 +67,12 @@ fn skip_after_intervention(rows: &[PartitionRow], stored: &StoredSettings) -> St
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
-        "The standby is failing back. Repeat the deployment after the failback."
+        "The standby is failing back. Run this command again after the failback."
     } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
-        "The standby has failed over. Repeat the deployment after the failback."
+        "The standby has failed over. Run this command again after the failback."
     } else if rows.iter().any(is_paused) {
         "The standby has paused topics. Resume mirroring with kafka-mirrors --resume, and then \
-         repeat the deployment."
+         run this command again."
     } else {
         return Ok(());
     };
@@ -86,7 +86,7 @@ fn is_outage(error: &anyhow::Error) -> bool {
 
 fn skip_outage(error: &anyhow::Error) -> Halt {
     Halt::Skipped(format!(
-        "Kafka does not respond. Repeat the deployment when it does.\n{error:#}"
+        "Kafka does not respond. Run this command again when it does.\n{error:#}"
     ))
 }
 
