@@ -363,5 +363,10 @@ def test_open_cluster_grows_shrinks_and_outlives_its_release(kubernetes, kafka, 
     tool("rebalance --drain 3")
     trial.shell(f"{helm} --set allowScaleDown=true")
     tool("kafka-cluster unregister --id 3")
-    trial.shell(f"helm uninstall trial -n default --wait --cascade foreground\n{helm}")
+    # With --wait, Helm 4.2 sometimes gives up at once, before it has seen all the resources.
+    trial.shell("helm uninstall trial -n default\n"
+                "kubectl wait -n default pod/trial-{0,1,2,3} --for=delete --timeout=5m")
+    assert "pod/" not in trial.shell(
+        "kubectl get pods -n default -l app.kubernetes.io/component=node -o name")
+    trial.shell(helm)
     assert {"kept", "orders"} <= set(tool("kafka-topics --list").split())
