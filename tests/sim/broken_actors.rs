@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::check;
 use crate::harness::client::Client;
+use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::{self, PATIENCE, Simulation};
 use crate::harness::trace::Trace;
 use crate::harness::writer::Writer;
@@ -223,5 +224,5 @@ fn random_actor_faults_repeat_with_their_seed() {
 #[test]
 #[ignore = "long: 100 seeds"]
 fn random_actor_faults_lose_nothing() {
-    (1..=100).for_each(|seed| drop(break_random_actors(seed)));
+    check_seeds(seeds(100), |seed| drop(break_random_actors(seed)));
 }

@@ -23,7 +23,8 @@ use tracing::Level;
 
 use crate::harness::client::{Client, partition_id};
 use crate::harness::nemesis::{self, Options};
-use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time};
 
 const GROUP: &str = "readers";
 const TOPIC: &str = "input";

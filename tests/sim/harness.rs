@@ -9,6 +9,7 @@ pub mod nemesis;
 pub mod network;
 pub mod proxy;
 pub mod reader;
+pub mod seeds;
 pub mod simulation;
 pub mod trace;
 pub mod writer;

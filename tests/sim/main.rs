@@ -2,9 +2,10 @@
 //! memory and links are casts; nothing uses a socket or the machine's clock, and only the commands
 //! of `heliograph standby` write files.
 //!
-//! `HELIOGRAPH_SIM_SEEDS=100` runs 100 seeds instead of a few,
-//! `HELIOGRAPH_SIM_SEEDS=7..9` the seeds 7 and 8. A failed run prints its seed and its last
-//! events; `HELIOGRAPH_SIM_TRACES=<directory>` makes it save its whole trace there.
+//! A test runs seed 1, unless it names its own seeds. `HELIOGRAPH_SIM_SEEDS` selects others: `100`
+//! the first hundred, `7..9` the seeds 7 and 8, and `5000..` as many as each test takes in a long
+//! run, beginning with 5000. A failed run prints its last events and the command that repeats it;
+//! `HELIOGRAPH_SIM_TRACES=<directory>` makes it save its whole trace there.
 
 #![allow(
     clippy::unwrap_used,

@@ -34,7 +34,8 @@ mod workload;
 use tracing::Level;
 
 use crate::harness::check;
-use crate::harness::simulation::{self, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation;
 use crate::harness::trace::Trace;
 pub use site::TOPIC;
 use story::{REASSIGNING_SEEDS, Story};

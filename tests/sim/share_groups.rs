@@ -22,7 +22,8 @@ use crate::harness::check;
 use crate::harness::client::{Client, partition_id};
 use crate::harness::nemesis::{self, Options};
 use crate::harness::reader::records_of;
-use crate::harness::simulation::{Crash, PATIENCE, Simulation, in_virtual_time, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{Crash, PATIENCE, Simulation, in_virtual_time};
 use crate::harness::writer::Writer;
 
 const TOPIC: &str = "jobs";

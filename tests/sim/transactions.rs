@@ -15,7 +15,8 @@ use tracing::Level;
 use crate::harness::check;
 use crate::harness::client::Client;
 use crate::harness::nemesis::{self, Options};
-use crate::harness::simulation::{Simulation, in_virtual_time, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{Simulation, in_virtual_time};
 use application::{Application, Outcome, Transaction};
 use consumer::Consumer;
 

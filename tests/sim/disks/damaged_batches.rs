@@ -16,7 +16,8 @@ use crate::harness::check::{self, History};
 use crate::harness::client::{Client, partition_id};
 use crate::harness::nemesis::{self, Options};
 use crate::harness::reader::Reader;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
 use crate::harness::writer::{Acknowledged, Writer};
 
 const TOPIC: &str = "repaired";

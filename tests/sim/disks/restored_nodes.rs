@@ -16,7 +16,8 @@ use crate::harness::client::Client;
 use crate::harness::mover::Mover;
 use crate::harness::nemesis::{self, Options};
 use crate::harness::reader::records_of;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, log_directory, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, log_directory};
 use crate::harness::writer::{Acknowledged, Writer, write_once};
 
 const TOPIC: &str = "restored";

@@ -2,7 +2,6 @@
 //! and reads no records.
 
 use std::collections::BTreeMap;
-use std::panic::{RefUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,6 +21,7 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 
 use crate::harness::network::Route;
+use crate::harness::seeds::command_to_repeat;
 use crate::harness::trace::Trace;
 
 /// Virtual time after which a cluster counts as stuck.
@@ -105,25 +105,6 @@ pub fn in_virtual_time<T>(
     (trace, outcome)
 }
 
-/// The seeds to run: a few, or those in `HELIOGRAPH_SIM_SEEDS`.
-pub fn seeds(few: u64) -> std::ops::Range<u64> {
-    let Ok(setting) = std::env::var("HELIOGRAPH_SIM_SEEDS") else {
-        return 1..few + 1;
-    };
-    let number = |text: &str| text.parse().expect("HELIOGRAPH_SIM_SEEDS is a count or a range");
-    match setting.split_once("..") {
-        Some((from, to)) => number(from)..number(to),
-        None => 1..number(&setting) + 1,
-    }
-}
-
-/// Runs all seeds, and then fails with the list of those that have panicked.
-pub fn check_seeds(seeds: impl IntoIterator<Item = u64>, run: impl Fn(u64) + RefUnwindSafe) {
-    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
-    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
-}
-
 /// Where a node keeps its logs.
 pub fn log_directory(node: NodeId) -> PathBuf {
     PathBuf::from(format!("/simulated/node-{node}/data"))
@@ -138,6 +119,7 @@ impl Drop for ShowOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {} failed; its last events:\n{}", self.seed, self.trace.tail(60));
+            eprintln!("To repeat: {}", command_to_repeat());
             if let Some(dir) = std::env::var_os("HELIOGRAPH_SIM_TRACES") {
                 let file = PathBuf::from(dir).join(format!("seed-{}.log", self.seed));
                 if let Err(error) = std::fs::write(&file, self.trace.tail(usize::MAX)) {

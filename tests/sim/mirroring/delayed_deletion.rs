@@ -9,7 +9,8 @@ use super::clients::{Consumer, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Records, TOPIC, retry};
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::Crash;
 
 const DELAY: Duration = Duration::from_secs(12);
 /// Too short for a deletion to be due.

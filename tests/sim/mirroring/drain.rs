@@ -22,7 +22,7 @@ use super::pair::{self, Pair, restart_leader};
 use super::site::{Site, accepted, retry};
 use super::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
 use super::workload::{Workload, group_offsets, settled_records};
-use crate::harness::simulation::{check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
 
 /// Long enough for a drain to end if it overlooks an idle client, even over a slow link.
 const IDLE_TIME: Duration = Duration::from_secs(3);

@@ -14,16 +14,15 @@ mod story;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Mutex;
 
 use self::story::{Ending, Event, Fault, Story};
 use self::window::Window;
-use crate::harness::simulation::{check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
 
 /// This many seeds have even the rarest event several times.
-const SEEDS_FOR_ALL_EVENTS: u64 = 500;
+const SEEDS_FOR_ALL_EVENTS: usize = 500;
 
 fn run(seed: u64) -> (Trace, BTreeSet<Event>) {
     let ending = Ending::ALL[usize::try_from(seed % 3).unwrap()];
@@ -31,7 +30,7 @@ fn run(seed: u64) -> (Trace, BTreeSet<Event>) {
 }
 
 /// Returns the number of seeds that had each event.
-fn run_all(seeds: Range<u64>) -> BTreeMap<Event, usize> {
+fn run_all(seeds: impl Iterator<Item = u64>) -> BTreeMap<Event, usize> {
     let counts = Mutex::new(BTreeMap::new());
     check_seeds(seeds, |seed| {
         for event in run(seed).1 {
@@ -49,8 +48,7 @@ fn each_input_has_one_output_after_each_kind_of_disaster() {
 #[test]
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_forwarded_transactions() {
-    let seeds = seeds(2_000);
-    let counts = run_all(seeds.clone());
+    let counts = run_all(seeds(2_000));
     eprintln!("the number of seeds with each event: {counts:?}");
     let mut missing = vec![
         Event::TaskMoved,
@@ -67,7 +65,7 @@ fn many_seeds_of_forwarded_transactions() {
     missing.extend(Ending::ALL.map(Event::Ending));
     missing.extend(Window::all().into_iter().map(Event::Window));
     missing.retain(|event| !counts.contains_key(event));
-    if seeds.end - seeds.start >= SEEDS_FOR_ALL_EVENTS {
+    if seeds(2_000).count() >= SEEDS_FOR_ALL_EVENTS {
         assert!(missing.is_empty(), "no seed had {missing:?}");
     }
 }

@@ -15,7 +15,8 @@ use self::producers::{Producers, check, plain};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, retry};
-use crate::harness::simulation::{Crash, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::Crash;
 
 const FETCHERS: &str = "node/*/mirror-fetcher/*";
 

@@ -8,7 +8,8 @@ use super::clients::Producer;
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{TOPIC, retry};
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::Crash;
 
 /// Waits until all replicas of the standby have the source's records from `start` on.
 async fn converge_from(pair: &Pair, start: i64) {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Records, TOPIC, retry};
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::Crash;
 
 /// Long enough for several syncs and retries.
 const QUIET: Duration = Duration::from_secs(3);

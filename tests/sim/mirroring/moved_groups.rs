@@ -19,7 +19,8 @@ use super::clients::{GROUP, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, accepted, retry};
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::Crash;
 
 /// Long enough for several copies of the offsets.
 const SOME_COPIES: Duration = Duration::from_secs(5);

@@ -17,7 +17,8 @@ use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Site, TOPIC, accepted, batches, retry};
 use super::tool::Tool;
-use crate::harness::simulation::{Crash, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::Crash;
 
 /// The transactional id.
 const JOB: &str = "job";

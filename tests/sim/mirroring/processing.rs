@@ -20,7 +20,8 @@ use self::application::{Application, POSITIONS, visible_values};
 use super::operator::{MIRROR, MIRROR_RESOURCE};
 use super::pair::{self, Pair};
 use super::site::{TOPIC, accepted, retry};
-use crate::harness::simulation::{Crash, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::Crash;
 
 const INVOICES: &str = "invoices";
 

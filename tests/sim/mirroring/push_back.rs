@@ -28,7 +28,8 @@ use super::pair::{self, Pair, restart_leader};
 use super::site::{Records, Site, TOPIC, retry};
 use super::tool::{FAULTS_MAX, QUIET_PERIOD};
 use super::workload::{Workload, group_offsets, settled_records};
-use crate::harness::simulation::{Crash, PATIENCE, Snapshot, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::{Crash, PATIENCE, Snapshot};
 
 /// A topic that an application writes on the standby, and that cannot be pushed back.
 const CHANGELOG: &str = "changelog";

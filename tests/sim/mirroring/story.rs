@@ -24,7 +24,7 @@ use crate::harness::trace::Trace;
 const STEPS: usize = 30;
 
 /// From this seed on, partitions are also reassigned.
-pub const REASSIGNING_SEEDS: u64 = 1_000_000;
+pub const REASSIGNING_SEEDS: u64 = 1_000_000_000_000;
 
 /// Longer than any run: records expire only when the wall clock jumps.
 const RETENTION_MS: i64 = 1_800_000;

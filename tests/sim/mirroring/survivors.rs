@@ -7,7 +7,7 @@ use raft::ResourceKind;
 use super::clients::Producer;
 use super::pair::{self, Pair};
 use super::site::{Records, retry};
-use crate::harness::simulation::{check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
 
 /// What the standby's nodes had when they stopped.
 struct Stopped {

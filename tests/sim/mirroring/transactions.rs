@@ -18,7 +18,8 @@ use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::site::{Site, TOPIC, batches};
 use super::story::SETTINGS;
 use crate::harness::client::Client;
-use crate::harness::simulation::{Crash, Simulation, in_virtual_time, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{Crash, Simulation, in_virtual_time};
 use crate::harness::trace::Trace;
 use crate::transactions::PARTITIONS;
 use crate::transactions::application::Application;
@@ -327,5 +328,8 @@ fn figures_of_stops_with_transactions_match_the_model() {
 #[ignore = "long: many seeds"]
 fn many_seeds_of_stops_with_transactions_match_the_model() {
     let torn = BTreeSet::from_iter(seeds(30).flat_map(run));
-    assert_eq!(torn.len(), 2, "these seeds do not tear transactions of both protocols");
+    // A single seed is the repetition of a failure.
+    if seeds(30).count() > 1 {
+        assert_eq!(torn.len(), 2, "these seeds do not tear transactions of both protocols");
+    }
 }

@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use crate::harness::check::{self, History};
 use crate::harness::client::Client;
 use crate::harness::nemesis::{self, Options};
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
 use crate::harness::writer::{Acknowledged, Writer, write_once};
 use crate::quorum::voter_changes::{CONTROLLERS, assert_members, client, host, wait_in_sync};
 

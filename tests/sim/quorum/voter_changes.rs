@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use crate::harness::check;
 use crate::harness::client::Client;
 use crate::harness::nemesis::{self, Options};
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
 use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";

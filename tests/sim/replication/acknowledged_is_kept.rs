@@ -9,7 +9,8 @@ use crate::harness::check::{self, History};
 use crate::harness::client::Client;
 use crate::harness::nemesis::{self, Options};
 use crate::harness::reader::Reader;
-use crate::harness::simulation::{self, Simulation, seeds};
+use crate::harness::seeds::seeds;
+use crate::harness::simulation::{self, Simulation};
 use crate::harness::trace::Trace;
 use crate::harness::writer::Writer;
 

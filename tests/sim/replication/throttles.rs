@@ -16,6 +16,7 @@ use raft::ResourceKind;
 use tokio::time::sleep;
 
 use crate::harness::client::{Client, isr, partition_id};
+use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, Simulation};
 
 const PARTITIONS: i32 = 6;
@@ -160,7 +161,7 @@ async fn roll_onto_empty_disks(simulation: &mut Simulation) {
 
 #[test]
 fn rollout_onto_empty_disks_that_waits_for_readiness_loses_nothing() {
-    for seed in simulation::seeds(1) {
+    for seed in seeds(1) {
         simulation::run(seed, 3, async |it| Box::pin(roll_onto_empty_disks(it)).await);
     }
 }

@@ -10,7 +10,8 @@ use tokio::time::sleep;
 
 use super::producers::{Producers, check};
 use super::{amid_writes, forward_writes, start};
-use crate::harness::simulation::{Crash, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::Crash;
 use crate::mirroring::clients::GROUP;
 use crate::mirroring::drain::{join_group, leave_group};
 use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};

@@ -12,7 +12,8 @@ use tokio::join;
 use tokio::time::sleep;
 
 use super::Story;
-use crate::harness::simulation::{PATIENCE, check_seeds, seeds};
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::PATIENCE;
 use crate::mirroring::operator::MIRROR;
 use crate::mirroring::pair::{self, Pair};
 use crate::mirroring::site::TOPIC;

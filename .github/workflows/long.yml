@@ -1,0 +1,65 @@
+# Runs the long tests every night, with seeds that no earlier run has had. The runner is not root,
+# so the tests with network namespaces, Docker or Kubernetes are skipped, and listed in the log.
+name: Long tests
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    name: ${{ matrix.steps }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [sim, setup interop, setup doc rust kafka]
+    env:
+      STEPS: ${{ matrix.steps }}
+      # No test takes 10,000 seeds, so the ranges of two runs do not overlap.
+      HELIOGRAPH_SIM_SEEDS: ${{ github.run_number }}0000..
+      CHAOS_SEED: ${{ github.run_number }}0000
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.12'
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+
+      - name: Install the tools for the image
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y buildah busybox netcat-openbsd uidmap
+
+      - name: Run the long tests
+        run: scripts/check.sh --long crates ${{ matrix.steps }}
+
+      - name: Show how to repeat the failure
+        if: failure()
+        run: |
+          {
+            echo '```'
+            echo "git checkout $GITHUB_SHA"
+            echo "HELIOGRAPH_SIM_SEEDS=$HELIOGRAPH_SIM_SEEDS CHAOS_SEED=$CHAOS_SEED" \
+              "scripts/check.sh --long $STEPS"
+            grep -h '^To repeat' target/gate/*.log || true
+            echo '```'
+          } | tee -a "$GITHUB_STEP_SUMMARY"
+
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: |
+            target/gate/*.log
+            target/kafka-own/*.log
