@@ -13,8 +13,7 @@ import pytest
 from harness import load
 from harness.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
 
-pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(3600),
-              pytest.mark.promise_acknowledged_is_kept]
+pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
 
 KAFKA_LOSSES = int(os.environ.get("KAFKA_LOSSES", 20))
 STANDBY_LOSSES = int(os.environ.get("STANDBY_LOSSES", 5))
@@ -107,6 +106,21 @@ def application(running, tmp_path):
     return WordCount(running, tmp_path / "state")
 
 
+@pytest.mark.timeout(600)
+def test_streams_counts_exactly_through_one_failover_without_a_restart(kafka, application):
+    with ForwardingStandby(nodes=1) as standby:
+        standby.create(kafka, "--failover-after", "3s")
+        with application.on(standby):
+            standby.wait_armed()
+            kafka.kill()
+            application.wait_progress()
+            application.input.stop()
+            assert_exact(standby, range(application.input.sent))
+            application.stop()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
 def test_streams_keeps_running_and_counts_exactly_when_kafka_is_killed(kafka, application):
     with ForwardingStandby(nodes=3) as standby:
         for number in range(KAFKA_LOSSES):
@@ -132,6 +146,8 @@ def test_streams_keeps_running_and_counts_exactly_when_kafka_is_killed(kafka, ap
             application.stop()
 
 
+@pytest.mark.long
+@pytest.mark.timeout(3600)
 def test_streams_resumes_on_kafka_and_counts_exactly_when_the_standby_is_lost(kafka, application):
     for _ in range(STANDBY_LOSSES):
         with ForwardingStandby(nodes=3) as standby:
