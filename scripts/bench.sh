@@ -10,7 +10,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 scripts/setup.sh
-cargo build --release --locked ${BENCH_SOAK_JEMALLOC:+--features failpoints}
+cargo build --release --locked ${BENCH_SOAK_JEMALLOC:+--no-default-features --features cli}
 export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
 # The benchmarks start their clusters with the harness of the interop tests.
 PYTHONPATH="$root/tests/interop" exec .venv/bin/python tests/bench/bench.py "$@"

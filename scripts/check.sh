@@ -1,16 +1,18 @@
 #!/usr/bin/env bash
 # The gate: runs every check, cheap steps first. Changes no file that git tracks; installs what the
-# machine lacks. Each step has a time limit and a log in target/gate. After a failure, every step
-# that does not depend on the failed one still runs.
+# machine lacks. Each step has a log in target/gate. After a failure, every step that does not
+# depend on the failed one still runs. A slow machine is not a failure: compilation has no timeout,
+# and other steps are ended only if they print nothing for a long time (scripts/watchdog.sh).
 #
 #   scripts/check.sh            everything; under 40 minutes on two cores from a clean checkout
+#   scripts/check.sh --rest     everything but `cargo test`, if you have just run that
 #   scripts/check.sh --lint     only the first steps: rustfmt, tidy, ruff, ShellCheck and Biome
 #   scripts/check.sh --quick    debug builds, and only the interop tests marked quick
 #   scripts/check.sh --long     only the tests too slow for the gate, several hours: those marked
 #                               long in pytest, those ignored in Rust with a reason that begins
 #                               "long:", the simulation with more seeds, Kafka's other tests, and
 #                               the build of the documentation
-#   scripts/check.sh STEP…      only these steps of the gate, or of --long
+#   scripts/check.sh STEP…      only these steps of the gate, or of --long, and their builds
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -21,11 +23,13 @@ export PATH="$PATH:$HOME/.cargo/bin:$root/target/tools/bin"
 
 quick=
 long=
+rest=
 case "${1:-}" in
   --lint) shift; set -- crates fmt tidy linters ruff shell js "$@" ;;
+  --rest) rest=yes; shift ;;
   --quick) quick=yes; shift ;;
   --long) long=yes; shift ;;
-  --help | -h) sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
+  --help | -h) sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
 esac
 only=("$@")
 logs="$root/target/gate"
@@ -36,11 +40,21 @@ failed=()
 not_run=()
 # Exit code of a step that cannot run here. Its last line of output says why.
 SKIPPED=77
+# Timeouts in seconds. The long one is for long tests, and for tests at the lowest priority.
+NO_TIMEOUT=0
+TIMEOUT=900
+LONG_TIMEOUT=7200
+binaries=${CARGO_TARGET_DIR:-$root/target}
+# A debug build has fail points, with which tests crash a node inside a single step.
+export HELIOGRAPH_FAILPOINTS_BIN="$logs/heliograph-failpoints"
 
 wanted() {
   [ ${#only[@]} -eq 0 ] && return 0
   local name
-  for name in "${only[@]}"; do [ "$name" = "$1" ] && return 0; done
+  for name in "${only[@]}"; do
+    [ "$name" = "$1" ] && return 0
+    [[ $1 =~ build|release && " $(prerequisites "$name") " == *" $1 "* ]] && return 0
+  done
   return 1
 }
 
@@ -49,26 +63,26 @@ prerequisites() {
   case $1 in
     setup) echo needs ;;
     ruff | shell | js) echo linters ;;
-    fmt | tidy | clippy | doc | build | release) echo crates ;;
+    fmt | tidy | clippy | doc | build | simbuild | release) echo crates ;;
     deny) echo crates setup ;;
-    rust | sim) echo build ;;
+    rust | slow) echo build ;;
+    sim) echo "${long:+sim}build" ;;
     java | kafka) echo build setup ;;
     interop) echo build setup release ;;
   esac
 }
 
-# run NAME LIMIT COMMAND…: runs a step's command, and records its exit code and duration.
+# run NAME TIMEOUT COMMAND…: runs a step's command, and records its exit code and duration.
 run() {
-  local name=$1 limit=$2 started=$SECONDS status=0
-  shift 2
-  timeout -k 20 "$limit" "$@" >"$logs/$name.log" 2>&1 &
-  # `timeout` leads a process group of its own, which would outlive the gate.
+  local name=$1 started=$SECONDS status=0
+  shift
+  scripts/watchdog.sh "$@" >"$logs/$name.log" 2>&1 &
   trap 'kill $! 2>/dev/null' TERM INT HUP
   wait $! || status=$?
-  echo "$status $((SECONDS - started)) $limit" >"$logs/$name.result"
+  echo "$status $((SECONDS - started))" >"$logs/$name.result"
 }
 
-# start NAME LIMIT COMMAND…: starts a step in the background, unless a prerequisite has failed.
+# start NAME TIMEOUT COMMAND…: starts a step in the background, unless a prerequisite has failed.
 # Sets job_NAME to its process, or cause_NAME to the failed step that keeps it from running.
 start() {
   wanted "$1" || return 0
@@ -86,7 +100,7 @@ start() {
 
 # finish NAME: waits for a step that was started, and prints its line.
 finish() {
-  local name=$1 job="job_$1" cause="cause_$1" status seconds limit
+  local name=$1 job="job_$1" cause="cause_$1" status seconds
   wanted "$name" || return 0
   printf '%-8s ' "$name"
   if [ -z "${!job:-}" ]; then
@@ -95,7 +109,7 @@ finish() {
     return 0
   fi
   wait "${!job}"
-  read -r status seconds limit <"$logs/$name.result" || exit 1
+  read -r status seconds <"$logs/$name.result" || exit 1
   if [ "$status" -eq 0 ]; then
     passed=$((passed + 1))
     printf 'ok    %4d s   %s\n' "$seconds" "$(counts "$logs/$name.log")"
@@ -109,7 +123,6 @@ finish() {
   failed+=("$name")
   printf -v "$cause" %s "$name"
   printf 'FAILED after %d s' "$seconds"
-  [ "$status" -ge 124 ] && printf ' (limit: %d s)' "$limit"
   printf ', full log in %s\n' "target/gate/$name.log"
   summary "$logs/$name.log"
 }
@@ -129,27 +142,16 @@ counts() {
 
 # Summarises a failed step: the failures by name, and the end of its log.
 summary() {
-  grep -E '^(test .* FAILED|FAILED |error(\[|:)|thread .* panicked|E   )' "$1" | head -40
+  grep -E '^(test .* FAILED|FAILED |error(\[|:)|thread .* panicked|E   |To repeat)' "$1" |
+    head -40
   echo '...'
   tail -n 60 "$1"
 }
 
-# All tests come from one build. With another choice of packages or features, Cargo would compile
-# most crates again. Tidy has a step of its own, and shares no build with them.
-cargo_test() {
-  cargo test --workspace --exclude heliograph-tidy --features failpoints --locked "$@"
-}
-
-# All Rust tests but the simulation: Cargo can leave out a test target only by a pattern.
-rust() {
-  local status=0
-  cargo_test --no-fail-fast --lib --test '[!s]*' || status=$?
-  cargo_test --doc && return "$status"
-}
-
-# It runs in virtual time, so it can use the processors whenever the other tests wait.
-simulation() {
-  cargo_test --no-fail-fast --test 's*' "$@"
+# All tests come from this build. With another choice of packages or features, Cargo would compile
+# most crates again.
+build() {
+  cargo test --locked -q --no-run && cp "$binaries/debug/heliograph" "$HELIOGRAPH_FAILPOINTS_BIN"
 }
 
 # sources PATTERN…: the files that git tracks or would add.
@@ -157,12 +159,12 @@ sources() {
   git ls-files --cached --others --exclude-standard "$@"
 }
 
-# ignored KIND: runs the Rust tests that are ignored with a reason that begins "KIND:", apart from
-# those of the simulation.
+# ignored KIND [PATHS]: runs the Rust tests that are ignored with a reason that begins "KIND:".
+# Without a pattern for their paths, it leaves out the simulation.
 ignored() {
   local names
   # shellcheck disable=SC2016
-  names=$(sources '*.rs' ':!tests/sim' | xargs awk -v kind="$1" '
+  names=$(sources "${2:-:!tests/sim}" | grep '\.rs$' | xargs awk -v kind="$1" '
     index($0, "#[ignore = \"" kind ":") { ignored = 1 }
     ignored && match($0, /fn [a-z0-9_]+/) {
       print substr($0, RSTART + 3, RLENGTH - 3)
@@ -173,37 +175,27 @@ ignored() {
     return 1
   fi
   # shellcheck disable=SC2086
-  cargo_test --no-fail-fast --tests -- --ignored $names
+  cargo test --locked --no-fail-fast --tests -- --ignored $names
 }
 
 documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked -q
 }
 
-# Provides the tests' binary with the fail points: in it, they crash a node inside a single step.
-build_failpoints() {
-  export HELIOGRAPH_FAILPOINTS_BIN="$root/target/gate/heliograph-failpoints"
-  cargo_test -q --no-run &&
-    cp "${CARGO_TARGET_DIR:-$root/target}/debug/heliograph" "$HELIOGRAPH_FAILPOINTS_BIN"
-}
-
 # Apache Kafka's own tests.
 kafka() {
-  build_failpoints || return
   HELIOGRAPH_BIN="$HELIOGRAPH_FAILPOINTS_BIN" \
     "$root/.venv/bin/python" tests/interop/kafka_own.py ${long:+--long}
 }
 
 interop() {
   local marked=()
-  build_failpoints || return
   if [ -n "$quick" ]; then
     marked=(-m quick)
     export HELIOGRAPH_BIN="$HELIOGRAPH_FAILPOINTS_BIN"
   else
     export INTEROP_SKIPS=fail
-    cargo build --locked -q --release || return
-    export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
+    export HELIOGRAPH_BIN="$binaries/release/heliograph"
   fi
   [ -n "$long" ] && marked=(--long)
   local suite=("$root/.venv/bin/pytest" tests/interop -o "cache_dir=$root/target/gate/pytest")
@@ -233,50 +225,52 @@ deny() {
   cargo deny --offline --all-features check licenses bans sources
 }
 
-export -f cargo_test rust simulation sources ignored documentation build_failpoints
-export -f kafka interop deny
-export root quick long SKIPPED
+export -f build sources ignored documentation kafka interop deny
+export root binaries quick long SKIPPED
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
 before=$(git status --porcelain 2>/dev/null)
-step needs 60 scripts/setup.sh --check ${long:+long}
-step crates 900 scripts/setup.sh rust
+step needs $TIMEOUT scripts/setup.sh --check ${long:+long}
+step crates $LONG_TIMEOUT scripts/setup.sh rust
 if [ -n "$long" ]; then
-  step setup 900 scripts/setup.sh long
-  # As in the gate, the release build and then the simulation run at the lowest priority. They take
-  # the processor time that the other steps leave, so their limits include those steps.
-  start release 5400 nice -n 19 cargo build --locked -q --release
-  step doc 900 bash -c documentation
-  step build 1200 bash -c 'cargo_test -q --no-run'
-  step rust 2400 bash -c 'ignored long'
+  simulation=(cargo test --locked --profile simulation --test sim)
+  export HELIOGRAPH_SIM_SEEDS=${HELIOGRAPH_SIM_SEEDS:-1..}
+  step setup $LONG_TIMEOUT scripts/setup.sh long
+  # At the lowest priority, the optimised builds take the processor time that the tests leave.
+  start release $NO_TIMEOUT nice -n 19 cargo build --locked -q --release
+  step doc $NO_TIMEOUT bash -c documentation
+  step build $NO_TIMEOUT bash -c build
+  step rust $LONG_TIMEOUT bash -c 'ignored long'
   finish release
-  start sim 21600 nice -n 19 bash -c 'simulation --profile simulation -- --include-ignored'
-  step interop 10800 bash -c interop
-  step kafka 7200 bash -c kafka
-  finish sim
+  start simbuild $NO_TIMEOUT nice -n 19 "${simulation[@]}" -q --no-run
+  step interop $LONG_TIMEOUT bash -c interop
+  step kafka $LONG_TIMEOUT bash -c kafka
+  finish simbuild
+  step sim $LONG_TIMEOUT "${simulation[@]}" -- --include-ignored
 else
   # Downloads and tests mostly wait, so each runs beside a compiler.
-  start linters 900 scripts/setup.sh linters
-  step fmt 120 cargo fmt --all --check
-  step tidy 300 cargo test -p heliograph-tidy --locked -q
+  start linters $LONG_TIMEOUT scripts/setup.sh linters
+  step fmt $TIMEOUT cargo fmt --all --check
+  step tidy $NO_TIMEOUT cargo test -p heliograph-tidy --locked -q -- --include-ignored
   finish linters
-  start setup 900 scripts/setup.sh
-  step ruff 60 target/linters/bin/ruff check --output-format concise
-  step shell 60 bash -c "sources '*.sh' .ci/run | xargs shellcheck --format gcc"
-  step js 60 target/linters/node_modules/.bin/biome lint --error-on-warnings --colors off
+  start setup $LONG_TIMEOUT scripts/setup.sh
+  step ruff $TIMEOUT target/linters/bin/ruff check --output-format concise
+  step shell $TIMEOUT bash -c "sources '*.sh' .ci/run | xargs shellcheck --format gcc"
+  step js $TIMEOUT target/linters/node_modules/.bin/biome lint --error-on-warnings --colors off
   # At the lowest priority, it takes the processor time that the following steps leave.
-  [ -n "$quick" ] || start release 3600 nice -n 19 cargo build --locked -q --release
-  step clippy 1200 cargo clippy --workspace --all-targets --all-features --locked -q -- -D warnings
+  [ -n "$quick" ] || start release $NO_TIMEOUT nice -n 19 cargo build --locked -q --release
+  step clippy $NO_TIMEOUT cargo clippy --all-targets --all-features --locked -q -- -D warnings
   finish setup
-  step deny 120 bash -c deny
-  step build 1200 bash -c 'cargo_test -q --no-run'
-  step rust 1500 bash -c rust
-  step java 600 bash -c 'ignored java'
-  [ -n "$quick" ] || step kafka 900 bash -c kafka
+  step deny $TIMEOUT bash -c deny
+  step build $NO_TIMEOUT bash -c build
+  [ -n "$rest" ] || step rust $TIMEOUT cargo test --no-fail-fast
+  step slow $TIMEOUT bash -c 'ignored slow'
+  step java $TIMEOUT bash -c 'ignored java'
+  [ -n "$quick" ] || step kafka $LONG_TIMEOUT bash -c kafka
   [ -n "$quick" ] || finish release
-  seeds=${HELIOGRAPH_SIM_SEEDS:-1}
-  start sim 2400 nice -n 19 env "HELIOGRAPH_SIM_SEEDS=$seeds" bash -c simulation
-  step interop 2400 bash -c interop
+  # The simulation runs in virtual time, so it can use the processors whenever other tests wait.
+  start sim $LONG_TIMEOUT nice -n 19 bash -c 'ignored slow tests/sim'
+  step interop $TIMEOUT bash -c interop
   finish sim
 fi
 

@@ -6,8 +6,7 @@
 
 use std::process::ExitCode;
 
-// Test builds use the system's allocator, so that a heap profiler can be preloaded.
-#[cfg(not(feature = "failpoints"))]
+#[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

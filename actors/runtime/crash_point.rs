@@ -1,74 +1,61 @@
-//! Points where a test build can be made to crash or hang: the process, as if killed, or one
-//! actor, as if by a bug. Other builds ignore them.
+//! Points where a test can make a debug build crash or hang: the process, as if killed, or one
+//! actor, as if by a bug. A release build contains none of them.
+
+use std::fmt::Display;
+
+/// This depends on the profile and not on a feature, so that `cargo run` and `cargo test` share
+/// one build.
+const HAS_FAIL_POINTS: bool = cfg!(debug_assertions);
+
+/// Sets the fail points that the variable `FAILPOINTS` names, until the result is dropped. If
+/// `next-release` is set to `return`, the process acts as the next release.
+#[must_use]
+pub fn set_from_environment() -> impl Sized {
+    let scenario = HAS_FAIL_POINTS.then(fail::FailScenario::setup);
+    if evaluate("next-release").is_some() {
+        raft::act_as_next_release();
+    }
+    scenario
+}
 
 /// Kills the process if the fail point `name` is set to `return`. If it is set to `return(hold)`,
 /// reports on standard error that it was reached, and blocks the thread for ever.
-#[cfg(feature = "failpoints")]
-pub fn crash_point(name: &str) {
-    fail::fail_point!(name, |order: Option<String>| {
-        if order.as_deref() == Some("hold") {
-            hold(name);
+pub fn crash_point(name: impl Display) {
+    let Some(argument) = evaluate(&name) else { return };
+    if argument == "hold" {
+        eprintln!("crash point reached: {name}");
+        loop {
+            std::thread::park();
         }
-        let me = rustix::process::getpid();
-        if rustix::process::kill_process(me, rustix::process::Signal::KILL).is_err() {
-            std::process::abort();
-        }
-    });
-}
-
-/// Does nothing: this build has no fail points.
-#[cfg(not(feature = "failpoints"))]
-pub fn crash_point(_name: &str) {}
-
-/// Makes the process act as the next release if the fail point `next-release` is set to `return`.
-#[cfg(feature = "failpoints")]
-pub fn choose_release() {
-    if fail::eval("next-release", drop).is_some() {
-        raft::act_as_next_release();
+    }
+    let me = rustix::process::getpid();
+    if rustix::process::kill_process(me, rustix::process::Signal::KILL).is_err() {
+        std::process::abort();
     }
 }
-
-/// Does nothing: this build has no fail points.
-#[cfg(not(feature = "failpoints"))]
-pub fn choose_release() {}
 
 /// Like [`crash_point`], for one of many.
-#[cfg(feature = "failpoints")]
-pub(crate) fn crash_point_of(name: &str, of: impl std::fmt::Display) {
-    crash_point(&format!("{name}-{of}"));
-}
-
-/// Does nothing: this build has no fail points.
-#[cfg(not(feature = "failpoints"))]
-pub(crate) fn crash_point_of(_name: &str, _of: impl std::fmt::Display) {}
-
-#[cfg(feature = "failpoints")]
-fn hold(name: &str) {
-    eprintln!("crash point reached: {name}");
-    loop {
-        std::thread::park();
-    }
+pub(crate) fn crash_point_of(name: &str, of: impl Display) {
+    crash_point(format_args!("{name}-{of}"));
 }
 
 /// Panics if the fail point `name` for `of` is set to `panic`, like a bug in one actor of many.
-#[cfg(feature = "failpoints")]
-pub(crate) fn panic_point(name: &str, of: impl std::fmt::Display) {
-    fail::fail_point!(&format!("{name}-{of}"));
+pub(crate) fn panic_point(name: &str, of: impl Display) {
+    evaluate(format_args!("{name}-{of}"));
 }
-
-/// Does nothing: this build has no fail points.
-#[cfg(not(feature = "failpoints"))]
-pub(crate) fn panic_point(_name: &str, _of: impl std::fmt::Display) {}
 
 /// Whether the fail point `name` for `of` is set to `return`: a test takes periodic work out of a
 /// race that way.
-#[cfg(feature = "failpoints")]
-pub(crate) fn is_skipped(name: &str, of: impl std::fmt::Display) -> bool {
-    fail::eval(&format!("{name}-{of}"), drop).is_some()
+pub(crate) fn is_skipped(name: &str, of: impl Display) -> bool {
+    evaluate(format_args!("{name}-{of}")).is_some()
 }
 
-/// Always false: this build has no fail points.
-#[cfg(not(feature = "failpoints"))]
-pub(crate) fn is_skipped(_name: &str, _of: impl std::fmt::Display) -> bool {
-    false
+/// Performs the action of a fail point. If that is `return`, returns its argument, which may be
+/// empty.
+#[inline]
+fn evaluate(name: impl Display) -> Option<String> {
+    if !HAS_FAIL_POINTS {
+        return None;
+    }
+    fail::eval(&name.to_string(), Option::unwrap_or_default)
 }

@@ -80,6 +80,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<()> {
     // The source dies on purpose, so warnings about it would only distract.
     logging::start("error");
+    logging::warn_if_unoptimised(logging::LogFormat::Text);
     let runtime = embedded::cluster::main_runtime()?;
     let outcome = runtime.block_on(run_and_clean_up(arguments));
     runtime.shutdown_background();

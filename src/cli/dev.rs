@@ -200,6 +200,7 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     let runtime = embedded::cluster::main_runtime()?;
     let interrupt = runtime.block_on(async { Interrupt::listen(remove_data) })?;
     let cluster = Cluster::launch(runtime, directory, &spec, security)?;
+    logging::warn_if_unoptimised(logging::LogFormat::Text);
     let (nodes, root) = (cluster.nodes.handle(), &cluster.process);
     let outcome = cluster.block_on(async || {
         tokio::select! {

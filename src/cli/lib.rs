@@ -90,10 +90,7 @@ enum Command {
 
 /// Runs the subcommand in the arguments; the first argument is the binary's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    // Test builds crash at the fail points that FAILPOINTS names.
-    #[cfg(feature = "failpoints")]
-    let _scenario = fail::FailScenario::setup();
-    actors::runtime::crash_point::choose_release();
+    let _fail_points = actors::runtime::crash_point::set_from_environment();
     let started = Instant::now();
     let arguments = with_subcommand(arguments);
     match Arguments::try_parse_from(&arguments) {

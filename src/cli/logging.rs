@@ -53,6 +53,18 @@ pub fn start_as(level: &str, format: LogFormat) {
     }
 }
 
+/// Says so if this is a debug build, so that nobody judges Heliograph's speed by it.
+pub fn warn_if_unoptimised(format: LogFormat) {
+    const NOTICE: &str =
+        "This build is unoptimised. For a fast one, run: cargo install --path . --locked";
+    if cfg!(debug_assertions) {
+        match format {
+            LogFormat::Text => eprintln!("{NOTICE}"),
+            LogFormat::Json => tracing::warn!("{NOTICE}"),
+        }
+    }
+}
+
 /// Drops all further log lines. Nodes still run during an immediate exit, while their directory is
 /// removed, and their errors would only confuse.
 pub fn silence() {

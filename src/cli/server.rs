@@ -146,6 +146,7 @@ async fn serve(
     cluster_id: Option<&str>,
     started: Instant,
 ) -> Result<()> {
+    logging::warn_if_unoptimised(arguments.log_format);
     let interrupt = Interrupt::listen(logging::silence)?;
     let process = ProcessHandle::start().await.context("cannot start the root actor")?;
     for config in &configs {

@@ -5,7 +5,7 @@ Samples are appended to samples.csv in BENCH_SOAK_DIR (target/soak). To report o
 while it lasts, give that directory to this file as its argument.
 
 For heap profiles, set BENCH_SOAK_JEMALLOC to the path of a libjemalloc.so.2 that can profile, as
-Debian's can. That needs a binary with the feature `failpoints`, which scripts/bench.sh then
+Debian's can. That needs a binary without the feature `mimalloc`, which scripts/bench.sh then
 builds. `jeprof --text --base=EARLY.heap BINARY LATE.heap` shows what has grown.
 """
 

@@ -43,7 +43,8 @@ NOT_RUN = "not run: "
 CHANCE = "sometimes passes: "
 # The worst invocation of a test counts: Kafka runs some on several clusters.
 SEVERITY = {PASS: 0, "n/a": 1, "fail": 2}
-JVM_SECONDS = 900
+# A last resort: JUnit ends and names a test that hangs much earlier.
+JVM_SECONDS = 3600
 # Tests mostly wait, but some fail if nodes respond slowly.
 JVMS_MAX = 2
 JUNIT_SETTINGS = [
@@ -148,7 +149,7 @@ def compile_java(kafka):
         on_path = [*map(str, directories), jars]
         sources = sorted((SOURCES / directory.name).glob("*.java"))
         subprocess.run(["javac", "-nowarn", "-proc:none", "-d", directory,
-                        "-cp", ":".join(on_path), *sources], check=True, timeout=300)
+                        "-cp", ":".join(on_path), *sources], check=True)
     services = directories[0] / "META-INF" / "services"
     services.mkdir(parents=True)
     for service, provider in SERVICES.items():

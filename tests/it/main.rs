@@ -14,6 +14,7 @@ mod among_brokers;
 mod cluster;
 mod damaged_replica;
 mod data_directories;
+mod demo;
 mod first_requests;
 mod first_start;
 mod library;

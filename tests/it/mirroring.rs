@@ -17,7 +17,7 @@ mod rounds;
 mod same_epochs;
 mod standby;
 mod started_again;
-#[cfg(feature = "failpoints")]
+#[cfg(debug_assertions)]
 mod successors;
 mod supervision;
 mod sync;

@@ -25,7 +25,7 @@ over_local_links! {
     only_replica_that_fails_too_often_waits_for_a_node_restart,
 }
 
-#[cfg(feature = "failpoints")]
+#[cfg(debug_assertions)]
 over_local_links! { partition_panic_restarts_and_keeps_acked_records }
 
 impl Fixture {
@@ -143,7 +143,7 @@ async fn killed_controller_drops_no_connection_and_recovers(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-#[cfg(feature = "failpoints")]
+#[cfg(debug_assertions)]
 async fn partition_panic_restarts_and_keeps_acked_records(links: LinkMode) {
     let topic = format!("panics-{links:?}");
     let point = format!("partition-append-{topic}");

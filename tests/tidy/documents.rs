@@ -1,5 +1,6 @@
 //! Checks the documentation: its length, its links, and the guides that any file mentions.
 
+use super::files::ROOT_ENTRIES;
 use super::*;
 
 const GUIDES: &str = "src/guides/";
@@ -142,8 +143,7 @@ fn readme_paths(text: &str) -> Vec<(usize, String)> {
             let span = span.split("::").next().unwrap_or(span);
             let whole = token.find(span).is_some_and(|hit| hit.as_str() == span);
             let rooted = ROOT_ENTRIES.iter().any(|entry| span.starts_with(&format!("{entry}/")));
-            let hidden = span.starts_with(".ci/") || span.starts_with(".github/");
-            if whole && (known.is_match(span) || rooted || hidden) {
+            if whole && (known.is_match(span) || rooted) {
                 found.push((number, span.to_owned()));
             }
         }

@@ -7,11 +7,7 @@ fn fixes(faults: &[Fault]) -> Vec<String> {
 }
 
 #[test]
-fn unexpected_root_entry_is_found() {
-    let paths = ["src/main.rs", ".ci/run", "docs/a.md", "README.md", "Makefile"];
-    let faults = check_root(paths.into_iter());
-    let expected = "the root is fixed: move this into a directory";
-    assert_eq!(fixes(&faults), [format!("Makefile:1: {expected}"), format!("docs:1: {expected}")]);
+fn unexpected_entry_of_tests_is_found() {
     let tests = ["tests/it/main.rs", "tests/tidy/tidy.rs", "tests/golden.rs"];
     assert_eq!(check_tests_listing(tests.into_iter()).len(), 1);
 }

@@ -1,7 +1,7 @@
 //! Checks the sources themselves, where clippy cannot: layout, file heads, sizes and the direction
 //! of dependencies.
 //!
-//! Reads the tree that git tracks and `cargo metadata`; never changes a file. Each check is a pure
+//! Reads the project's files and `cargo metadata`; never changes a file. Each check is a pure
 //! function over one file or the whole tree, and is tested below on small inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,21 +13,6 @@ use std::sync::Mutex;
 use regex::Regex;
 use serde_json::Value;
 
-/// The root holds only these, and names that begin with a dot.
-const ROOT_ENTRIES: [&str; 12] = [
-    "Cargo.lock",
-    "Cargo.toml",
-    "LICENSE",
-    "README.md",
-    "actors",
-    "config",
-    "deny.toml",
-    "raft",
-    "rust-toolchain.toml",
-    "scripts",
-    "src",
-    "tests",
-];
 const TESTS_ENTRIES: [&str; 7] = ["README.md", "bench", "fuzz", "interop", "it", "sim", "tidy"];
 const DRAWERS: [&str; 7] = ["utils", "util", "common", "helpers", "helper", "misc", "types"];
 const LINE_COLUMNS_MAX: usize = 99;
@@ -77,7 +62,7 @@ const DIRECTION: [(&str, &[&str]); 17] = [
         ],
     ),
     ("fuzz", &["protocol", "config", "storage", "mirror"]),
-    ("heliograph", &["mirror", "chaos", "actors", "embedded", "cli"]),
+    ("heliograph", &["mirror", "chaos", "embedded", "cli"]),
 ];
 
 /// Crates that only one of ours may depend on, so that each outside world has one owner.
@@ -142,16 +127,14 @@ fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-/// All files that git tracks or would add, as they are in the work tree.
+/// All files of the project.
 fn tree() -> Vec<File> {
-    let listed = run("git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
-    let paths: BTreeSet<&str> = listed.split('\0').filter(|path| !path.is_empty()).collect();
     let read = |path: &str| -> Option<File> {
         let bytes = std::fs::read(root().join(path)).ok()?;
         let size = bytes.len();
         Some(File { path: path.to_owned(), text: String::from_utf8(bytes).ok(), bytes: size })
     };
-    paths.into_iter().filter_map(read).collect()
+    files::paths().iter().map(String::as_str).filter_map(read).collect()
 }
 
 fn run(program: &str, arguments: &[&str]) -> String {
@@ -180,15 +163,6 @@ fn assert_tidy(faults: &[Fault]) {
 }
 
 // ---- layout ----
-
-fn check_root<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
-    let allowed = |entry: &str| entry.starts_with('.') || ROOT_ENTRIES.contains(&entry);
-    let entries: BTreeSet<&str> = paths.filter_map(|path| path.split('/').next()).collect();
-    let strangers = entries.into_iter().filter(|entry| !allowed(entry));
-    strangers
-        .map(|entry| fault(entry, 1, "the root is fixed: move this into a directory"))
-        .collect()
-}
 
 fn check_tests_listing<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
     let inner = paths.filter_map(|path| path.strip_prefix("tests/"));
@@ -579,9 +553,13 @@ fn check_licenses(metadata: &Value, allowed: &[String]) -> Vec<Fault> {
     faults
 }
 
-/// Not offline: a build downloads only the crates of this platform, and this lists those of all.
+/// Describes our own crates, without the network.
 fn metadata() -> Value {
-    let text = run(env!("CARGO"), &["metadata", "--format-version=1", "--locked"]);
+    metadata_with("--no-deps")
+}
+
+fn metadata_with(option: &str) -> Value {
+    let text = run(env!("CARGO"), &["metadata", "--format-version=1", option]);
     serde_json::from_str(&text).expect("cargo prints JSON")
 }
 
@@ -656,12 +634,8 @@ fn check_callers(path: &str, text: &str, named: &BTreeMap<&str, usize>) -> Vec<F
 // ---- the checks on the real tree ----
 
 #[test]
-fn root_and_tests_hold_only_what_belongs_there() {
-    let files = tree();
-    let paths = || files.iter().map(|file| file.path.as_str());
-    let mut faults = check_root(paths());
-    faults.extend(check_tests_listing(paths()));
-    assert_tidy(&faults);
+fn tests_directory_holds_only_what_belongs_there() {
+    assert_tidy(&check_tests_listing(files::paths().iter().map(String::as_str)));
 }
 
 #[test]
@@ -803,12 +777,36 @@ fn library_needs_no_command_line() {
     assert!(has("embedded") && !has("cli") && !has("tools"), "{tree}");
 }
 
-/// A setting that is accepted but never read has no effect, although users expect one.
-fn check_settings_are_read(path: &str, text: &str, readers: &str) -> Vec<Fault> {
-    let field = regex(r"^    pub (\w+): ");
-    let unread = |name: &str| {
-        !UNREAD_SETTINGS.contains(&name) && !regex(&format!(r"\.{name}\b")).is_match(readers)
+#[test]
+fn cargo_test_selects_every_crate() {
+    let metadata = metadata();
+    let count = |key: &str| metadata[key].as_array().unwrap().len();
+    assert_eq!(count("workspace_default_members"), count("workspace_members"));
+}
+
+/// If a test needs another feature of a crate, Cargo compiles it again, with all that use it.
+#[test]
+fn cargo_test_reuses_what_cargo_run_has_built() {
+    let crates = |options: &str| {
+        let arguments = format!("tree --prefix none --locked --format {{p}}:{{f}} {options}");
+        run(env!("CARGO"), &Vec::from_iter(arguments.split(' '))).replace(" (*)", "")
     };
+    let (for_run, for_test) = (crates("-p heliograph -e no-dev"), crates("--workspace"));
+    let for_test = BTreeSet::from_iter(for_test.lines());
+    let rebuilt = BTreeSet::from_iter(for_run.lines().filter(|line| !for_test.contains(line)));
+    assert!(rebuilt.is_empty(), "tests change the features of {rebuilt:#?}");
+}
+
+/// The words that follow a dot.
+fn accessed_fields(code: &str) -> BTreeSet<&str> {
+    let ends_word = |c: char| !c.is_alphanumeric() && c != '_';
+    code.split('.').skip(1).filter_map(|rest| rest.split(ends_word).next()).collect()
+}
+
+/// A setting that is accepted but never read has no effect, although users expect one.
+fn check_settings_are_read(path: &str, text: &str, read: &BTreeSet<&str>) -> Vec<Fault> {
+    let field = regex(r"^    pub (\w+): ");
+    let unread = |name: &str| !UNREAD_SETTINGS.contains(&name) && !read.contains(name);
     numbered(text)
         .filter_map(|(line, code)| Some((line, field.captures(code)?.get(1)?.as_str())))
         .filter(|(_, name)| unread(name))
@@ -826,9 +824,10 @@ fn every_setting_is_read() {
     let sources = files.iter().filter(|file| acting(&file.path) && !is_test_path(&file.path));
     let readers: String =
         sources.filter_map(|file| file.text.as_deref().map(without_tests)).collect();
+    let read = accessed_fields(&readers);
     let defines = |path: &str| SETTINGS.iter().any(|prefix| path.starts_with(prefix));
     assert_tidy(&each(&[".rs"], |path, text| match defines(path) {
-        true => check_settings_are_read(path, text, &readers),
+        true => check_settings_are_read(path, text, &read),
         false => Vec::new(),
     }));
 }
@@ -836,7 +835,8 @@ fn every_setting_is_read() {
 #[test]
 fn unread_setting_is_found() {
     let text = "pub struct Config {\n    pub told: i32,\n    pub ignored: i32,\n}\n";
-    let faults = check_settings_are_read("config/broker.rs", text, "f(config.told)");
+    let faults =
+        check_settings_are_read("config/broker.rs", text, &accessed_fields("f(config.told)"));
     assert_eq!(faults.len(), 1, "{}", faults[0]);
     assert_eq!(faults[0].line, 3);
 }
@@ -861,9 +861,10 @@ fn manifests_share_the_lints() {
 }
 
 #[test]
+#[ignore = "tidy: downloads the crates of all platforms"]
 fn licenses_are_allowed() {
     let Ok(deny) = std::fs::read_to_string(root().join("deny.toml")) else { return };
-    assert_tidy(&check_licenses(&metadata(), &allowed_licenses(&deny)));
+    assert_tidy(&check_licenses(&metadata_with("--locked"), &allowed_licenses(&deny)));
 }
 
 /// Only a report: it shows where assertions are rare.
@@ -885,3 +886,4 @@ fn assertion_density_is_reported() {
 mod cycles;
 mod documents;
 mod examples;
+mod files;

@@ -24,18 +24,23 @@ echo "$call" >>target/calls
 class Run:
     """A run of the gate in a repository that holds nothing else."""
 
-    def __init__(self, root, *arguments, failing="^$"):
+    def __init__(self, root, *arguments, failing="^$", program="scripts/check.sh"):
         for name in PROGRAMS:
             (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(STAND_IN)
             (root / name).chmod(0o755)
-        shutil.copy(harness.ROOT / "scripts/check.sh", root / "scripts")
-        (root / "a.rs").write_text('#[ignore = "java: a"]\nfn a\n#[ignore = "long: b"]\nfn b\n')
+        for script in "check.sh", "watchdog.sh":
+            shutil.copy(harness.ROOT / "scripts" / script, root / "scripts")
+        shutil.copytree(harness.ROOT / ".ci", root / ".ci")
+        (root / "tests/sim").mkdir(parents=True)
+        for path, name in ("a.rs", "unit"), ("tests/sim/a.rs", "sim"):
+            (root / path).write_text("".join(f'#[ignore = "{kind}: why"]\nfn {kind}_{name}\n'
+                                             for kind in ("java", "long", "slow")))
         (root / ".gitignore").write_text("target\n")
         subprocess.run(["git", "init", "-q"], cwd=root, check=True)
         environment = {"PATH": f"{root}/path:{os.environ['PATH']}", "FAILING": failing,
                        "HOME": str(root)}
-        done = subprocess.run(["bash", "scripts/check.sh", *arguments], cwd=root, env=environment,
+        done = subprocess.run(["bash", program, *arguments], cwd=root, env=environment,
                               capture_output=True, text=True)
         self.code, self.output = done.returncode, done.stdout
         self.verdicts = dict(re.findall(r"^(\w+) +(ok|FAILED|not run)", self.output, re.M))
@@ -63,10 +68,11 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
 
 
 @pytest.mark.parametrize("arguments, failing, not_run", [
-    ([], "--no-run", ["rust", "java", "kafka", "interop", "sim"]),
+    ([], "--no-run", ["rust", "slow", "java", "kafka", "interop", "sim"]),
     ([], "setup.sh --check", ["setup", "deny", "java", "kafka", "interop"]),
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
-    (["--long"], "--no-run", ["rust", "interop", "kafka", "sim"]),
+    (["--long"], "--locked -q --no-run", ["rust", "interop", "kafka"]),
+    (["--long"], "sim -q --no-run", ["sim"]),
     (["--long"], "--release", ["interop"]),
 ])
 def test_only_steps_that_depend_on_a_failed_one_are_left_out(tmp_path, arguments, failing,
@@ -81,3 +87,36 @@ def test_named_steps_run_alone_and_unknown_names_fail(tmp_path):
     run = Run(tmp_path, "tidy", "tydi")
     assert run.verdicts == {"tidy": "ok"}
     assert run.code == 1 and "no step called 'tydi'" in run.output
+
+
+def test_named_step_is_built_first(tmp_path):
+    assert Run(tmp_path, "interop").steps("ok") == ["build", "release", "interop"]
+
+
+def test_ci_runs_cargo_test_and_then_the_rest_even_if_that_fails(tmp_path):
+    run = Run(tmp_path, failing="^cargo test$", program=".ci/run")
+    assert run.code == 1 and set(run.verdicts.values()) == {"ok"}, run.output
+    assert "interop" in run.verdicts and "rust" not in run.verdicts
+    later = run.calls[run.calls.index("cargo test"):]
+    ignored = [call.split(" --ignored ")[1] for call in later if " --ignored " in call]
+    assert ignored == ["slow_unit", "java_unit", "slow_sim"]
+
+
+def watched(timeout_s, script):
+    command = [harness.ROOT / "scripts/watchdog.sh", str(timeout_s), "bash", "-c", script]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("output", [
+    "test a::slow ... ok\ntest a::stuck ... ",
+    "test a::slow has been running for over 60 seconds\n"
+    "test a::stuck has been running for over 60 seconds\ntest a::slow ... ok\n",
+], ids=["one thread", "several threads"])
+def test_watchdog_ends_and_names_a_test_that_hangs(output):
+    done = watched(2, f"printf '{output}'; sleep 1000; true")
+    assert done.returncode == 124
+    assert re.findall(r"^FAILED (\S+):", done.stdout, re.M) == ["a::stuck"]
+
+
+def test_watchdog_lets_slow_tests_finish():
+    assert watched(3, "for _ in {1..25}; do echo ok; sleep 0.2; done; exit 7").returncode == 7

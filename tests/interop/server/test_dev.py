@@ -385,6 +385,20 @@ def test_process_exits_when_the_log_writer_of_its_only_node_fails(tmp_path):
         assert last.startswith("heliograph dev: all nodes have stopped: node 1 stops: "), last
 
 
+@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
+def test_only_a_debug_build_has_fail_points_and_says_that_it_is_unoptimised(tmp_path):
+    release = harness.heliograph_binary()
+    if release.parent.name != "release":
+        pytest.skip("the binary under test is a debug build")
+    crash = {"FAILPOINTS": "dev-end-in-order=return"}
+    for binary, code, notices in (FAILPOINTS, -signal.SIGKILL, 1), (release, 0, 0):
+        directory = tmp_path / str(notices)
+        directory.mkdir()
+        with running(directory, "--port", "0", binary=binary, environment=crash) as (_, process):
+            assert process.interrupt(30) == code
+            assert process.log.read_text().count("cargo install --path . --locked") == notices
+
+
 def test_settings_without_effect_get_one_warning_and_are_refused_if_strict(tmp_path):
     settings = ["--override", "num.io.threads=2", "--override", "ssl.key.password=hunter2"]
     with running(tmp_path, "--port", 0, *settings) as (_, process):

@@ -1,0 +1,46 @@
+#!/usr/bin/env bash
+# Runs tests, and ends them if they print nothing for so many seconds. It then names the Rust tests
+# that had not finished; pytest and JUnit name theirs, with their own timeouts. Only silence
+# counts, so a slow machine may take as long as it needs. Compile the tests first.
+#
+#   scripts/watchdog.sh SECONDS COMMAND…    with 0 seconds, there is no timeout
+#
+# Exit codes: 124 after the timeout; otherwise that of the command.
+set -uo pipefail
+
+timeout_s=$1
+shift
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+
+# With several threads, Rust's test runner reports a test that takes over a minute. With one
+# thread, it prints the name when the test starts, and completes the line when it ends.
+name_unfinished_tests() {
+  awk '$1 != "test" { next }
+    / has been running for / || $NF == "..." { running[$2]; next }
+    { delete running[$2] }
+    END { for (name in running) print "FAILED " name ": the test hangs" }' "$log"
+}
+
+# The command gets its own process group, so that its children can be ended with it.
+set -m
+("$@" </dev/null 2>&1 | tee "$log") &
+group=$!
+set +m
+trap 'kill -- "-$group"; exit 130' TERM INT HUP
+
+size=0
+last_output=$SECONDS
+while [ "$timeout_s" -gt 0 ] && kill -0 "$group" 2>/dev/null; do
+  previous_size=$size
+  size=$(wc -c <"$log")
+  [ "$size" -eq "$previous_size" ] || last_output=$SECONDS
+  if [ $((SECONDS - last_output)) -gt "$timeout_s" ]; then
+    printf '\nerror: no output for %d s from: %s\n' "$timeout_s" "$*"
+    name_unfinished_tests
+    kill -KILL -- "-$group"
+    exit 124
+  fi
+  sleep 0.2
+done
+wait "$group"

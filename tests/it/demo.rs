@@ -1,0 +1,19 @@
+//! The README's first command: a failover and a failback through the real binary and sockets.
+
+use std::process::Command;
+
+#[test]
+fn demo_fails_over_and_back_and_keeps_every_promise() {
+    let mut demo = Command::new(env!("CARGO_BIN_EXE_heliograph"));
+    let output = demo.arg("demo").output().unwrap();
+    let [story, errors] =
+        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success(), "{story}\n{errors}");
+
+    let commands = story.lines().filter_map(|line| line.strip_prefix("$ heliograph standby "));
+    let commands = Vec::from_iter(commands.filter_map(|command| command.split(' ').next()));
+    assert_eq!(commands, ["create", "status", "failover", "failback"], "{story}");
+
+    let notices = errors.matches("cargo install --path . --locked").count();
+    assert_eq!(notices, usize::from(cfg!(debug_assertions)), "{errors}");
+}
