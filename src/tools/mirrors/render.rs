@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use client::mirrors::rows::{ListRow, PartitionRow};
+use mirror::MirroringState;
 
 use crate::layout::{columns, paragraph};
 
@@ -36,8 +37,8 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
             row.mirror.clone(),
             row.topic.clone(),
             row.partition.to_string(),
-            known(row.source_offset),
-            known(row.destination_offset),
+            figure(row.source_offset),
+            figure(row.destination_offset),
             lag(row),
             row.state.clone(),
         ]
@@ -61,14 +62,18 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
     text
 }
 
-/// The lag or, if the source stopped responding, for how long.
+/// The lag as one word, because scripts split the rows at spaces. The lines below the table say
+/// why it is unknown or only a minimum.
 fn lag(row: &PartitionRow) -> String {
-    if row.is_silent() {
-        format!("? ({} s)", row.source_offset_age_ms / 1_000)
+    let is_paused = row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
+    if is_paused || row.has_left_source() {
+        "-".to_owned()
+    } else if row.is_silent() {
+        "?".to_owned()
     } else if !row.is_lag_exact() && row.lag >= 0 {
-        format!("at least {}", row.lag)
+        format!(">={}", row.lag)
     } else {
-        known(row.lag)
+        figure(row.lag)
     }
 }
 
@@ -101,8 +106,8 @@ fn or_dash(text: &str) -> String {
 }
 
 /// Servers send -1 for unknown numbers.
-pub(super) fn known(number: i64) -> String {
-    if number == -1 { "?".to_owned() } else { number.to_string() }
+fn figure(number: i64) -> String {
+    if number == -1 { "-".to_owned() } else { number.to_string() }
 }
 
 #[cfg(test)]
@@ -136,31 +141,41 @@ mod tests {
     }
 
     #[test]
-    fn describe_is_sorted_and_unknown_figures_are_question_marks() {
+    fn describe_is_sorted_and_unknown_figures_are_dashes() {
         let unknown = PartitionRow { source_offset_age_ms: -1, ..row("a", 2, -1) };
         let text = table(&[row("b", 0, 0), row("a", 10, 3), unknown], None);
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
-        assert_eq!(lines[1], ["my-mirror", "a", "2", "100", "101", "?", "MIRRORING"]);
+        assert_eq!(lines[1], ["my-mirror", "a", "2", "100", "101", "-", "MIRRORING"]);
         assert_eq!(lines[2][1..3], ["a", "10"]);
         assert_eq!(lines[3][1..3], ["b", "0"]);
     }
 
     #[test]
-    fn stale_lag_is_shown_with_its_age() {
-        let silent = PartitionRow { source_offset_age_ms: 27_400, ..row("orders", 0, -1) };
-        let text = table(&[silent], Some(80));
-        assert!(text.contains(" ? (27 s) MIRRORING"), "{text}");
-        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    fn lag_is_one_word_in_every_state() {
+        let in_state = |state: &str| PartitionRow { state: state.to_owned(), ..row("t", 0, 7) };
+        for (row, expected) in [
+            (in_state("MIRRORING"), "7"),
+            (in_state("STOPPING"), "-"),
+            (in_state("STOPPED"), "-"),
+            (in_state("PAUSING"), "-"),
+            (in_state("PAUSED"), "-"),
+            (PartitionRow { source_below_min_isr: true, ..row("t", 0, 7) }, ">=7"),
+            (PartitionRow { source_offset_age_ms: 27_400, ..row("t", 0, -1) }, "?"),
+        ] {
+            let text = table(std::slice::from_ref(&row), None);
+            let cells = Vec::from_iter(text.lines().last().unwrap().split_whitespace());
+            assert_eq!(cells[5..], [expected, &row.state]);
+        }
     }
 
     #[test]
     fn long_names_and_large_offsets_fit_80_columns_in_full() {
-        let (topic, state) = ("t".repeat(249), "STOPPED".to_owned());
-        let long = PartitionRow { state, source_offset: 1 << 50, ..row(&topic, 0, 1 << 30) };
+        let topic = "t".repeat(249);
+        let long = PartitionRow { source_offset: 1 << 50, ..row(&topic, 0, 1 << 30) };
         let text = table(&[long, row("short", 0, 0)], Some(80));
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert!(text.replace("\n  ", "").contains(&topic), "{text}");
-        assert!(text.ends_with(" at least 1073741824 STOPPED\n"), "{text}");
+        assert!(text.ends_with(" 1073741824 MIRRORING\n"), "{text}");
     }
 
     #[test]

@@ -171,7 +171,7 @@ def test_drain_fails_at_once_below_the_minimum_isr(kind, destination, unique):
             assert all(text in output for text in [*texts, "its min.insync.replicas"]), done
             return True
         # Both give the source less than a second.
-        harness.eventually(lambda: shows("--describe", texts=["at least 900 MIRRORING"]))
+        harness.eventually(lambda: shows("--describe", texts=[">=900 MIRRORING"]))
         harness.eventually(lambda: shows("--stop", "--dry-run", texts=["at least 900 record"]))
         (row,) = mirrored.json("--stop", "--wait")["partitions"]
         assert row["recordsLost"]["exact"] is None
@@ -288,7 +288,7 @@ def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destinatio
         assert row["recordsLost"] == {"exact": None, "atLeast": 0}
         assert row["sourceHeardMs"] / 1000 > began and not report["source"]["answered"]
     text = mirrored.cli.must("--describe", *mirrored.selection)
-    assert " at least 0 STOPPED" in text and "the source last responded at 2" in text, text
+    assert " -   STOPPED" in text and "the source last responded at 2" in text, text
 
 
 def test_stop_and_verify_report_what_only_the_source_has(source, destination, unique, tmp_path):

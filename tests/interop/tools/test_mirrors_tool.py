@@ -249,7 +249,8 @@ def test_describe_has_a_line_for_every_problem(unique):
         assert sum(row["sourceOffset"] for row in rows) == 10
         assert all(row["sourceOffsetAgeMs"] >= 5000 and row["problems"] for row in rows), rows
         text = cli.must("--describe")
-        for part in ("? (", f"{topic} 0-1, {late} 0: the source has not answered a fetch for ",
+        for part in (" ?   MIRRORING",
+                     f"{topic} 0-1, {late} 0: the source has not answered a fetch for ",
                      "Mirror watched: the source has not answered for ",
                      "Mirror watched: sync of topics, partitions, settings, "):
             assert part in text, text

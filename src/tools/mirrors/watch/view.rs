@@ -11,7 +11,6 @@ use wording::{problems, syncs};
 
 use super::rates::{Rate, Rates, count};
 use crate::layout::{columns, paragraph};
-use crate::mirrors::render::known;
 
 /// Lines reserved below the table on a small terminal, at the expense of rows.
 const NOTES_MIN: usize = 8;
@@ -173,7 +172,7 @@ fn table(rows: &[Row], width: Option<usize>) -> String {
             if row.partition == ALL { "all".to_owned() } else { row.partition.to_string() },
             row.state(),
             row.lag.to_string(),
-            known(row.lag_ms),
+            Count::new(row.lag_ms, true).to_string(),
             row.rate.map_or_else(|| "?".to_owned(), |rate| format!("{:.0}", rate.copied)),
             duration(row.catch_up),
         ]
