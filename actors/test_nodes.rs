@@ -12,8 +12,8 @@ use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{
-    BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs,
-    TopicId, TopicIdPartition, TopicName,
+    BrokerEpoch, DirectoryId, LeaderEpoch, MirrorIncarnation, NodeId, PartitionEpoch,
+    PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicName,
 };
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef, Message};
@@ -234,6 +234,21 @@ fn config_of(id: NodeId, settings: &str) -> config::BrokerConfig {
     );
     let properties = config::parse_properties(&text).unwrap();
     config::BrokerConfig::from_settings(properties, config::Profile::Dev).unwrap()
+}
+
+/// The record that makes an existing topic an active one of a mirror.
+pub fn mirrored(topic_id: TopicId, mirror: &str) -> MetadataRecord {
+    MetadataRecord::MirrorTopicState(raft::MirrorTopicState {
+        topic_id,
+        mirror: mirror.into(),
+        desired: raft::MirrorDesired::Active,
+        adopted: true,
+        incarnation: MirrorIncarnation(1),
+        log_incarnation: MirrorIncarnation(0),
+        keeps_local_records: false,
+        is_drained: false,
+        is_automatic: false,
+    })
 }
 
 /// The registration of an active broker.

@@ -25,6 +25,10 @@ pub struct FetchPosition {
     /// The first offset of this log's newest epoch, if its last records are still to be compared;
     /// else −1.
     pub compare_from: Offset,
+    /// For a follower of a mirror topic, the newest epoch in its log, or 0 if that is empty; else
+    /// −1. KIP-1279 checks copied batches against this epoch. Nothing here has to, because a
+    /// leader's own epoch is never below that of a batch it has copied.
+    pub mirror_leader_epoch: LeaderEpoch,
 }
 
 /// Limits of a fetch request.
@@ -194,6 +198,7 @@ fn group(added: &[(TopicIdPartition, FetchPosition)], limits: FetchLimits) -> Ve
         last_fetched_epoch: position.last_fetched_epoch.0,
         log_start_offset: position.log_start.0,
         compare_from: position.compare_from.0,
+        mirror_leader_epoch: position.mirror_leader_epoch.0,
         partition_max_bytes: limits.partition_max_bytes,
         ..FetchPartition::default()
     };

@@ -293,7 +293,7 @@ impl ReplicaFetcherState {
         let Some(follower) = self.followers.get_mut(&id) else {
             return;
         };
-        if let Some(position) = follower.position() {
+        if let Some(position) = follower.position(&self.host.image()) {
             follower.log_end = position.offset;
             self.session.set(id, position);
         }
@@ -479,16 +479,20 @@ impl ReplicaFetcherState {
 }
 
 impl Follower {
-    fn position(&self) -> Option<FetchPosition> {
+    fn position(&self, image: &MetadataImage) -> Option<FetchPosition> {
         let view = self.shared.view()?;
         let newest = same_epochs::newest_epoch(&view).filter(|_| !self.is_compared);
+        let last_epoch = view.last_epoch();
+        let mirror = image.topics.by_id(self.shared.topic_id).and_then(|it| it.mirror.as_ref());
         Some(FetchPosition {
             topic: self.shared.topic.clone(),
             leader_epoch: self.leader_epoch,
             offset: view.log_end(),
-            last_fetched_epoch: view.last_epoch(),
+            last_fetched_epoch: last_epoch,
             log_start: view.log_start(),
             compare_from: newest.map_or(Offset::NONE, |offsets| offsets.start),
+            mirror_leader_epoch: mirror
+                .map_or(LeaderEpoch::NONE, |_| last_epoch.max(LeaderEpoch(0))),
         })
     }
 }

@@ -65,6 +65,8 @@ pub struct FetchSpec {
     /// The first offset of the fetcher's newest epoch, if it wants to compare its last records;
     /// else −1.
     pub compare_from: Offset,
+    /// Whether the fetcher has sent a `MirrorLeaderEpoch`, and so gets this log's (KIP-1279).
+    pub wants_mirror_epoch: bool,
     /// Maximum bytes per response; a larger first batch is still sent.
     pub bytes_max: i32,
 }

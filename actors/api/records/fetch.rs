@@ -396,6 +396,7 @@ fn spec_of(partition: &FetchPartition) -> FetchSpec {
         bytes_max: partition.partition_max_bytes,
         log_start: Offset(partition.log_start_offset),
         compare_from: Offset(partition.compare_from),
+        wants_mirror_epoch: partition.mirror_leader_epoch >= 0,
     }
 }
 

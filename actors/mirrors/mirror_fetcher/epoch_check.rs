@@ -111,6 +111,7 @@ mod tests {
                 last_fetched_epoch: LeaderEpoch(5),
                 log_start: Offset::NONE,
                 compare_from: Offset::NONE,
+                mirror_leader_epoch: LeaderEpoch::NONE,
             },
         }
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mirror::FetchEvent;
-use protocol::ids::{Offset, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::history_check::HistoryCheck;
 use super::{MirrorFetcherMsg, MirrorFetcherState};
@@ -44,6 +44,7 @@ impl MirrorFetcherState {
                     // Only leaders of our own cluster need these.
                     log_start: Offset::NONE,
                     compare_from: Offset::NONE,
+                    mirror_leader_epoch: LeaderEpoch::NONE,
                 };
                 self.session.set(id, position);
                 self.unchecked.insert(id, self.number + 1);

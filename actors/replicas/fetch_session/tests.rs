@@ -28,6 +28,7 @@ fn at(offset: i64) -> FetchPosition {
         last_fetched_epoch: LeaderEpoch(0),
         log_start: Offset(0),
         compare_from: Offset::NONE,
+        mirror_leader_epoch: LeaderEpoch::NONE,
     }
 }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::host::peers::PeerService;
 use crate::runtime::runtimes::RuntimeHandles;
-use crate::test_nodes::{PATIENCE, TestNodes, at, eventually};
+use crate::test_nodes::{PATIENCE, TestNodes, at, eventually, mirrored};
 
 /// The session that the leader opens.
 const SESSION: i32 = 5;
@@ -98,13 +98,16 @@ impl Follower {
         Follower { nodes, _leader: leader, fetches }
     }
 
+    async fn next_fetch(&mut self) -> (FetchRequest, oneshot::Sender<FetchResponse>) {
+        tokio::time::timeout(PATIENCE, self.fetches.recv()).await.unwrap().unwrap()
+    }
+
     /// Serves the next fetch. Returns its session epoch and the partitions it added, with
     /// offsets, including those from fetches abandoned for it.
     async fn respond(&mut self, response: FetchResponse) -> (i32, Vec<(i32, i64)>) {
         let mut added = Vec::new();
         loop {
-            let (request, sender) =
-                tokio::time::timeout(PATIENCE, self.fetches.recv()).await.unwrap().unwrap();
+            let (request, sender) = self.next_fetch().await;
             let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
             added.extend(partitions.map(|one| (one.partition, one.fetch_offset)));
             if sender.send(response.clone()).is_ok() {
@@ -239,4 +242,16 @@ async fn fetch_error_delays_only_its_own_partition() {
         other.shared().view().unwrap().log_end() == Offset(1)
     })
     .await;
+}
+
+#[tokio::test]
+async fn follower_sends_a_mirror_leader_epoch_only_for_a_mirror_topic() {
+    let mut follower = Follower::start().await;
+    let id = at(follower.nodes.create("t", 1, &[2, 1]), 0);
+    let (request, sender) = follower.next_fetch().await;
+    assert_eq!(request.topics[0].partitions[0].mirror_leader_epoch, -1);
+    follower.nodes.agree(&[mirrored(id.topic_id, "m")]);
+    sender.send(with(id, records(0, 1))).unwrap();
+    let (request, _sender) = follower.next_fetch().await;
+    assert_eq!(request.topics[0].partitions[0].mirror_leader_epoch, 0);
 }

@@ -16,6 +16,7 @@ fn partition(index: i32, offset: i64) -> SessionPartition {
             last_fetched_epoch: LeaderEpoch::NONE,
             log_start: Offset::NONE,
             compare_from: Offset::NONE,
+            wants_mirror_epoch: false,
             bytes_max: 1,
         },
         last_reported: None,

@@ -122,6 +122,7 @@ pub(super) async fn read_partition(
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
     }
+    data.mirror_leader_epoch = if spec.wants_mirror_epoch { view.last_epoch().0 } else { -1 };
     data.is_copy_start = is_copy_start(context, id, Offset(data.log_start_offset));
     if view.serving() != serving {
         return Err(ErrorCode::NotLeaderOrFollower);

@@ -228,6 +228,7 @@ async fn a_fetch_begins_where_the_log_has_what_the_fetcher_has() {
             last_fetched_epoch: LeaderEpoch(epoch),
             log_start: Offset::NONE,
             compare_from: Offset::NONE,
+            wants_mirror_epoch: false,
             bytes_max: 1,
         };
         start_of(&view, &spec, is_replica)
@@ -245,4 +246,18 @@ async fn a_fetch_begins_where_the_log_has_what_the_fetcher_has() {
     assert_eq!(start(600, 3, true), truncated, "a replica drops what the leader does not have");
     assert_eq!(start(600, 3, false), FetchStart::OutOfRange);
     assert_eq!(ErrorCode::OffsetOutOfRange.code(), OUT_OF_RANGE);
+}
+
+#[tokio::test]
+async fn leader_returns_its_mirror_leader_epoch_only_to_a_fetcher_that_sends_one() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let id = at(nodes.create("t", 1, &[1]), 0);
+    nodes.wait_for(1, id).await;
+    nodes.produce(1, id, -1, PATIENCE).await.unwrap();
+    for (sent, expected) in [(-1, -1), (0, 0), (7, 0)] {
+        let mut request = full(id.topic_id, -1);
+        request.topics[0].partitions[0].mirror_leader_epoch = sent;
+        let response: FetchResponse = nodes.call(1, 19, request).await;
+        assert_eq!(response.responses[0].partitions[0].mirror_leader_epoch, expected);
+    }
 }
