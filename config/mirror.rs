@@ -308,12 +308,6 @@ pub fn loggable<'a>(name: &str, value: &'a str) -> &'a str {
     if key.is_some_and(Key::is_sensitive) { "[hidden]" } else { value }
 }
 
-/// True if a change of this setting must close the mirror's connections. Settings that begin with
-/// `mirror.` say what is copied; all others are about the connection.
-pub fn needs_reconnect(name: &str) -> bool {
-    !name.starts_with("mirror.")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -162,7 +162,7 @@ pub async fn refuse_unreadable_stores(
     for resource in resources.iter() {
         // The controller reports invalid settings.
         if resource.resource_type == ResourceKind::Mirror.code()
-            && resource.configs.iter().any(|entry| config::needs_reconnect(&entry.name))
+            && resource.configs.iter().any(|entry| config::is_connection_setting(&entry.name))
             && let Ok(settings) = image.settings_after(resource)
             && let Ok(config) = config::MirrorConfig::from_settings(&settings)
             && let Err(message) = check_files(host, &config).await

@@ -22,9 +22,9 @@ use futures_util::FutureExt;
 use mirror::forwarding::outcome::{ForwardError, SourceFault};
 use mirror::{MirrorEvent, SourceError, SourceFacts};
 use net::Client;
-use protocol::ids::{LeaderEpoch, TopicIdPartition, TopicName};
+use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
-use raft::ExplicitSettings;
+use raft::{ExplicitSettings, MetadataImage, MirrorDesired};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -178,6 +178,8 @@ pub struct MirrorState {
     myself: ActorRef<MirrorMsg>,
     /// The settings that the client was created from.
     settings: HiddenSettings,
+    /// The mirror's topics in the last image that was handled.
+    topics: BTreeMap<TopicId, MirrorDesired>,
     /// Whether the client requests topics by name.
     requires_topic_names: bool,
     client: Client,
@@ -210,6 +212,7 @@ impl Supervisor for MirrorState {
         let image = host.image();
         let settings = image.configs.mirror(&shared.name);
         let requires_topic_names = image.requires_topic_names(&shared.name);
+        let topics = desired_states(&image, &shared.name);
         let client = new_client(&host, &shared)?;
         let name = format!("mirror/{}", shared.name);
         let children = host.children(&name, &myself, MirrorMsg::Child, |_| RestartPolicy::Always);
@@ -221,6 +224,7 @@ impl Supervisor for MirrorState {
             shared,
             myself,
             settings: settings.map(|settings| hidden(settings)).unwrap_or_default(),
+            topics,
             requires_topic_names,
             client,
             surveys: Surveys::default(),
@@ -304,6 +308,11 @@ type HiddenSettings = BTreeMap<String, Secret>;
 
 fn hidden(settings: &ExplicitSettings) -> HiddenSettings {
     settings.iter().map(|(name, value)| (name.clone(), Secret::new(value))).collect()
+}
+
+fn desired_states(image: &MetadataImage, mirror: &str) -> BTreeMap<TopicId, MirrorDesired> {
+    let topics = image.mirror_topics(mirror);
+    topics.filter_map(|topic| Some((topic.id, topic.mirror.as_ref()?.desired))).collect()
 }
 
 fn new_client(host: &Host, shared: &MirrorShared) -> Result<Client, raft::Error> {

@@ -6,8 +6,9 @@ use std::borrow::Cow;
 use crate::error::Fault;
 use crate::schema::split_list;
 
-/// Keys of the producer, consumer and admin client of Kafka 4.4 that affect neither what a mirror
-/// copies nor how secure its connections are.
+/// Keys of Kafka's producer, consumer, admin client and mirrors that affect neither what a mirror
+/// copies nor how secure its connections are. A mirror's keys are renamed before they are looked
+/// up here, so only the tools ignore `fetch.max.bytes` and `fetch.min.bytes`.
 const CLIENT_KEYS: &str = "\
     acks allow.auto.create.topics auto.commit.interval.ms auto.include.jmx.reporter
     auto.offset.reset batch.size bootstrap.resolve.timeout.ms buffer.memory
@@ -32,6 +33,7 @@ const CLIENT_KEYS: &str = "\
     sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
     send.buffer.bytes session.timeout.ms share.acknowledgement.mode share.acquire.mode
     socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms
+    socket.receive.buffer.bytes socket.timeout.ms
     transaction.timeout.ms transaction.two.phase.commit.enable transactional.id
     value.deserializer value.serializer";
 
@@ -51,14 +53,16 @@ const PLUGIN_PREFIXES: [&str; 12] = [
     "value.subject.",
 ];
 
-/// Prefixes of Java's keys that a login would depend on, and that are not supported.
-const UNSUPPORTED_PREFIXES: [&str; 6] = [
+/// Prefixes of Java's keys that a mirror's security would depend on, and that are not supported.
+const UNSUPPORTED_PREFIXES: [&str; 8] = [
+    "acls.exclude",
     "sasl.kerberos.",
     "sasl.oauthbearer.assertion.",
     "sasl.oauthbearer.header.",
     "sasl.oauthbearer.jwks.",
     "sasl.oauthbearer.jwt.",
     "security.providers",
+    "source.cluster.id",
 ];
 
 /// Keys of librdkafka, each with the key of the Java clients that takes its place.
@@ -159,6 +163,7 @@ mod tests {
             ("sasl.password", "use 'sasl.jaas.config'"),
             ("config.providers", "works only in a file"),
             ("sasl.oauthbearer.assertion.file", "is not built"),
+            ("acls.exclude", "is not built"),
         ] {
             let error = config(&format!("{key}=hunter2")).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

@@ -35,17 +35,36 @@ pub const OFFSET_TOPICS: &str = "mirror.offset.topics";
 
 pub(crate) const START_POSITION: &str = "mirror.start.position";
 
+/// The settings of KIP-1279 that say what is copied and how: the name under which Apache Kafka is
+/// adopting each, and ours. All other settings that begin with `mirror.` are our own additions.
+const KIP_NAMES: [(&str, &str); 12] = [
+    ("acls.include", "mirror.acl.include"),
+    ("fetch.backoff.ms", "mirror.fetch.backoff.ms"),
+    ("fetch.max.bytes", "mirror.fetch.max.bytes"),
+    ("fetch.min.bytes", "mirror.fetch.min.bytes"),
+    ("fetch.response.max.bytes", "mirror.fetch.response.max.bytes"),
+    ("fetch.wait.max.ms", "mirror.fetch.wait.max.ms"),
+    ("groups.exclude", "mirror.groups.exclude"),
+    ("groups.include", "mirror.groups.include"),
+    ("mirror.acls.include", "mirror.acl.include"),
+    ("topic.properties.exclude", "mirror.topic.properties.exclude"),
+    ("topics.exclude", "mirror.topics.exclude"),
+    ("topics.include", "mirror.topics.include"),
+];
+
 /// Our name for a mirror's setting, which Apache Kafka is adopting under another.
 pub fn mirror_key_name(name: &str) -> &str {
-    match name {
-        "acls.include" => "mirror.acl.include",
-        "groups.exclude" => "mirror.groups.exclude",
-        "groups.include" => "mirror.groups.include",
-        "topic.properties.exclude" => "mirror.topic.properties.exclude",
-        "topics.exclude" => "mirror.topics.exclude",
-        "topics.include" => "mirror.topics.include",
-        _ => name,
-    }
+    KIP_NAMES.iter().find(|(theirs, _)| *theirs == name).map_or(name, |(_, ours)| ours)
+}
+
+/// Whether a mirror's setting says where the source is, or how to connect to it.
+pub fn is_connection_setting(name: &str) -> bool {
+    !name.starts_with("mirror.")
+}
+
+/// Whether KIP-1279 defines this setting of a mirror.
+pub fn is_kip_setting(name: &str) -> bool {
+    is_connection_setting(name) || KIP_NAMES.iter().any(|(_, ours)| *ours == name)
 }
 
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
@@ -65,7 +84,7 @@ pub(crate) const MIRROR: &[Key] = &[
         List,
         Some(""),
         "The ACLs to copy from the source. Use * for all, or list filters of the form \
-         resourceType;resourceName;operation;permissionType;principal.",
+         resourceType;resourceName;operation;permissionType;principal;host.",
     ),
     Key::new(
         BOOTSTRAP_PORT,

@@ -369,7 +369,7 @@ impl Change<'_> {
     }
 
     fn affects_connection(&self) -> bool {
-        self.named_keys().any(|key| config::needs_reconnect(key.name))
+        self.named_keys().any(|key| config::is_connection_setting(key.name))
     }
 
     fn named_keys(&self) -> impl Iterator<Item = &'static Key> {

@@ -359,7 +359,7 @@ impl MirrorState {
         }
     }
 
-    /// Stops all fetchers, because the connection settings have changed.
+    /// Stops all fetchers, because the mirror reconnects.
     pub(super) fn drop_fetchers(&mut self) {
         self.children.stop_all();
         self.fetching.fetchers.clear();

@@ -11,7 +11,7 @@ use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
 use tokio::time::Instant;
 
-use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
+use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client};
 use crate::coordinators::locate;
 use crate::host::Host;
 use crate::host::controller_client;
@@ -38,9 +38,10 @@ impl MirrorState {
         self.release_departed();
         self.reassign_misplaced();
         let image = self.host.image();
-        let topics: BTreeSet<_> =
-            image.mirror_topics(&self.shared.name).map(|topic| topic.id).collect();
-        self.shared.syncs.retain_topics(|id| topics.contains(&id));
+        let topics = desired_states(&image, &self.shared.name);
+        self.shared.syncs.retain_topics(|id| topics.contains_key(&id));
+        let changes_topics = topics != self.topics;
+        self.topics = topics;
         // The supervisor stops deleted mirrors.
         let Some(settings) = image.configs.mirror(&self.shared.name) else {
             return;
@@ -51,9 +52,15 @@ impl MirrorState {
         if self.settings == settings && !changes_versions {
             return;
         }
-        let reconnect = changes_versions || needs_reconnect(&self.settings, &settings);
-        let changes_failover =
-            self.settings.get(config::FAILOVER_AFTER) != settings.get(config::FAILOVER_AFTER);
+        let changed = changed_names(&self.settings, &settings);
+        let changes_connection =
+            changes_versions || changed.iter().any(|name| config::is_connection_setting(name));
+        let changes_failover = changed.contains(config::FAILOVER_AFTER);
+        // In KIP-1279 every change reconnects. But starting or stopping topics also rewrites the
+        // patterns, and must not interrupt the writes that the mirror is forwarding.
+        let is_side_effect = |name: &str| changes_topics && name.starts_with("mirror.topics.");
+        let reconnect = changes_connection
+            || changed.iter().any(|name| config::is_kip_setting(name) && !is_side_effect(name));
         self.requires_topic_names = requires_topic_names;
         self.settings = settings;
         self.schedule_offset_copy();
@@ -64,7 +71,7 @@ impl MirrorState {
         if reconnect {
             self.reconnect();
         }
-        if reconnect || changes_failover {
+        if changes_connection || changes_failover {
             self.restart_automatic_failover();
         }
         self.refresh();
@@ -276,10 +283,10 @@ impl MirrorState {
     }
 }
 
-/// Whether a setting for the connection to the source has changed.
-fn needs_reconnect(before: &HiddenSettings, after: &HiddenSettings) -> bool {
-    let changed = |name: &&String| before.get(*name) != after.get(*name);
-    before.keys().chain(after.keys()).filter(changed).any(|name| config::needs_reconnect(name))
+/// The settings that were added, changed or removed.
+fn changed_names<'a>(before: &'a HiddenSettings, after: &'a HiddenSettings) -> BTreeSet<&'a str> {
+    let names = before.keys().chain(after.keys()).map(String::as_str);
+    names.filter(|name| before.get(*name) != after.get(*name)).collect()
 }
 
 /// Sends an input to all partitions of a mirror that are led here.

@@ -13,8 +13,9 @@ pub const ACL_INCLUDE: &str = "mirror.acl.include";
 /// Bounds the time and memory for compiling patterns.
 const RULES_MAX: usize = 100;
 
-/// Rules of the form `resourceType;resourceName;operation;permissionType;principal`. Name and
-/// principal are regular expressions. A field that is `*`, empty or left out matches everything.
+/// Rules of the form `resourceType;resourceName;operation;permissionType;principal;host`. Name,
+/// principal and host are regular expressions, and the other fields may be `ANY`. A field that is
+/// `*`, `.*`, empty or left out matches everything.
 #[derive(Debug)]
 pub struct AclRules(Vec<Rule>);
 
@@ -25,15 +26,17 @@ struct Rule {
     operation: Option<Operation>,
     permission: Option<Permission>,
     principal: Option<PatternSet>,
+    host: Option<PatternSet>,
 }
 
 impl AclRules {
-    /// Parses the entries of the setting.
+    /// Parses the entries of the setting. An entry may have several rules, separated by `||`.
     ///
     /// # Errors
     /// A rule is invalid, or there are too many (40).
     pub fn parse(rules: &[String]) -> Result<AclRules, Error> {
         let invalid = |why| Error::InvalidConfig { reason: format!("'{ACL_INCLUDE}': {why}.") };
+        let rules = Vec::from_iter(rules.iter().flat_map(|entry| entry.split("||")));
         if rules.len() > RULES_MAX {
             return Err(invalid(format!("at most {RULES_MAX} rules are allowed")));
         }
@@ -54,6 +57,7 @@ impl AclRules {
                         .principal
                         .as_ref()
                         .is_none_or(|pattern| pattern.matches(&acl.principal))
+                    && rule.host.as_ref().is_none_or(|pattern| pattern.matches(&acl.host))
             })
     }
 }
@@ -61,13 +65,14 @@ impl AclRules {
 impl Rule {
     fn parse(text: &str) -> Result<Rule, String> {
         let fields = Vec::from_iter(text.split(';').map(str::trim));
-        if fields.len() > 5 || fields.iter().all(|field| field.is_empty()) {
+        if fields.len() > 6 || fields.iter().all(|field| field.is_empty()) {
             return Err(format!(
-                "'{text}' is not resourceType;resourceName;operation;permissionType;principal"
+                "'{text}' is not resourceType;resourceName;operation;permissionType;principal;host"
             ));
         }
-        let field =
-            |at: usize| fields.get(at).copied().filter(|text| !["", WILDCARD].contains(text));
+        let field = |at: usize| {
+            fields.get(at).copied().filter(|text| !["", WILDCARD, ".*"].contains(text))
+        };
         let pattern = |at| {
             field(at)
                 .map(|pattern| PatternSet::new(&[pattern]).map_err(|error| error.to_string()))
@@ -82,6 +87,7 @@ impl Rule {
             operation: by_name(field(2), Operation::from_code)?,
             permission: by_name(field(3), Permission::from_code)?,
             principal: pattern(4)?,
+            host: pattern(5)?,
         })
     }
 }
@@ -91,7 +97,9 @@ fn by_name<T: Display>(
     name: Option<&str>,
     decode: fn(i8) -> Option<T>,
 ) -> Result<Option<T>, String> {
-    let Some(name) = name else { return Ok(None) };
+    let Some(name) = name.filter(|name| !name.eq_ignore_ascii_case("ANY")) else {
+        return Ok(None);
+    };
     let plain = |text: &str| text.replace('_', "").to_ascii_uppercase();
     let all = || (0..i8::MAX).filter_map(decode);
     all().find(|value| plain(&value.to_string()) == plain(name)).map(Some).ok_or_else(|| {

@@ -197,11 +197,23 @@ fn mirror_rules_match_each_field_and_bad_ones_are_refused() {
     for rule in ["GROUP", "TOPIC;orders", "*;*;ALL", "*;*;*;DENY", "*;*;*;*;alice"] {
         assert!(!parse(rule).unwrap().select(&one), "{rule}");
     }
-    for rule in ["", "orders", "CLUSTER_MIRROR", "*;(", "*;*;EAT", "*;*;*;*;*;*"] {
+    for rule in ["", "orders", "CLUSTER_MIRROR", "*;(", "*;*;EAT", "*;*;*;*;*;*;*"] {
         assert_eq!(parse(rule).unwrap_err().code(), 40, "{rule}");
     }
     let of_mirror = Acl { resource_type: ResourceType::ClusterMirror, ..one };
     assert!(!parse("*").unwrap().select(&of_mirror));
+}
+
+#[test]
+fn mirror_rules_may_use_kafkas_newer_syntax() {
+    let one = Acl::try_from(&acl(Allow, DescribeConfigs, "orders-eu")).unwrap();
+    let selects = |rule: &str| AclRules::parse(&[rule.to_owned()]).unwrap().select(&one);
+    for rule in [".*", "ANY;orders-eu;any;ANY", "GROUP||TOPIC", r"TOPIC;;;;;\*"] {
+        assert!(selects(rule), "{rule}");
+    }
+    for rule in ["TOPIC;ANY", "GROUP||TOPIC;billing", "TOPIC;;;;;192.0.2.1"] {
+        assert!(!selects(rule), "{rule}");
+    }
 }
 
 proptest! {

@@ -73,7 +73,7 @@ impl StoredSettings {
             }
         }
         for (key, old) in &self.0 {
-            if config::needs_reconnect(key) && !wanted.contains_key(key) {
+            if config::is_connection_setting(key) && !wanted.contains_key(key) {
                 let old = old.clone();
                 differences.push(Difference {
                     key: key.clone(),

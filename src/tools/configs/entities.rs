@@ -69,7 +69,9 @@ pub async fn alter(
     add: BTreeMap<String, String>,
     delete: Vec<String>,
 ) -> Result<()> {
-    if let Some(note) = config::ignored_keys_note(add.keys())
+    let mirror_keys =
+        Vec::from_iter(add.keys().map(|key| config::mirror_key_name(key).to_owned()));
+    if let Some(note) = config::ignored_keys_note(mirror_keys.iter())
         && is_heliograph_mirror(admin, entity).await?
     {
         eprint!("{}", paragraph(&note, terminal_width()));

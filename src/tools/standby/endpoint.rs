@@ -73,7 +73,7 @@ impl Endpoint {
         // The file for Kafka may have settings of the mirror too, and any file may have settings
         // of producers and consumers.
         properties.retain(|key, _| {
-            config::needs_reconnect(config::mirror_key_name(key))
+            config::is_connection_setting(config::mirror_key_name(key))
                 && !config::is_ignored_client_key(key)
         });
         let settings = parse_settings(properties, "heliograph-standby");

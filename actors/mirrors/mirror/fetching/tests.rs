@@ -1,24 +1,23 @@
 //! Tests of the assignments of a mirror, whose surveys are written by the test.
 
-use protocol::ids::{PartitionIndex, TopicId};
+use config::FAILOVER_AFTER;
+use protocol::ids::PartitionIndex;
 use protocol::messages::MetadataResponse;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use ractor::ActorRef;
 use raft::{ConfigRecord, MetadataRecord, MirrorName, ResourceKind};
-use uuid::Uuid;
 
 use super::*;
 use crate::limits::throttled_rate::ThrottledRate;
-use crate::mirrors::mirror::MirrorArgs;
+use crate::mirrors::mirror::{MirrorArgs, MirrorMsg};
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::shared_budget::SharedBudget;
 use crate::mirrors::source::survey::Survey;
 use crate::supervision::supervisor::Supervisor;
-use crate::test_nodes::{TestNodes, record};
-
-const TOPIC: Uuid = Uuid::from_u128(9);
+use crate::test_nodes::{TestNodes, mirrored, record};
 
 /// The source says that this broker leads the only partition.
-fn led_by(leader_id: i32) -> Survey {
+fn led_by(nodes: &TestNodes, leader_id: i32) -> Survey {
     let partition = MetadataResponsePartition {
         leader_id,
         leader_epoch: leader_id,
@@ -26,23 +25,26 @@ fn led_by(leader_id: i32) -> Survey {
     };
     let topic = MetadataResponseTopic {
         name: Some("t".to_owned()),
-        topic_id: TOPIC,
+        topic_id: nodes.node(1).host.image().topics.id_of("t").unwrap().0,
         partitions: vec![partition],
         ..MetadataResponseTopic::default()
     };
     Survey::new(MetadataResponse { topics: vec![topic], ..MetadataResponse::default() })
 }
 
-/// Otherwise the source would be surveyed every second for ever.
-#[tokio::test]
-async fn broker_without_fetched_partitions_is_not_reported_down() {
-    let mut nodes = TestNodes::start(1, "").await;
-    nodes.agree(&[MetadataRecord::Config(ConfigRecord {
+fn setting(key: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::Config(ConfigRecord {
         resource: ResourceKind::Mirror,
         name: "m".to_owned(),
-        key: "bootstrap.servers".to_owned(),
-        value: Some("127.0.0.1:1".to_owned()),
-    })]);
+        key: key.to_owned(),
+        value: Some(value.to_owned()),
+    })
+}
+
+/// A mirror that fetches one partition from broker 7.
+async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorState {
+    let topic_id = nodes.create("t", 1, &[1]);
+    nodes.agree(&[setting("bootstrap.servers", "127.0.0.1:1"), mirrored(topic_id, "m")]);
     let host = Arc::clone(&nodes.node(1).host);
     let args = MirrorArgs {
         partitions: nodes.node(1).partitions.clone(),
@@ -55,16 +57,63 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
         )),
         host,
     };
-    let (myself, _messages) = record().await;
     let mut mirror = MirrorState::start(myself, args).await.unwrap();
-    mirror.surveys.latest = Some(led_by(7));
-    let (topic, topic_id, partition) = (TopicName::from("t"), TopicId(TOPIC), PartitionIndex(0));
+    mirror.surveys.latest = Some(led_by(nodes, 7));
+    let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
     mirror.on_start_fetching(SourcePartition { topic, topic_id, partition }, LeaderEpoch(0));
+    mirror
+}
+
+fn has_fetcher(mirror: &MirrorState) -> bool {
+    mirror.fetching.ids().into_iter().any(|id| mirror.fetching.fetcher_of(id).is_some())
+}
+
+#[tokio::test]
+async fn every_setting_of_the_kip_reconnects_but_only_a_new_connection_resets_the_failover() {
+    for (key, value, reconnects) in [
+        ("bootstrap.servers", "127.0.0.1:2", true),
+        ("mirror.acl.include", "*", true),
+        ("mirror.fetch.wait.max.ms", "10", true),
+        ("mirror.groups.exclude", "g", true),
+        ("mirror.topic.properties.exclude", "segment.ms", true),
+        ("mirror.topics.include", "t.*", true),
+        ("mirror.deletion.delay.ms", "10", false),
+    ] {
+        let mut nodes = TestNodes::start(1, "").await;
+        nodes.agree(&[setting("mirror.writes", "forward"), setting(FAILOVER_AFTER, "2000")]);
+        let (myself, _messages) = record().await;
+        let mut mirror = fetching(&mut nodes, myself).await;
+        let failover = mirror.failover.as_ref().unwrap().id();
+        nodes.agree(&[setting(key, value)]);
+        mirror.on_image_changed();
+        assert_eq!(!has_fetcher(&mirror), reconnects, "{key}");
+        let is_reset = mirror.failover.as_ref().unwrap().id() != failover;
+        assert_eq!(is_reset, key == "bootstrap.servers", "{key}");
+    }
+}
+
+#[tokio::test]
+async fn pattern_that_a_start_adds_does_not_reconnect() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let (myself, _messages) = record().await;
+    let mut mirror = fetching(&mut nodes, myself).await;
+    let topic_id = nodes.create("new", 1, &[1]);
+    nodes.agree(&[setting("mirror.topics.include", "new.*"), mirrored(topic_id, "m")]);
+    mirror.on_image_changed();
+    assert!(has_fetcher(&mirror));
+}
+
+/// Otherwise the source would be surveyed every second for ever.
+#[tokio::test]
+async fn broker_without_fetched_partitions_is_not_reported_down() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let (myself, _messages) = record().await;
+    let mut mirror = fetching(&mut nodes, myself).await;
     let fetcher = FetcherId { broker: 7, index: 0, throttled: false };
     mirror.on_fetcher_reported(FetcherReport::LinkFailed(fetcher, TimestampMs(1)));
     mirror.reassign_all();
     assert_eq!(mirror.fetching.down.len(), 1, "it still leads");
-    mirror.surveys.latest = Some(led_by(8));
+    mirror.surveys.latest = Some(led_by(&nodes, 8));
     mirror.reassign_all();
     assert!(mirror.fetching.down.is_empty(), "{:?}", mirror.fetching.down);
 }
