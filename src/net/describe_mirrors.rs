@@ -40,7 +40,8 @@ impl Client {
             let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
             return self.call_any(request, left()).await;
         }
-        let request = &DescribeMirrorsRequest { mirror_names, ..Default::default() };
+        let request =
+            &DescribeMirrorsRequest { mirror_names: Some(mirror_names), ..Default::default() };
         let brokers = self.refresh(left()).await?.brokers.into_keys();
         let responses = brokers.map(|broker| async move {
             let response = self.call(broker, request.clone(), left()).await?;

@@ -53,7 +53,7 @@ pub async fn standard(
     request: DescribeMirrorsRequest,
 ) -> DescribeMirrorsResponse {
     let RequestedMirrors { allowed, denied } =
-        RequestedMirrors::new(context, request.mirror_names);
+        RequestedMirrors::new(context, request.mirror_names.unwrap_or_default());
     let described = describe::own_share(&context.broker, allowed).await;
     let mut mirrors = Vec::from_iter(described.into_iter().map(without_details));
     if request.include_authorized_operations {

@@ -2,7 +2,8 @@
 //! patterns on the source, with the configs of new topics; the controller does the rest.
 //!
 //! If all topics have an id and a partition count, the client has resolved the request, as
-//! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
+//! KIP-1279's own tool does. Its patterns are then stored but not resolved again, and its
+//! partition counts are compared with the source's.
 
 mod position;
 mod replacements;
@@ -43,6 +44,9 @@ use crate::request::context::RequestContext;
 
 /// Deadline for each of the two requests to the source.
 const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
+
+/// The same for topics that exist here, which can start while the source is down.
+const OPTIONAL_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long to wait for the mirror's actor, and how often to check.
 const HANDLE_DEADLINE: Duration = Duration::from_secs(5);
@@ -256,17 +260,11 @@ async fn prepare(
     // The work for a topic grows with its partitions, so it is done only once.
     let mut seen = BTreeSet::new();
     request.topics.retain(|topic| seen.insert(topic.topic_name.clone()));
-    let mut refused = Vec::new();
     let unresolved = request.topics.iter().any(|topic| !is_resolved(topic));
     let resolve_patterns =
         !request.include_patterns.is_empty() && (request.topics.is_empty() || unresolved);
-    if unresolved || resolve_patterns {
-        let names = request.topics.iter().filter(|topic| !is_resolved(topic));
-        let names = names.map(|topic| TopicName::from(topic.topic_name.as_str())).collect();
-        let names = (!resolve_patterns).then_some(names);
-        let mirror = handle(context, &request.mirror_name).await?;
-        let listing =
-            mirror.list_topics(names, SOURCE_DEADLINE).await.map_err(|e| refusal_of(&e))?;
+    let mut refused = Vec::new();
+    if let Some(listing) = list_source(context, &request, resolve_patterns).await? {
         refused = resolve_names(&mut request.topics, &listing);
         if resolve_patterns {
             add_matching(&mut request.topics, &listing, &patterns);
@@ -282,6 +280,30 @@ async fn prepare(
     // Clients move only if every topic starts.
     prepared.request.redirect_clients &= prepared.refused.is_empty();
     Ok(prepared)
+}
+
+/// Lists the request's topics at the source, or all topics. The source has to respond unless the
+/// request is resolved and creates no partition, because a partition cannot be removed again.
+async fn list_source(
+    context: &RequestContext,
+    request: &StartMirroringRequest,
+    lists_all: bool,
+) -> Result<Option<TopicListing>, StartError> {
+    let image = context.broker.host.image();
+    let exists_here = |topic: &StartMirrorTopic| {
+        let ours = image.topics.by_name(&topic.topic_name);
+        ours.is_some_and(|ours| ours.partition_count() >= topic.num_partitions)
+    };
+    let is_optional =
+        !lists_all && request.topics.iter().all(|topic| is_resolved(topic) && exists_here(topic));
+    let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
+    let names = (!lists_all).then(|| names.collect());
+    let deadline = if is_optional { OPTIONAL_DEADLINE } else { SOURCE_DEADLINE };
+    match handle(context, &request.mirror_name).await?.list_topics(names, deadline).await {
+        Ok(listing) => Ok(Some(listing)),
+        Err(_) if is_optional => Ok(None),
+        Err(error) => Err(refusal_of(&error)),
+    }
 }
 
 fn is_resolved(topic: &StartMirrorTopic) -> bool {
@@ -316,36 +338,44 @@ fn patterns(
         .map_err(|error| StartError::new(ErrorCode::InvalidConfig, error.to_string()))
 }
 
-/// Fills in ids and partition counts; removes and refuses topics that the source does not show.
+/// Fills in ids and partition counts. Removes and refuses the topics for which that fails.
 fn resolve_names(
     topics: &mut Vec<StartMirrorTopic>,
     listing: &TopicListing,
 ) -> Vec<MirrorTopicResult> {
     let mut refused = Vec::new();
     topics.retain_mut(|topic| {
-        if is_resolved(topic) {
-            return true;
-        }
-        let name = TopicName::from(topic.topic_name.as_str());
-        if let Some(found) = listing.topics.get(&name) {
-            // The controller compares a given id with that of the topic here.
-            if topic.topic_id.is_nil() {
-                topic.topic_id = found.topic_id.0;
-            }
-            topic.num_partitions = found.partitions;
-            return true;
-        }
-        let refusal = match listing.refused.get(&name) {
-            Some(error) if *error != SourceError::TopicDeleted => refusal_of(error),
-            Some(_) | None => {
-                let message = format!("topic '{name}' does not exist at the source");
-                StartError::new(ErrorCode::UnknownTopicOrPartition, message)
-            }
-        };
+        let Err(refusal) = resolve_name(topic, listing) else { return true };
         refused.push(refusal.result(topic.topic_name.clone()));
         false
     });
     refused
+}
+
+fn resolve_name(topic: &mut StartMirrorTopic, listing: &TopicListing) -> Result<(), StartError> {
+    let name = TopicName::from(topic.topic_name.as_str());
+    let Some(found) = listing.topics.get(&name) else {
+        return match listing.refused.get(&name) {
+            Some(error) if *error != SourceError::TopicDeleted => Err(refusal_of(error)),
+            Some(_) | None => {
+                let message = format!("topic '{name}' does not exist at the source");
+                Err(StartError::new(ErrorCode::UnknownTopicOrPartition, message))
+            }
+        };
+    };
+    if topic.num_partitions > found.partitions {
+        let message = format!(
+            "the request gives topic '{name}' {} partitions, but it has only {} at the source",
+            topic.num_partitions, found.partitions
+        );
+        return Err(StartError::new(ErrorCode::InvalidPartitions, message));
+    }
+    // The controller compares a given id with that of the topic here.
+    if topic.topic_id.is_nil() {
+        topic.topic_id = found.topic_id.0;
+    }
+    topic.num_partitions = found.partitions;
+    Ok(())
 }
 
 /// Adds the topics that match the patterns. Internal topics must be requested by name.

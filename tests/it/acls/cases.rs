@@ -464,8 +464,9 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
     let name = || missing(MIRROR);
     let (describe, change) =
         ([(ClusterMirror, Describe)], [(ClusterMirror, Alter), (Topic, AlterConfigs)]);
-    let named =
-        || build(|it: &mut DescribeMirrorsRequest| it.mirror_names.push(MIRROR.to_owned()));
+    let named = || {
+        build(|it: &mut DescribeMirrorsRequest| it.mirror_names = Some(vec![MIRROR.to_owned()]))
+    };
     let with_operations =
         DescribeMirrorsRequest { include_authorized_operations: true, ..named() };
     let (mut pause, mut resume) = (commands::pause(TOPIC), commands::resume(TOPIC));

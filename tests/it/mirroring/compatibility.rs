@@ -65,7 +65,7 @@ async fn tool(bootstrap: &str, arguments: &str, exit_code: i32) -> String {
 async fn joined_partitions(cluster: &Fixture, nodes: &[i32], mirror: &str) -> Vec<i32> {
     let mut partitions = Vec::new();
     for node in nodes {
-        let mirror_names = vec![mirror.to_owned()];
+        let mirror_names = Some(vec![mirror.to_owned()]);
         let request = DescribeMirrorsRequest { mirror_names, ..Default::default() };
         let response: DescribeMirrorsResponse = cluster.call(*node, request).await;
         let [described] = &response.mirrors[..] else { panic!("{response:?}") };
@@ -252,6 +252,62 @@ async fn stopped_pattern_discovers_no_more_topics() {
     source.create("new-1", 1, 1).await;
     here.wait_for_mirror_state("new-1", 0, "MIRRORING").await;
     assert!(here.any().host.image().topics.by_name("orders-2").is_none());
+    here.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn null_mirror_names_describe_all_mirrors() {
+    let (mut source, mut here) = clusters(1).await;
+    here.create_mirror(&source.cluster.bootstrap()).await;
+    let request = DescribeMirrorsRequest { mirror_names: None, ..Default::default() };
+    let response: DescribeMirrorsResponse = here.call(1, request).await;
+    assert_eq!(response.mirrors[0].mirror_name, MIRROR);
+    here.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_with_more_partitions_than_the_source_has_is_refused() {
+    let (mut source, mut here) = clusters(1).await;
+    here.create_mirror(&source.cluster.bootstrap()).await;
+    let topic_id = source.id("orders", 0).topic_id;
+    let start_with = async |partitions| {
+        let mut request = start(MIRROR, "orders");
+        (request.topics[0].topic_id, request.topics[0].num_partitions) = (topic_id.0, partitions);
+        let response: StartMirrorTopicsResponse = here.call(1, request).await;
+        let image = here.any().host.image();
+        (response.error_code, image.topics.by_id(topic_id).map(|it| it.partitions.len()))
+    };
+    assert_eq!(start_with(5).await, (37, None));
+    assert_eq!(start_with(3).await, (0, Some(3)));
+    assert_eq!(start_with(5).await, (37, Some(3)));
+    source.cluster.stop().await;
+    assert_eq!(start_with(3).await, (0, Some(3)), "only new partitions need the source");
+    assert_eq!(start_with(5).await, (8, Some(3)));
+    here.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafkas_newer_names_are_stored_under_ours() {
+    let (mut source, mut here) = clusters(1).await;
+    here.create_mirror(&source.cluster.bootstrap()).await;
+    let stores = async |theirs: &str, ours: &str, value: &str| {
+        here.set(MIRROR_CONFIG, MIRROR, theirs, Some(value)).await;
+        eventually(theirs, async || {
+            let stored = settings(&here, (MIRROR_CONFIG, MIRROR), Some(ours)).await;
+            stored[ours].as_deref() == Some(value)
+        })
+        .await;
+    };
+    for name in ["wait.max.ms", "response.max.bytes", "backoff.ms", "max.bytes", "min.bytes"] {
+        stores(&format!("fetch.{name}"), &format!("mirror.fetch.{name}"), "100").await;
+    }
+    stores("acls.include", "mirror.acl.include", ".*").await;
+    stores("mirror.acls.include", "mirror.acl.include", "TOPIC").await;
+    for ignored in ["socket.timeout.ms", "socket.receive.buffer.bytes"] {
+        here.set(MIRROR_CONFIG, MIRROR, ignored, Some("100")).await;
+    }
     here.cluster.stop().await;
     source.cluster.stop().await;
 }

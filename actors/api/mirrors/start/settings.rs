@@ -2,7 +2,6 @@
 //! the operator is warned where the effective values will still differ. Changes no setting.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
@@ -13,13 +12,10 @@ use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use raft::{ExplicitSettings, ResourceKind};
 
-use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
+use super::{OPTIONAL_DEADLINE, SOURCE_DEADLINE, StartError, handle, refusal_of};
 use crate::mirrors::source::copy_ranges::is_compacted;
 use crate::mirrors::sync::settings::{differences, effective, not_copied, to_copy};
 use crate::request::context::RequestContext;
-
-/// The same for topics that exist here: they can start without their settings.
-const WARNING_DEADLINE: Duration = Duration::from_secs(2);
 
 /// What the source's settings mean for a start.
 #[derive(Debug, Default)]
@@ -54,7 +50,7 @@ impl StartSettings {
             return Ok(StartSettings::default());
         }
         let has_new = names.iter().any(|name| image.topics.by_name(name).is_none());
-        let deadline = if has_new { SOURCE_DEADLINE } else { WARNING_DEADLINE };
+        let deadline = if has_new { SOURCE_DEADLINE } else { OPTIONAL_DEADLINE };
         let read = async {
             let mirror = handle(context, mirror).await?;
             mirror.topic_configs(names, deadline).await.map_err(|error| refusal_of(&error))
