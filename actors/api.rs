@@ -20,6 +20,7 @@ pub(crate) mod transactions;
 use std::sync::Arc;
 
 use protocol::api::{ApiKey, Request, Response};
+use protocol::error_code::ErrorCode;
 use protocol::messages::{
     AddRaftVoterResponse, ListPartitionReassignmentsResponse, RemoveRaftVoterResponse,
     UnregisterBrokerResponse,
@@ -201,7 +202,7 @@ macro_rules! apis {
         /// Runs the handler of an authorized request.
         #[expect(unused_variables, reason = "some responses are the same for every request")]
         async fn handle($context: RequestContext, $request: Request) -> Option<Response> {
-            if let Some(refusal) = refusal_without_mirroring(&$context, &$request) {
+            if let Some(refusal) = mirroring_refusal(&$context, &$request) {
                 return Some(refusal);
             }
             Some(match $request {
@@ -525,18 +526,21 @@ pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
     let listener = context.listener;
     match callers(key) {
         Callers::Everybody => true,
-        Callers::Clients => listener != ListenerPurpose::Controller,
-        Callers::MirrorAdmins => {
-            listener != ListenerPurpose::Controller && context.administers_mirrors()
-        }
+        Callers::Clients | Callers::MirrorAdmins => listener != ListenerPurpose::Controller,
         Callers::Brokers => listener == ListenerPurpose::InterBroker,
         Callers::Nodes => listener == ListenerPurpose::Controller,
         Callers::BrokersAndNodes => listener != ListenerPurpose::Client,
     }
 }
 
-/// The response to a request of cluster mirroring while that feature is disabled.
-fn refusal_without_mirroring(context: &RequestContext, request: &Request) -> Option<Response> {
+/// The response to a request of cluster mirroring on the wrong listener, or while that feature is
+/// disabled. Such APIs are still advertised, or a tool would take this cluster for Apache Kafka.
+fn mirroring_refusal(context: &RequestContext, request: &Request) -> Option<Response> {
+    if callers(request.api_key()) == Callers::MirrorAdmins
+        && let Err(error) = mirrors::admin_listener::check(context)
+    {
+        return Some(request.refused_whole(ErrorCode::PolicyViolation.code(), &error.to_string()));
+    }
     if !request.api_key().is_mirroring() {
         return None;
     }
@@ -554,12 +558,11 @@ fn advertised(context: &RequestContext) -> Vec<ApiKey> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use protocol::error_code::ErrorCode;
     use protocol::messages::{
-        BumpLeaderEpochsRequest, CreateMirrorRequest, DeleteMirrorRequest, DescribeMirrorsRequest,
-        ListMirrorsRequest, PauseMirrorTopicsRequest, ReadMirrorStatesRequest,
-        ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
-        WriteMirrorStatesRequest,
+        self, BumpLeaderEpochsRequest, CreateMirrorRequest, DeleteMirrorRequest,
+        DescribeMirrorsRequest, ListMirrorsRequest, PauseMirrorTopicsRequest,
+        ReadMirrorStatesRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest,
+        StopMirrorTopicsRequest, WriteMirrorStatesRequest,
     };
     use raft::{FeatureLevel, MetadataRecord};
 
@@ -614,18 +617,20 @@ mod tests {
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors, ApiKey::DescribeMirrorDetails];
-        let changes = [
-            ApiKey::CreateMirror,
-            ApiKey::DeleteMirror,
-            ApiKey::StartMirrorTopics,
-            ApiKey::StopMirrorTopics,
-            ApiKey::StartMirroring,
-            ApiKey::PreviewMirrorStart,
-            ApiKey::StopMirroring,
-            ApiKey::PreviewMirrorStop,
-            ApiKey::LeaseMirrorDrain,
-            ApiKey::AttachMirrorTopics,
-            ApiKey::UpdatePushBack,
+        let changes: [Request; 13] = [
+            CreateMirrorRequest::default().into(),
+            DeleteMirrorRequest::default().into(),
+            StartMirrorTopicsRequest::default().into(),
+            StopMirrorTopicsRequest::default().into(),
+            PauseMirrorTopicsRequest::default().into(),
+            ResumeMirrorTopicsRequest::default().into(),
+            messages::StartMirroringRequest::default().into(),
+            messages::PreviewMirrorStartRequest::default().into(),
+            messages::StopMirroringRequest::default().into(),
+            messages::PreviewMirrorStopRequest::default().into(),
+            messages::LeaseMirrorDrainRequest::default().into(),
+            messages::AttachMirrorTopicsRequest::default().into(),
+            messages::UpdatePushBackRequest::default().into(),
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {
@@ -634,7 +639,12 @@ mod tests {
             };
             let (confined, named) = (of("PLAINTEXT"), of("CONTROLLER"));
             assert!(reads.iter().all(|key| serves(&confined, *key) && serves(&named, *key)));
-            assert!(changes.iter().all(|key| !serves(&confined, *key) && serves(&named, *key)));
+            for request in &changes {
+                assert!(serves(&confined, request.api_key()));
+                let response = respond(confined.clone(), request.clone()).await.unwrap();
+                assert_eq!(response.error_code(), ErrorCode::PolicyViolation.code());
+                assert!(mirroring_refusal(&named, request).is_none());
+            }
             // Over the inter-broker listener, brokers may still retry or preview a start.
             let is_shared = listener == ListenerPurpose::InterBroker;
             assert_eq!(serves(&confined, ApiKey::RetryMirrorTopics), is_shared);

@@ -539,6 +539,13 @@ impl Host {
         self.advertised().first().map(|first| HostPort::new(&first.host, first.port))
     }
 
+    /// The first advertised address of a listener in `mirror.admin.listeners`.
+    pub fn admin_address(&self) -> Option<HostPort> {
+        let (names, advertised) = (&self.config.mirror_admin_listeners, self.advertised());
+        let listener = advertised.iter().find(|listener| names.contains(&listener.name))?;
+        Some(HostPort::new(&listener.host, listener.port))
+    }
+
     /// Sets the advertised addresses. Listeners start before the broker registers, so they are
     /// known by then.
     pub(crate) fn set_advertised(&self, listeners: Vec<raft::AdvertisedListener>) {

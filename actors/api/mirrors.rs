@@ -4,6 +4,7 @@
 //!
 //! Codes 134 to 145 appear only in these responses: elsewhere they mean something else to Kafka.
 
+pub(crate) mod admin_listener;
 pub(crate) mod automatic_failover;
 pub(crate) mod bootstrap_ports;
 pub(crate) mod copies;
@@ -128,12 +129,9 @@ pub fn refuse_other_listeners(
     context: &RequestContext,
     resources: &mut Vec<AlterConfigsResource>,
 ) -> Vec<AlterConfigsResourceResponse> {
-    if context.peer.is_some() || context.administers_mirrors() {
-        return Vec::new();
-    }
+    let Err(error) = admin_listener::check(context) else { return Vec::new() };
     let mirrors = resources.extract_if(.., |it| it.resource_type == ResourceKind::Mirror.code());
-    let why = "Mirrors are not administered over this listener (mirror.admin.listeners).";
-    mirrors.map(|it| refused_change(&it, ErrorCode::PolicyViolation, why.to_owned())).collect()
+    mirrors.map(|it| refused_change(&it, ErrorCode::PolicyViolation, error.to_string())).collect()
 }
 
 /// The result for a resource whose change is refused.

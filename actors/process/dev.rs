@@ -35,6 +35,9 @@ const ELECTION_MS_WITH_SLOW_SYNCS: u32 = 600;
 /// The optional second listener for clients.
 const CONTAINER_LISTENER: &str = "CONTAINERS";
 
+/// The optional listener for the administration of mirrors.
+const ADMIN_LISTENER: &str = "ADMIN";
+
 const LOOPBACK: &str = "127.0.0.1";
 
 /// The listener for the nodes of the cluster, unless `inter.broker.listener.name` says otherwise.
@@ -79,6 +82,9 @@ pub struct ClientAccess {
     /// The first node's advertised address on a second listener; the ports of the others follow.
     /// It binds every interface unless `listen` is set.
     pub containers: Option<HostPort>,
+    /// The first node's port on loopback for changing mirrors, which the other listeners then
+    /// refuse. The ports of the other nodes follow; 0 picks free ports.
+    pub admin_port: Option<u16>,
     /// What a client needs to get in.
     pub security: DevSecurity,
     /// Limits the API versions and features that clients are offered.
@@ -389,6 +395,9 @@ fn node_config(
     set("listeners", per_listener(|at| format!("{}://{}", at.name, at.bind)));
     set("advertised.listeners", per_listener(|at| format!("{}://{}", at.name, at.advertised)));
     set("inter.broker.listener.name", broker_listener.clone());
+    if spec.clients.admin_port.is_some() {
+        set("mirror.admin.listeners", ADMIN_LISTENER.to_owned());
+    }
     set("controller.listener.names", CONTROLLER_LISTENER.to_string());
     set("controller.quorum.voters", listed.join(","));
     set("log.dirs", log_path.display().to_string());
@@ -466,6 +475,9 @@ fn node_listeners<'a>(
     )];
     if let Some(HostPort { host, port }) = &spec.clients.containers {
         listeners.push(listener(CONTAINER_LISTENER, listen.unwrap_or(""), host, *port));
+    }
+    if let Some(port) = spec.clients.admin_port {
+        listeners.push(listener(ADMIN_LISTENER, LOOPBACK, LOOPBACK, port));
     }
     let controller = voters(spec).contains(&id).then_some(CONTROLLER_LISTENER);
     for name in [broker_listener].into_iter().chain(controller) {

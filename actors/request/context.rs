@@ -143,13 +143,6 @@ impl RequestContext {
         }
     }
 
-    /// Whether mirrors may be administered over this listener. `mirror.admin.listeners` can
-    /// restrict that, even where brokers and clients share a listener. This process itself uses no
-    /// listener.
-    pub fn administers_mirrors(&self) -> bool {
-        self.broker.host.config.mirror_admin_listeners.is_empty() || self.is_on_admin_listener()
-    }
-
     /// Whether `mirror.admin.listeners` names this listener, or the caller is this process.
     pub(crate) fn is_on_admin_listener(&self) -> bool {
         let named = &self.broker.host.config.mirror_admin_listeners;

@@ -38,6 +38,7 @@ Examples:
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
   heliograph dev --kafka-version 3.9
+  heliograph dev --admin-port 9592
   heliograph dev --tls --user admin:secret --user alice:secret --acls
   heliograph dev --listen 0.0.0.0 --advertise my-laptop
   heliograph dev --container-listener host.docker.internal:29092
@@ -83,6 +84,10 @@ pub struct Arguments {
     /// others count up from it. By default, each node takes a free port
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     http_port: u16,
+    /// Open a port on 127.0.0.1 for kafka-mirrors, and refuse changes of mirrors on the clients'
+    /// ports. The other nodes use the following ports; 0 picks free ports
+    #[arg(long, value_name = "PORT")]
+    admin_port: Option<u16>,
     /// Use TLS on every listener, with a generated CA and certificates
     #[arg(long)]
     tls: bool,
@@ -119,7 +124,7 @@ pub struct Arguments {
     /// Write bootstrap, cluster_id, http, console, nodes and ready_ms to this JSON file once the
     /// cluster serves every kind of request. With --tls or --user, also client_config and users
     /// (files for Java and librdkafka), ca_certificate and http_token. If mirrors have bootstrap
-    /// ports, also mirror_bootstrap
+    /// ports, also mirror_bootstrap. With --admin-port, also admin
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -247,7 +252,8 @@ async fn serve(
     // An advertised name is meant for other machines, and may not lead here from this one.
     let is_moved = arguments.advertise.is_some() || arguments.listen.is_some();
     let internal = inter_broker_address(&cluster.nodes).filter(|_| is_moved);
-    let bootstrap = internal.unwrap_or_else(|| ready.bootstrap.clone());
+    let admin = ready.admin.clone().filter(|_| arguments.admin_port.is_some());
+    let bootstrap = admin.clone().or(internal).unwrap_or_else(|| ready.bootstrap.clone());
     if let Some(mirror) = mirror {
         // Before the ready file: if the mirror is refused, the cluster must never have looked
         // ready.
@@ -280,6 +286,9 @@ async fn serve(
     if let Some(address) = &arguments.container_listener {
         say(&format!("Containers connect to {address}.\n"));
     }
+    if let Some(servers) = admin {
+        say(&format!("kafka-mirrors connects to {servers}.\n"));
+    }
     say(&mirrored);
     std::future::pending().await
 }
@@ -309,6 +318,7 @@ fn check_ports(arguments: &Arguments, nodes: usize) -> Result<()> {
     let mut ranges = vec![
         ("--port", arguments.port),
         ("--http-port", arguments.http_port),
+        ("--admin-port", arguments.admin_port.unwrap_or(0)),
         ("--container-listener", containers),
         ("--bootstrap-port", arguments.bootstrap_port.unwrap_or(0)),
     ];
@@ -348,6 +358,7 @@ fn spec(
             listen: arguments.listen.clone(),
             advertise: arguments.advertise.clone(),
             containers: arguments.container_listener.clone(),
+            admin_port: arguments.admin_port,
             kafka_release: arguments.kafka_version,
             ..ClientAccess::default()
         },

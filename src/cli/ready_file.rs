@@ -22,6 +22,9 @@ use serde::Serialize;
 pub struct Ready {
     /// The brokers of this process, for `bootstrap.servers`.
     pub bootstrap: String,
+    /// Their addresses for changing mirrors, if `mirror.admin.listeners` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin: Option<String>,
     /// The id that clients see.
     pub cluster_id: String,
     /// The base URL of the HTTP API, if the process serves one.
@@ -86,10 +89,13 @@ impl Ready {
         };
         let brokers: Vec<_> =
             hosts().filter_map(Host::client_address).map(|at| at.to_string()).collect();
+        let admin: Vec<_> =
+            hosts().filter_map(Host::admin_address).map(|at| at.to_string()).collect();
         let cluster_id = hosts().find_map(|host| host.image().cluster.id().map(str::to_owned));
         let console = hosts().filter(|host| host.config.console.enable).find_map(Host::http_url);
         Ready {
             bootstrap: brokers.join(","),
+            admin: (!admin.is_empty()).then(|| admin.join(",")),
             cluster_id: cluster_id.unwrap_or_default(),
             http: hosts().find_map(|host| describe(host)?.http),
             console: console.map(|url| console::address(&url, None)),
@@ -158,6 +164,7 @@ mod tests {
             http: Some(format!("http://127.0.0.1:5{port}")),
         };
         Ready {
+            admin: None,
             bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
             cluster_id: "id".to_owned(),
             http: None,

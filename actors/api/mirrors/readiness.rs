@@ -23,6 +23,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MirrorDesired, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::admin_listener::{self, WrongListener};
 use super::describe::describe;
 use super::source_check::TIMEOUT_MAX;
 use super::topic_notes::UNCOPIED_SETTINGS;
@@ -48,8 +49,8 @@ const ONLY_HERE: &str =
 /// Why the clusters could not be compared just now.
 #[derive(Debug, thiserror::Error)]
 pub enum ComparisonError {
-    #[error("mirrors are not administered over this listener")]
-    WrongListener,
+    #[error(transparent)]
+    WrongListener(#[from] WrongListener),
     #[error("the mirror is not running on broker {0}")]
     NotRunning(NodeId),
     #[error("another check is still waiting for it")]
@@ -362,8 +363,8 @@ async fn compare(
     mirror: &str,
     timeout: Duration,
 ) -> Result<Comparison, ComparisonError> {
-    if context.peer.is_none() && !context.is_from_node() && !context.administers_mirrors() {
-        return Err(ComparisonError::WrongListener);
+    if context.peer.is_none() && !context.is_from_node() {
+        admin_listener::check(context)?;
     }
     let host = &context.broker.host;
     let until = Instant::now() + timeout;

@@ -17,6 +17,7 @@ use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
 use tokio::time::Instant;
 
+use super::admin_listener::{self, WrongListener};
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, leader_client};
 use crate::mirrors::source_check::SourceChecker;
@@ -33,8 +34,8 @@ const FORWARDING_SLACK: Duration = Duration::from_millis(100);
 /// Why the source was not queried.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("mirrors are not administered over this listener")]
-    WrongListener,
+    #[error(transparent)]
+    WrongListener(#[from] WrongListener),
     #[error(transparent)]
     Denied(#[from] Denial),
     #[error(transparent)]
@@ -55,7 +56,7 @@ impl Error {
     /// None of these codes is retriable: the caller decides whether to copy again.
     fn code(&self) -> i16 {
         match self {
-            Error::WrongListener | Error::Denied(_) => {
+            Error::WrongListener(_) | Error::Denied(_) => {
                 MirrorErrorCode::MirrorAuthorizationFailed.code()
             }
             Error::Pattern(_)
@@ -147,7 +148,7 @@ async fn try_copy(
 /// relay these requests over a listener that the setting need not name.
 fn check_listener(context: &RequestContext) -> Result<(), Error> {
     let is_relayed = context.peer.is_some() || context.is_from_node();
-    if is_relayed || context.administers_mirrors() { Ok(()) } else { Err(Error::WrongListener) }
+    if is_relayed { Ok(()) } else { Ok(admin_listener::check(context)?) }
 }
 
 fn timeout(check: &SourceCheck) -> Duration {

@@ -125,6 +125,7 @@ mod tests {
             ready: Ready {
                 mirror_bootstrap: [].into(),
                 bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
+                admin: None,
                 cluster_id: "id".to_owned(),
                 http: Some("http://127.0.0.1:59092".to_owned()),
                 console: None,

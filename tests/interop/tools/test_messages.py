@@ -19,7 +19,6 @@ FINDING = r"\b(?:finding|blocker|fault)\(|\blet text ="
 # The code that speaks to operators, and where else than in a REFUSAL it keeps such messages.
 SOURCES = {
     "actors/api/admin/creation.rs": None,
-    "actors/api/mirrors.rs": None,
     "actors/api/mirrors/**/*.rs": None,
     "actors/api/mirrors/readiness.rs": FINDING + "|const ONLY_HERE",
     "actors/controller/*.rs": None,
