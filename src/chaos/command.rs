@@ -9,7 +9,8 @@ use crate::target::{Endpoint, NodeRef};
 /// One command. In JSON, `command` names the variant: `{"command": "crash", "node": 2}`.
 ///
 /// `actors` is a path of the supervision tree, in which `*` matches any part of one segment:
-/// `node/2/partition/orders-0`, `node/*/mirror-fetcher/*`.
+/// `node/2/partition/orders-0`, `node/*/mirror-fetcher/*`. `leader:orders-0` and `controller`
+/// name the one actor that has that role.
 ///
 /// `reset` and the commands after it work only in a development cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

@@ -11,4 +11,4 @@ pub use command::{Command, DiskFault};
 pub use error::{Error, ErrorKind};
 pub use report::{ActorInfo, NodeInfo, NodeState, Report, RuleInfo, Status};
 pub use rule::{Effect, Rule};
-pub use target::{Endpoint, NodeRef};
+pub use target::{Endpoint, NodeRef, actor_path};

@@ -48,6 +48,18 @@ enum IdOrName {
     Name(String),
 }
 
+/// Expands `leader:orders-0` to the path of the actor that leads that partition, and `controller`
+/// to that of the active controller. Any other text is returned unchanged.
+pub fn actor_path(text: &str) -> String {
+    match text.parse() {
+        Ok(NodeRef::Leader { topic, partition }) => {
+            format!("node/{text}/partition/{topic}-{partition}")
+        }
+        Ok(NodeRef::Controller) => format!("node/{text}/controller"),
+        Ok(NodeRef::Id(_) | NodeRef::Coordinator(_) | NodeRef::All) | Err(_) => text.to_owned(),
+    }
+}
+
 impl FromStr for NodeRef {
     type Err = Error;
 

@@ -145,10 +145,11 @@ impl Pattern {
         if text.len() > PATTERN_BYTES_MAX {
             return invalid(format!("a pattern has at most {PATTERN_BYTES_MAX} bytes"));
         }
-        let Some(below_root) = text.strip_prefix("node/") else {
+        let path = chaos::actor_path(text);
+        let Some(below_root) = path.strip_prefix("node/") else {
             return invalid(format!(
                 "'{text}' is not the path of an actor: paths look like \
-                 node/2/partition/orders-0 or node/*/controller"
+                 node/2/partition/orders-0, node/*/controller or leader:orders-0"
             ));
         };
         let Some((node, name)) = below_root.split_once('/') else {

@@ -159,7 +159,8 @@ pub enum Action {
 
 #[derive(Args, Debug)]
 pub struct Actors {
-    /// A path as `tree` shows it; * matches any part of one segment
+    /// leader:TOPIC-PARTITION, controller, or a path as `tree` shows it, in which * matches any
+    /// part of one segment
     #[arg(value_name = "PATTERN")]
     actors: String,
 }

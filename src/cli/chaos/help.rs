@@ -36,7 +36,8 @@ fails too. If that supervisor is the root of the tree, the node fails.
 
 Examples:
   heliograph chaos kill node/2/partition/orders-0
-  heliograph chaos kill node/leader:orders-0/partition/orders-0
+  heliograph chaos kill leader:orders-0
+  heliograph chaos kill node/leader:orders-0/edge
   heliograph chaos kill 'node/*/mirror-fetcher/*'
   heliograph chaos panic 'node/*/controller'";
 

@@ -139,6 +139,7 @@ impl Processes {
 
     /// Replaces a name in a path, as in `node/leader:orders-0/edge`, with an id or `*`.
     pub async fn resolve_path(&self, path: &str) -> Result<String, Error> {
+        let path = chaos::actor_path(path);
         let mut segments: Vec<String> = path.split('/').map(str::to_owned).collect();
         if let [root, name, ..] = segments.as_mut_slice()
             && root == "node"

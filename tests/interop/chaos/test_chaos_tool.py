@@ -140,6 +140,7 @@ def test_several_processes_act_as_one_cluster():
         harness.create_topic(cluster, "orders", 1, replicas=[[3]])
         killed = chaos(cluster, "kill node/leader:orders-0/partition/orders-*")
         assert killed["hit"] == ["node/3/partition/orders-0"]
+        assert chaos(cluster, "kill leader:orders-0") == killed
         assert chaos(cluster, "stop leader:orders-0")["hit"] == ["node/3"]
         assert states(cluster) == ["running", "running", "down"]
         chaos(cluster, "undo --all")
