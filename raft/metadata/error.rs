@@ -52,9 +52,8 @@ pub enum Error {
     /// The name exists here under another id.
     #[error(
         "Topic '{topic}' exists on this cluster with id {here}, but the source's has id \
-         {source_id}. This cluster may have the last copy of its records. To keep them, mirror \
-         the source's topic to another cluster. Otherwise save the records that you need, and \
-         then delete the topic on this cluster."
+         {source_id}. This cluster may have the only copy of its records, so keep the topic. \
+         It cannot be failed back to the source's topic, or mirror that topic."
     )]
     InconsistentTopicId { topic: String, here: TopicId, source_id: TopicId },
     /// A name that no topic can have.

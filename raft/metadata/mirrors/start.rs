@@ -425,8 +425,7 @@ fn check_partition_count(topic: &TopicImage, requested: &StartMirrorTopic) -> Re
     if requested.num_partitions > 0 && requested.num_partitions < current {
         let reason = format!(
             "Topic '{}' has {current} partitions on this cluster, but only {} on the source. Add \
-             the missing partitions on the source. Or save their records, delete the topic on \
-             this cluster, and start it again.",
+             the missing partitions on the source.",
             topic.name, requested.num_partitions
         );
         return Err(Error::InvalidPartitions { reason });

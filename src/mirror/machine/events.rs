@@ -209,8 +209,7 @@ pub enum SourceError {
     #[error(
         "the topic was deleted and created again at the source, its id is now {found}; this \
          cluster may have the last copy of the old records: --stop keeps them and makes the \
-         topic writable. To mirror the new topic, save the records that you need, and only then \
-         delete the topic on this cluster and start it again"
+         topic writable"
     )]
     TopicRecreated {
         /// Its id at the source.
