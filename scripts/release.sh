@@ -126,6 +126,17 @@ completions() {
 build_wheel() {
   cp -R "$root/src/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} "$notices" "$work"
   cp "$root/src/guides/reference/test-api.md" "$work/README.md"
+  cat >"$work/pyproject.toml" <<END
+[build-system]
+requires = ["maturin>=1.16,<2"]
+build-backend = "maturin"
+
+[project]
+version = "$version"
+readme = "README.md"
+license-files = ["LICENSE", "THIRD-PARTY-NOTICES.txt"]
+$(sed '1,/^\[project\]/d; /^version = /d' "$root/src/packages/python/pyproject.toml")
+END
   find "$work" -name __pycache__ -prune -exec rm -r {} +
   mkdir "$work/src"
   echo 'fn main() {}' >"$work/src/main.rs"
@@ -160,7 +171,7 @@ build_npm() {
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
   cd "$work"
-  npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu"
+  npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu" bin.heliograph=bin/heliograph
   mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$processor.npm.tgz"
 }
 

@@ -12,8 +12,7 @@ import (
 )
 
 const howToGetIt = `Put it on the PATH, or set HELIOGRAPH_BIN to its absolute path.
-It is bin/heliograph in the archive heliograph-*.tar.gz. To build that, run
-"scripts/release.sh archive" in a clone of Heliograph, and look in target/dist.`
+In a clone of Heliograph, "cargo build" writes it to target/debug.`
 
 // Binary returns the path in HELIOGRAPH_BIN, else that of heliograph on the PATH. If there is no
 // such program, the error says how to get it.

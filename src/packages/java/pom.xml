@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- `scripts/release.sh maven` builds this. It adds the binary, its version and the licences. -->
+<!-- `mvn install` installs only the libraries, which run the binary on the PATH.
+     `scripts/release.sh maven` adds the binary and the licences. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.heliograph</groupId>
@@ -25,7 +26,7 @@
   </modules>
 
   <properties>
-    <revision>0-SNAPSHOT</revision>
+    <revision>0.1.0</revision>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- With a fixed time, the same sources give the same jars. -->

@@ -12,7 +12,8 @@ function binary() {
 }
 
 function cannotRun(cause) {
-  return new HeliographError(`cannot run ${binary()}: ${cause.message}`, { cause })
+  const advice = 'Put heliograph on the PATH, or set HELIOGRAPH_BIN to its absolute path.'
+  return new HeliographError(`cannot run ${binary()}: ${cause.message}. ${advice}`, { cause })
 }
 
 function runTool(tool, args, { input = '', timeoutMs = 60_000 } = {}) {

@@ -7,6 +7,8 @@ import subprocess
 
 import harness
 
+from . import guides
+
 PYTHON = harness.ROOT / "src" / "packages" / "python"
 JAVASCRIPT = harness.ROOT / "src" / "packages" / "javascript"
 GO = harness.ROOT / "src" / "packages" / "go"
@@ -16,6 +18,13 @@ EXAMPLES = harness.ROOT / "tests" / "interop" / "examples"
 def environment():
     return {**os.environ, "HELIOGRAPH_BIN": str(harness.heliograph_binary().resolve()),
             "PYTHONPATH": str(PYTHON), "PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def install_command(tool):
+    """The line of the guide that installs a library from this clone."""
+    lines = guides.page("install").splitlines()
+    (line,) = [it for it in lines if it.startswith(tool) and "CLONE/src/packages" in it]
+    return [word.replace("CLONE", str(harness.ROOT)) for word in line.split()]
 
 
 def javascript_project(parent, files):

@@ -15,7 +15,7 @@ from harness import package_sources
 pytestmark = pytest.mark.mirroring
 
 COMMANDS = {
-    "python": [sys.executable, "-m", "pytest", "--noconftest", "-p", "no:cacheprovider",
+    "python": [sys.executable, "-m", "pytest", "-p", "no:cacheprovider",
                "-p", "heliograph.pytest_plugin"],
     "go": ["go", "test", "-vet=off", "-gcflags=all=-N -l"],
     "javascript": ["node", "--test"],

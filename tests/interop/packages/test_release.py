@@ -154,7 +154,7 @@ def test_go_module_installs_into_an_empty_project_and_passes_its_examples(tmp_pa
     project = shutil.copytree(EXAMPLES / "go", tmp_path / "project")
     options = {"cwd": project, "env": environment}
     run("go", "mod", "edit", "-dropreplace=heliograph", "-droprequire=heliograph", **options)
-    (install,) = [block for block in blocks_of_guide("sh") if "go mod" in block]
+    (install,) = [block for block in blocks_of_guide("sh") if "third_party" in block]
     run("sh", "-ec", install.replace("CLONE/target/dist", str(module.parent)), **options)
     assert "Apache License" in (project / "third_party/heliograph/LICENSE").read_text()
 

@@ -11,8 +11,9 @@ def binary() -> str:
     """The path in HELIOGRAPH_BIN, else the binary of this package, else the one on the PATH."""
     found = os.environ.get("HELIOGRAPH_BIN") or _installed() or shutil.which("heliograph")
     if not found:
-        raise HeliographError("no heliograph binary: install the wheel, put the binary on the "
-                              "PATH, or name it in HELIOGRAPH_BIN")
+        raise HeliographError("no heliograph binary: put it on the PATH, or set HELIOGRAPH_BIN to "
+                              "its absolute path. In a clone of Heliograph, `cargo build` writes "
+                              "it to target/debug.")
     return found
 
 

@@ -1,4 +1,4 @@
-"""Fixtures that pytest finds once the wheel is installed. Each test gets clusters of its own.
+"""Fixtures that pytest finds once the package is installed. Each test gets clusters of its own.
 
 The marker `heliograph` takes the options of `Cluster`, on a test, a class or a module:
 

@@ -1,6 +1,6 @@
 """A producer survives the crash of its partition's leader.
 
-With Heliograph's wheel installed (`heliograph guide develop`):
+With Heliograph's package installed (`heliograph guide develop`):
 pip install pytest confluent-kafka && pytest
 """
 

@@ -26,7 +26,7 @@ func TestMissingBinarySaysHowToGetIt(t *testing.T) {
 	for _, name := range []string{"", "/no/such/binary"} {
 		t.Setenv("HELIOGRAPH_BIN", name)
 		_, err := heliograph.NewCluster(heliograph.Options{})
-		wantError(t, err, "scripts/release.sh archive")
+		wantError(t, err, "cargo build")
 	}
 }
 
