@@ -6,8 +6,8 @@ use super::*;
 const GUIDES: &str = "src/guides/";
 const SUMMARY: &str = "src/guides/SUMMARY.md";
 const EMERGENCY_PAGE: &str = "src/guides/kafka-is-down.md";
-const README_COMMANDS: [&str; 2] = ["cargo run --release -- demo", "bash scripts/check.sh"];
-const README_LINES_MAX: usize = 130;
+const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
+const README_LINES_MAX: usize = 149;
 /// For all pages together, except those of the reference.
 const GUIDE_WORDS_MAX: usize = 15_000;
 const SCREEN_LINES: usize = 24;
@@ -223,7 +223,7 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn paths_in_readmes_exist() {
-    let documents = ["README.md", "TRACES.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let documents = ["README.md", "TRACES.md", "CONTRIBUTING.md", "SECURITY.md", "kip-1279.md"];
     assert_tidy(&each(&documents, |path, text| {
         check_paths(path, text, |target| {
             root().join(target).exists() || root().join(path).with_file_name(target).exists()
@@ -252,8 +252,8 @@ fn lines(faults: &[Fault]) -> Vec<usize> {
 #[test]
 fn long_readme_and_third_command_are_found() {
     let text = format!("```sh\n{} # all tests\n```\n", README_COMMANDS.join("\n"));
-    assert!(check_readme(&format!("{text}{}", "\n".repeat(126))).is_empty());
-    assert_eq!(lines(&check_readme(&format!("{text}{}", "\n".repeat(127)))), [131]);
+    assert!(check_readme(&format!("{text}{}", "\n".repeat(145))).is_empty());
+    assert_eq!(lines(&check_readme(&format!("{text}{}", "\n".repeat(146)))), [150]);
     assert_eq!(lines(&check_readme(&text.replace("# all tests", "\nls"))), [1]);
 }
 

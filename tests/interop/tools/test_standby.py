@@ -92,13 +92,13 @@ def operator(source, tmp_path, unique):
 
 
 @pytest.mark.long
-def test_commands_of_the_readme_make_a_round_trip_and_turn_on_forwarding(tmp_path):
+def test_commands_of_the_readme_make_a_round_trip_with_a_real_kafka(tmp_path):
     readme = (harness.ROOT / "README.md").read_text()
     with harness.Kafka() as kafka, harness.Heliograph(1) as standby:
         operator = Operator(kafka, standby, tmp_path, "shop")
-        readme = readme.replace("kafka:9092", kafka.bootstrap)
-        readme = readme.replace("standby:9092", standby.bootstrap)
-        create, status, failover, failback, forward = (
+        readme = readme.replace("127.0.0.1:9092", kafka.bootstrap)
+        readme = readme.replace("127.0.0.1:9191", standby.bootstrap).replace(" --yes", "")
+        create, status, failover, failback = (
             shlex.split(line, comments=True)
             for line in re.findall("(?m)^heliograph standby (.*)", readme))
         operator.answer("y", *create)
@@ -110,9 +110,24 @@ def test_commands_of_the_readme_make_a_round_trip_and_turn_on_forwarding(tmp_pat
         operator.restore_link()
         operator.run(*failback, "--yes")
         assert len(operator.keys(kafka)) == 11
-        operator.answer("y", *forward)
+        operator.answer("y", "create", "--forward", "--failover-after", "30s")
         produce(standby, operator.orders, 1)
         assert len(operator.keys(kafka)) == 12
+
+
+@pytest.mark.long
+def test_failback_never_advises_deleting_a_topic_that_kafka_has_lost(operator):
+    lost = operator.add_topic("lost")
+    operator.create()
+    operator.run("failover", "--force", "--yes")
+    produce(operator.standby, lost, 1)
+    tool(operator.kafka, "kafka-topics", "--delete", "--topic", lost)
+    missing = operator.run("failback", "--yes", code=1)
+    harness.create_topic(operator.kafka, lost, 1)
+    created_again = operator.run("failback", "--yes", code=1)
+    assert not re.search(r"(?i)\bdelete\b", missing + created_again)
+    operator.run("failback", "--yes", "--leave-behind", lost)
+    assert len(operator.keys(operator.standby, lost)) == 11
 
 
 def test_create_changes_nothing_without_consent_or_a_matching_topic(operator):
