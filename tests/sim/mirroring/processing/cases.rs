@@ -120,11 +120,12 @@ fn reset_at_the_source_lowers_the_stored_offset_and_the_waiting_one() {
 #[test]
 fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
     run(Offsets::AfterRecords, async |processing| {
-        processing.set("mirror.groups.include", "").await;
+        processing.set("mirror.groups.include", "new").await;
+        // The change replaces the fetchers, and only one that runs can be delayed.
+        sleep(A_WHILE).await;
         processing.pair.source.delete_records(0, 3).await;
         processing.commit_with_delayed_output().await;
         processing.pair.source.commit_for("new", 0, 20).await;
-        processing.set("mirror.groups.include", "new").await;
         sleep(A_WHILE).await;
         processing.fail_over().await;
         assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(3));
