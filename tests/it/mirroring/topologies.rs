@@ -87,7 +87,7 @@ async fn topics_from_two_sources_fail_over_independently() {
     here.start_mirroring_in("east", "same-name").await;
     let refused = here.start_as("west", "same-name", Default::default()).await;
     let why = refused.error_message.unwrap();
-    assert!(refused.error_code == 103 && why.contains("topic to another cluster"), "{why}");
+    assert!(refused.error_code == 103 && why.contains("so keep the topic"), "{why}");
 
     // One source is lost. The other's topic is copied all the same, also after a restart.
     east.cluster.crash_node(NODE).await;
