@@ -166,16 +166,16 @@ ignored() {
   # shellcheck disable=SC2016
   names=$(sources "${2:-:!tests/sim}" | grep '\.rs$' | xargs awk -v kind="$1" '
     index($0, "#[ignore = \"" kind ":") { ignored = 1 }
-    ignored && match($0, /fn [a-z0-9_]+/) {
-      print substr($0, RSTART + 3, RLENGTH - 3)
-      ignored = 0
-    }')
+    ignored && !/#\[/ { sub(/[(,].*/, ""); print $NF; ignored = 0 }')
+  # A filter would also select the tests whose names only begin like these, so use whole names.
+  [ -z "$names" ] ||
+    names=$(cargo test --locked -q --tests -- --ignored --list | grep -wF "$names")
   if [ -z "$names" ]; then
     echo "no Rust test is ignored with a reason that begins \"$1:\""
     return 1
   fi
   # shellcheck disable=SC2086
-  cargo test --locked --no-fail-fast --tests -- --ignored $names
+  cargo test --locked --no-fail-fast --tests -- --ignored --exact ${names//: test/}
 }
 
 documentation() {

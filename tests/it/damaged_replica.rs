@@ -175,6 +175,7 @@ async fn committed(fixture: &Fixture) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes over five seconds"]
 async fn damaged_log_directory_loses_no_records_on_other_replicas() {
     let (mut fixture, id) = filled("damaged").await;
     commit(&fixture, 17).await;

@@ -52,16 +52,18 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Runs an async function of a [`LinkMode`] as two tests: over casts, and over sockets.
 macro_rules! over_both_links {
-    ($($name:ident),* $(,)?) => {
+    ($($(#[$attribute:meta])* $name:ident),* $(,)?) => {
         $(mod $name {
             use actors::host::peers::LinkMode;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])*
             async fn local() {
                 super::$name(LinkMode::Local).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])*
             async fn tcp() {
                 super::$name(LinkMode::Tcp).await;
             }
@@ -73,11 +75,12 @@ pub(crate) use over_both_links;
 /// Runs an async function of a [`LinkMode`] as a test over casts only: for tests where the kind of
 /// link makes no difference.
 macro_rules! over_local_links {
-    ($($name:ident),* $(,)?) => {
+    ($($(#[$attribute:meta])* $name:ident),* $(,)?) => {
         $(mod $name {
             use actors::host::peers::LinkMode;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])*
             async fn local() {
                 super::$name(LinkMode::Local).await;
             }

@@ -10,7 +10,9 @@ use protocol::ids::{NodeId, TopicIdPartition};
 use crate::fixture::{Fixture, eventually, over_both_links, over_local_links};
 
 over_both_links! {
+    #[ignore = "slow: takes over five seconds"]
     a_leader_crashes_and_nothing_acknowledged_is_lost,
+    #[ignore = "slow: takes over five seconds"]
     a_diverged_leader_truncates_and_all_logs_become_equal,
     a_node_copies_from_each_leader_with_one_fetcher,
 }

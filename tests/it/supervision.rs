@@ -16,12 +16,15 @@ over_both_links! {
     each_part_restarts_alone,
     children_of_a_part_restart_without_restarting_the_part,
     killed_controller_drops_no_connection_and_recovers,
+    #[ignore = "slow: takes over five seconds"]
     killed_node_stops_completely_and_restarts,
 }
 
 over_local_links! {
     part_that_fails_too_often_stops_its_node,
+    #[ignore = "slow: takes over five seconds"]
     partition_that_fails_too_often_moves_its_leadership,
+    #[ignore = "slow: takes over five seconds"]
     only_replica_that_fails_too_often_waits_for_a_node_restart,
 }
 

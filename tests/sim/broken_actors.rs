@@ -217,6 +217,7 @@ fn break_random_actors(seed: u64) -> Trace {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn random_actor_faults_repeat_with_their_seed() {
     assert_eq!(break_random_actors(1).difference(&break_random_actors(1)), None);
 }

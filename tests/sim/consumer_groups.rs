@@ -314,6 +314,7 @@ fn run(seed: u64, protocol: Protocol) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn no_partition_has_two_owners_under_faults() {
     seeds(1).for_each(|seed| run(seed, Protocol::Consumer));
 }
@@ -325,6 +326,7 @@ fn no_partition_has_two_owners_under_faults_with_many_seeds() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn no_task_has_two_active_owners_under_faults() {
     seeds(1).for_each(|seed| run(seed, Protocol::Streams));
 }

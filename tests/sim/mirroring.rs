@@ -67,6 +67,7 @@ fn failovers_and_failbacks_match_the_model() {
 /// source's log was empty at its stop, and the dry run missed what it had deleted. In 216, the
 /// leader changes during a dry run.
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn seeds_that_found_faults_match_the_model() {
     run_all([36, 37, 101, 158, 216, 716, 1837, 1935]);
 }
@@ -78,6 +79,7 @@ fn many_seeds_of_mirroring_match_the_model() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn mirrors_with_reassignments_match_the_model() {
     run_all(seeds(1).map(|seed| REASSIGNING_SEEDS + seed));
 }
@@ -89,6 +91,7 @@ fn many_seeds_of_mirrors_with_reassignments_match_the_model() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn same_seed_repeats_the_run() {
     for seed in seeds(1) {
         if let Some(difference) = run(seed, Level::DEBUG).difference(&run(seed, Level::DEBUG)) {

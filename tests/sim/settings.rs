@@ -345,6 +345,7 @@ async fn known_settings(bench: &Bench<'_>) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn setting_has_the_same_effect_at_startup_and_at_run_time() {
     simulation::run(1, 1, async |simulation| Box::pin(compare_all(simulation)).await);
 }

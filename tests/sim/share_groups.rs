@@ -274,6 +274,7 @@ async fn with_faults(simulation: &mut Simulation) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn share_group_keeps_its_promises_under_faults() {
     seeds(1).for_each(|seed| run(seed, with_faults));
 }
@@ -285,6 +286,7 @@ fn share_group_keeps_its_promises_under_faults_with_many_seeds() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn deposed_leader_neither_delivers_nor_confirms_for_a_share_group() {
     run(1, async |simulation| {
         let mut queue = Queue::create(simulation, 3, "2").await;
@@ -301,6 +303,7 @@ fn deposed_leader_neither_delivers_nor_confirms_for_a_share_group() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
     run(1, async |simulation| {
         let mut queue = Queue::create(simulation, 1, "1").await;

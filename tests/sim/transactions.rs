@@ -118,6 +118,7 @@ fn run(seed: u64, pause_max: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn transactions_are_atomic_under_faults() {
     seeds(2).for_each(|seed| run(seed, LONG_PAUSES));
 }

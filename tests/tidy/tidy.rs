@@ -116,7 +116,9 @@ fn fault(path: &str, line: usize, fix: impl Into<String>) -> Fault {
 /// Compiles each pattern only once: that takes longer than searching a file.
 fn regex(pattern: &str) -> &'static Regex {
     static COMPILED: Mutex<BTreeMap<String, &Regex>> = Mutex::new(BTreeMap::new());
-    let compile = || Regex::new(pattern).expect("the patterns of this file are valid");
+    // Unicode's word boundaries would need a much slower engine.
+    let ascii = || pattern.replace(r"\b", r"(?-u:\b)");
+    let compile = || Regex::new(&ascii()).expect("the patterns of this file are valid");
     let mut compiled = COMPILED.lock().expect("no pattern has failed to compile");
     compiled.entry(pattern.to_owned()).or_insert_with(|| Box::leak(Box::new(compile())))
 }
@@ -401,7 +403,9 @@ fn snake_case(name: &str) -> String {
 /// An actor `Partition` belongs in partition.rs, with its message, arguments, state and handle.
 fn check_actor_names(files: &BTreeMap<&str, &str>) -> Vec<Fault> {
     let actor = regex(r"(?m)^impl(?:<.*>)? (?:(?:ractor::)?Actor|Supervisor|Worker) for (\w+)");
-    let all: String = files.values().copied().collect::<Vec<_>>().join("\n");
+    let definition = regex(r"\b(?:struct|enum|type) \w+");
+    let definitions = files.values().flat_map(|text| definition.find_iter(text));
+    let types = BTreeSet::from_iter(definitions.filter_map(|hit| hit.as_str().split(' ').nth(1)));
     let mut faults = Vec::new();
     for (path, text) in files {
         for hit in actor.captures_iter(text) {
@@ -426,8 +430,7 @@ fn check_actor_names(files: &BTreeMap<&str, &str>) -> Vec<Fault> {
                 &["Msg", "Args", "State"]
             };
             for part in parts {
-                let named = regex(&format!(r"\b(struct|enum|type) {name}{part}\b"));
-                if !named.is_match(&all) {
+                if !types.contains(format!("{name}{part}").as_str()) {
                     let fix = format!("actor {name} has no {name}{part}: name it so");
                     faults.push(fault(path, 1, fix));
                 }
@@ -775,6 +778,16 @@ fn library_needs_no_command_line() {
     let tree = run(env!("CARGO"), &Vec::from_iter(arguments.split(' ')));
     let has = |name: &str| tree.contains(&format!("heliograph-{name} "));
     assert!(has("embedded") && !has("cli") && !has("tools"), "{tree}");
+}
+
+#[test]
+fn every_ignored_test_has_a_step_that_runs_it() {
+    let known = regex(r#"ignore = "(slow|java|tidy|long): "#);
+    let is_lost = |line: &str| line.trim_start().starts_with("#[ignore") && !known.is_match(line);
+    assert_tidy(&each(&[".rs"], |path, text| {
+        let lost = numbered(text).filter(|(_, line)| is_lost(line));
+        lost.map(|(number, _)| fault(path, number, "name a kind from tests/README.md")).collect()
+    }));
 }
 
 #[test]

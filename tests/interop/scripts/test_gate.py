@@ -17,6 +17,7 @@ PROGRAMS = ["path/cargo", "path/shellcheck", "scripts/setup.sh", "target/linters
 STAND_IN = """#!/usr/bin/env bash
 call="${0##*/} $*"
 echo "$call" >>target/calls
+[[ $call != *--list ]] || printf 'a::%s: test\\n' {java,long,slow}_{unit,sim}{,_and_more}
 [[ ! $call =~ $FAILING ]] || { echo "error: planted in $call"; exit 1; }
 """
 
@@ -98,8 +99,8 @@ def test_ci_runs_cargo_test_and_then_the_rest_even_if_that_fails(tmp_path):
     assert run.code == 1 and set(run.verdicts.values()) == {"ok"}, run.output
     assert "interop" in run.verdicts and "rust" not in run.verdicts
     later = run.calls[run.calls.index("cargo test"):]
-    ignored = [call.split(" --ignored ")[1] for call in later if " --ignored " in call]
-    assert ignored == ["slow_unit", "java_unit", "slow_sim"]
+    ignored = [call.split(" --exact ")[1] for call in later if " --exact " in call]
+    assert ignored == ["a::slow_unit", "a::java_unit", "a::slow_sim"]
 
 
 def watched(timeout_s, script):

@@ -314,6 +314,7 @@ async fn pause_beyond_delete_retention_stays_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes over five seconds"]
 async fn long_pause_is_reported_while_it_lasts_and_at_a_stop() {
     let (mut source, mut copy) = begin("still-paused").await;
     source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("5000")).await;

@@ -11,6 +11,7 @@ use crate::fixture::{Fixture, eventually};
 const PARTITIONS: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes over five seconds"]
 async fn deleted_mirror_topic_can_be_mirrored_again() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
     source.create("t", PARTITIONS, 1).await;

@@ -102,6 +102,7 @@ const MOVED: [&str; 2] = ["first", "second"];
 const STEADY: &str = "steady";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: takes over five seconds"]
 async fn a_start_of_one_topic_leaves_other_mirrors_alone() {
     let settings =
         [("mirror.topic.num.partitions", "2"), ("mirror.metadata.refresh.interval.ms", "1000")];

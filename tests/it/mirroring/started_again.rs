@@ -19,7 +19,10 @@ use protocol::messages::{
 
 use crate::fixture::{Fixture, eventually, over_local_links, segments};
 
-over_local_links! { replica_that_missed_a_mirror_restart_converges }
+over_local_links! {
+    #[ignore = "slow: takes over five seconds"]
+    replica_that_missed_a_mirror_restart_converges,
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: large records, and the gate has the same over local links"]

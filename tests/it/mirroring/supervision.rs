@@ -9,7 +9,10 @@ use protocol::ids::NodeId;
 
 use crate::fixture::{Fixture, OpenConnection, eventually, over_both_links};
 
-over_both_links! { killed_mirror_actors_resume_where_they_left_off }
+over_both_links! {
+    #[ignore = "slow: takes over five seconds"]
+    killed_mirror_actors_resume_where_they_left_off,
+}
 
 const PARTITIONS: i32 = 3;
 

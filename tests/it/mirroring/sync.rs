@@ -18,7 +18,10 @@ use protocol::messages::{
 use crate::fixture::{Fixture, eventually, over_both_links};
 use crate::mirroring::commands::{MIRROR_CONFIG as MIRROR, TOPIC_CONFIG as TOPIC};
 
-over_both_links! { a_mirror_follows_its_source }
+over_both_links! {
+    #[ignore = "slow: takes over five seconds"]
+    a_mirror_follows_its_source,
+}
 
 impl Fixture {
     pub fn setting(&self, topic: &str, key: &str) -> Option<String> {

@@ -316,6 +316,7 @@ fn crash_of_all_nodes_during_a_repair_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn leader_with_a_damaged_last_header_is_repaired_before_it_leads_again() {
     const BASE_OFFSET: usize = 5;
     const LENGTH: usize = 9;
@@ -329,6 +330,7 @@ fn leader_with_a_damaged_last_header_is_repaired_before_it_leads_again() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn damaged_batches_among_kills_and_bad_links_lose_nothing() {
     for seed in seeds(3) {
         let story = damage_meets_other_faults;

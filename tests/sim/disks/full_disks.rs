@@ -84,6 +84,7 @@ async fn disks_fill_in_turn(simulation: &mut Simulation) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn full_replicas_hand_over_only_to_one_with_space_and_resume() {
     simulation::run(25, 3, async |simulation| Box::pin(disks_fill_in_turn(simulation)).await);
 }

@@ -72,6 +72,7 @@ async fn lose(
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn a_leader_whose_log_lost_records_hands_over() {
     simulation::run(5, 3, async |simulation| {
         let (_, partition) = lose(simulation, |partition| partition.leader.unwrap()).await;
@@ -80,6 +81,7 @@ fn a_leader_whose_log_lost_records_hands_over() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn a_follower_whose_log_lost_records_leaves_the_isr() {
     simulation::run(5, 3, async |simulation| {
         let follower = |partition: &PartitionImage| {

@@ -77,6 +77,7 @@ async fn topics_after_power_loss(
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn synced_records_survive_the_loss_of_all_power() {
     for seed in SEED..SEED + 3 {
         let (_, kept) = simulation::run(seed, 3, async |simulation| {

@@ -206,6 +206,7 @@ async fn restore_among_faults(simulation: &mut Simulation) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn complete_replica_takes_over_from_a_restored_leader() {
     for (min_isr, reboots) in [("1", false), ("2", false), ("1", true)] {
         let story = restore_the_last_leader;
@@ -229,6 +230,7 @@ fn records_that_an_unclean_election_gives_up_are_set_aside() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn restored_node_among_other_faults_loses_nothing() {
     for seed in seeds(2) {
         simulation::run(6_000 + seed, 3, async |it| Box::pin(restore_among_faults(it)).await);

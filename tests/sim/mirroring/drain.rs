@@ -219,6 +219,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn drain_leaves_no_record_and_no_offset_at_the_source() {
     // These include a worker of Connect (3), three nodes (7, 8) and a pending offset (12).
     check_seeds([1, 2, 3, 4, 5, 7, 8, 12], run);

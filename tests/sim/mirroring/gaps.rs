@@ -200,6 +200,7 @@ fn read_committed(log: &ReadView) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn replicas_with_gaps_keep_their_records_and_show_only_committed_ones() {
     for seed in seeds(2) {
         in_virtual_time(seed, Level::WARN, async |trace: &Trace| {

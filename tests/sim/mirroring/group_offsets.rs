@@ -71,6 +71,7 @@ fn longest_delay(groups: usize, round_trip: Duration) -> Duration {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn offsets_of_a_thousand_groups_are_copied_every_second() {
     let delay = longest_delay(1_000, Duration::from_millis(20));
     assert!((900..=1_100).contains(&delay.as_millis()), "{delay:?}");

@@ -337,6 +337,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn push_back_moves_every_record_once_and_no_group_skips_one() {
     // These need a stored checkpoint (1), leave a topic behind (2), have three nodes (7, 8), end
     // with a marker (12), delete a group's next record (13), put a stray record in the place of
@@ -379,6 +380,7 @@ async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn records_in_the_place_of_lost_ones_do_not_count_as_pushed() {
     // The log ends below, at and above the offset up to which it was pushed.
     for rewritten in [1, 3, 5] {
@@ -387,6 +389,7 @@ fn records_in_the_place_of_lost_ones_do_not_count_as_pushed() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn same_seed_repeats_a_push_back() {
     let trace = pair::run_with_kafka(2, story);
     assert_eq!(trace.difference(&pair::run_with_kafka(2, story)), None);

@@ -70,12 +70,14 @@ fn kill_last_step_at_each_point(seed: u64, access: Access, steps: &[Step]) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn killed_commands_complete_a_round_trip_after_a_disaster() {
     let steps = [Create, Status, Disaster, Failover, WorkOnStandby, Failback];
     kill_at_each_api(TWO_PARTITIONS, Access::Direct, &steps);
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn killed_commands_complete_a_planned_round_trip_with_a_bootstrap_port() {
     let steps = [Create, Switchover, WorkOnStandby, Failback];
     kill_at_each_api(ONE_PARTITION, Access::BootstrapPort, &steps);
@@ -194,6 +196,7 @@ fn failback_that_discards_records_survives_a_kill_at_each_step() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn killed_failback_takes_a_new_topic_to_kafka() {
     after(
         ONE_PARTITION,

@@ -320,6 +320,7 @@ fn run(seed: u64) -> BTreeSet<bool> {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn figures_of_stops_with_transactions_match_the_model() {
     seeds(2).for_each(|seed| drop(run(seed)));
 }

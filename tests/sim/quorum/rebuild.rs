@@ -172,6 +172,7 @@ async fn rebuild_beside_the_former_voters(simulation: &mut Simulation, stops_cle
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn survivor_in_sync_keeps_every_acknowledged_record_through_interrupted_rebuilds() {
     for seed in seeds(2) {
         simulation::run(seed, 3, async |cluster| Box::pin(lose_two_disks_twice(cluster)).await);
@@ -179,6 +180,7 @@ fn survivor_in_sync_keeps_every_acknowledged_record_through_interrupted_rebuilds
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn rebuild_from_a_backup_ends_former_voters_and_keeps_the_newer_records_of_a_broker() {
     for seed in seeds(2) {
         for stops_cleanly in [false, true] {

@@ -100,6 +100,7 @@ fn run_with_unreachable_controller(seed: u64, is_silent: bool) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn controller_that_nobody_can_call_hands_over_before_it_fences_a_broker() {
     run_with_unreachable_controller(1, false);
 }
@@ -111,6 +112,7 @@ fn controller_behind_a_silent_link_hands_over_before_it_fences_a_broker() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn voter_that_the_controller_cannot_call_gives_up_its_partitions() {
     simulation::run(3, 3, async |simulation| {
         create_topic(simulation).await;
@@ -121,6 +123,7 @@ fn voter_that_the_controller_cannot_call_gives_up_its_partitions() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn controller_stays_and_fences_if_a_majority_can_call_it_or_none_can_take_over() {
     for (seed, is_third_down) in [(4, false), (5, true)] {
         simulation::run(seed, 3, async |simulation| {

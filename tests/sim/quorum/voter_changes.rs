@@ -123,6 +123,7 @@ async fn operate(operator: Client) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn voters_that_change_during_faults_lose_nothing() {
     let faults = async |simulation: &mut Simulation| {
         let operating = tokio::spawn(operate(client(simulation, "operator")));
@@ -143,6 +144,7 @@ fn voters_that_change_during_faults_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn every_voter_loses_its_disk_in_turn_while_nodes_crash() {
     let faults = async |simulation: &mut Simulation| {
         for node in CONTROLLERS {

@@ -90,6 +90,7 @@ fn same_seed_gives_the_same_run() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn kills_and_bad_links_lose_nothing() {
     for seed in seeds(5) {
         check::no_leader_was_reported(&run(seed, Options { faults: 8, power_cuts: false }));
@@ -97,6 +98,7 @@ fn kills_and_bad_links_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn power_losses_keep_all_synced_records() {
     for seed in seeds(3) {
         run(1_000 + seed, Options { faults: 8, power_cuts: true });
@@ -116,6 +118,7 @@ fn faults_lose_nothing_with_brokers_that_do_not_vote() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn a_lost_disk_among_other_faults_loses_nothing() {
     let (options, brokers) = (Options { faults: 6, power_cuts: true }, [NodeId(4), NodeId(5)]);
     for seed in seeds(1) {
@@ -132,6 +135,7 @@ fn run_with_reassignments(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn reassignments_under_faults_lose_nothing() {
     seeds(1).for_each(run_with_reassignments);
 }

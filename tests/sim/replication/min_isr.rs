@@ -59,6 +59,7 @@ async fn lose_a_follower_and_then_the_leader(simulation: &mut Simulation) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn high_watermark_stands_still_under_min_isr() {
     for seed in 1..=3 {
         simulation::run(seed, 3, async |simulation| {

@@ -126,6 +126,7 @@ fn run(side: &str, replicas: &str, senders: i64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn leader_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
     run("leader", "*", 2);
 }
@@ -160,6 +161,7 @@ async fn roll_onto_empty_disks(simulation: &mut Simulation) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn rollout_onto_empty_disks_that_waits_for_readiness_loses_nothing() {
     for seed in seeds(1) {
         simulation::run(seed, 3, async |it| Box::pin(roll_onto_empty_disks(it)).await);

@@ -115,7 +115,7 @@ impl Visitor for HugeLengths {
                     for lead in 0..lead_max {
                         let mut bytes = vec![0; lead];
                         bytes.extend_from_slice(length);
-                        bytes.extend(std::iter::repeat_n(1, padding));
+                        bytes.extend(vec![1; padding]);
                         read::<M>(version, &bytes.into());
                     }
                 }

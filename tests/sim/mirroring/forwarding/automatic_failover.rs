@@ -126,6 +126,7 @@ async fn three_disasters(seed: u64, pair: &mut Pair) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn writes_resume_in_time_after_each_disaster_and_none_is_lost() {
     // The first seed would have six nodes.
     check_seeds(seeds(3).map(|seed| seed + 1), |seed| {

@@ -68,6 +68,7 @@ fn delayed_output_is_skipped_only_if_offsets_do_not_wait() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn output_with_a_delayed_marker_is_skipped_only_if_offsets_do_not_wait() {
     for (offsets, skipped) in [(Offsets::AtOnce, &[0][..]), (Offsets::AfterRecords, &[])] {
         run(offsets, async |processing| {

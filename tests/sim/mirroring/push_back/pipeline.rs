@@ -50,6 +50,7 @@ fn five_batches_are_in_flight_and_offsets_stay_equal() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn refused_writes_shift_offsets_only_if_a_later_write_is_accepted() {
     const WRITES: &[ApiKey] = &[ApiKey::Produce, ApiKey::WriteTxnMarkers];
     let cases: [(&[ApiKey], _, _); 4] = [
@@ -72,6 +73,7 @@ fn refused_writes_shift_offsets_only_if_a_later_write_is_accepted() {
 
 /// A source that has just forgotten the producer accepts the batch that follows a refused one.
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn batch_that_overtook_a_refused_one_fails_the_push_back() {
     pair::run_with_kafka(1, async |pair| {
         let story = Box::pin(after_transactions(pair)).await;
@@ -133,6 +135,7 @@ async fn outrun_the_push(pair: &mut Pair, choice: BacklogChoice) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn growing_backlog_delays_the_drain_until_offsets_shift() {
     let choice = BacklogChoice::ShiftOffsets;
     pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_push(pair, choice)).await);
@@ -161,6 +164,7 @@ fn run_with_faults(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn faults_in_a_full_pipeline_move_every_record_once() {
     check_seeds(1..4, run_with_faults);
 }
