@@ -40,7 +40,8 @@ failed=()
 not_run=()
 # Exit code of a step that cannot run here. Its last line of output says why.
 SKIPPED=77
-# Timeouts in seconds. The long one is for long tests, and for tests at the lowest priority.
+# Timeouts in seconds. The long one is for downloads, for long tests, for tests at the lowest
+# priority, and for pytest and JUnit, whose own timeouts must come first.
 NO_TIMEOUT=0
 TIMEOUT=900
 LONG_TIMEOUT=7200
@@ -154,6 +155,12 @@ build() {
   cargo test --locked -q --no-run && cp "$binaries/debug/heliograph" "$HELIOGRAPH_FAILPOINTS_BIN"
 }
 
+# Alone, tidy compiles in seconds.
+tidy() {
+  cargo test -p heliograph-tidy --no-run --locked -q &&
+    scripts/watchdog.sh $TIMEOUT cargo test -p heliograph-tidy -- --include-ignored
+}
+
 # sources PATTERN…: the files that git tracks or would add.
 sources() {
   git ls-files --cached --others --exclude-standard "$@"
@@ -225,8 +232,8 @@ deny() {
   cargo deny --offline --all-features check licenses bans sources
 }
 
-export -f build sources ignored documentation kafka interop deny
-export root binaries quick long SKIPPED
+export -f build tidy sources ignored documentation kafka interop deny
+export root binaries quick long SKIPPED TIMEOUT
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
 before=$(git status --porcelain 2>/dev/null)
@@ -251,7 +258,7 @@ else
   # Downloads and tests mostly wait, so each runs beside a compiler.
   start linters $LONG_TIMEOUT scripts/setup.sh linters
   step fmt $TIMEOUT cargo fmt --all --check
-  step tidy $NO_TIMEOUT cargo test -p heliograph-tidy --locked -q -- --include-ignored
+  step tidy $NO_TIMEOUT bash -c tidy
   finish linters
   start setup $LONG_TIMEOUT scripts/setup.sh
   step ruff $TIMEOUT target/linters/bin/ruff check --output-format concise
@@ -270,7 +277,7 @@ else
   [ -n "$quick" ] || finish release
   # The simulation runs in virtual time, so it can use the processors whenever other tests wait.
   start sim $LONG_TIMEOUT nice -n 19 bash -c 'ignored slow tests/sim'
-  step interop $TIMEOUT bash -c interop
+  step interop $LONG_TIMEOUT bash -c interop
   finish sim
 fi
 

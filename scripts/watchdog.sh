@@ -22,25 +22,29 @@ name_unfinished_tests() {
     END { for (name in running) print "FAILED " name ": the test hangs" }' "$log"
 }
 
-# The command gets its own process group, so that its children can be ended with it.
-set -m
-("$@" </dev/null 2>&1 | tee "$log") &
-group=$!
-set +m
-trap 'kill -- "-$group"; exit 130' TERM INT HUP
+# `timeout` has no limit here. It passes a signal on to the command and all its children, and kills
+# them 20 s later. It also restores SIGINT, which the shell disables for background commands.
+timeout -k 20 0 "$@" </dev/null >"$log" 2>&1 &
+job=$!
+trap 'kill "$job"; exit 130' TERM INT HUP
 
+# Each `cat` of this descriptor prints what is new in the log.
+exec 3<"$log"
 size=0
 last_output=$SECONDS
-while [ "$timeout_s" -gt 0 ] && kill -0 "$group" 2>/dev/null; do
+while kill -0 "$job" 2>/dev/null; do
+  cat <&3
   previous_size=$size
   size=$(wc -c <"$log")
   [ "$size" -eq "$previous_size" ] || last_output=$SECONDS
-  if [ $((SECONDS - last_output)) -gt "$timeout_s" ]; then
+  if ((timeout_s > 0 && SECONDS - last_output > timeout_s)); then
     printf '\nerror: no output for %d s from: %s\n' "$timeout_s" "$*"
     name_unfinished_tests
-    kill -KILL -- "-$group"
+    kill "$job"
+    wait "$job"
     exit 124
   fi
   sleep 0.2
 done
-wait "$group"
+cat <&3
+wait "$job"

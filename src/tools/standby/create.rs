@@ -192,9 +192,7 @@ fn request(
     connection: &Connection,
     kafka: &Kafka,
 ) -> anyhow::Result<Request> {
-    let rename =
-        |(key, value): (String, String)| (config::mirror_key_name(&key).to_owned(), value);
-    let file: Properties = kafka.endpoint.properties()?.into_iter().map(rename).collect();
+    let file = kafka.endpoint.properties()?;
     dialog.say_all(config::ignored_keys_note(file.keys()));
     dialog.say_all(kafka.endpoint.file().and_then(rotation_note));
     let mut settings = Properties::new();
@@ -204,7 +202,7 @@ fn request(
             true => std::path::absolute(value.trim())?.display().to_string(),
             false => value,
         };
-        settings.insert(key, value);
+        settings.insert(config::mirror_key_name(&key).to_owned(), value);
     }
     let choose = |is_on, on: &str, off: &str| if is_on { on } else { off }.to_owned();
     let chosen = [

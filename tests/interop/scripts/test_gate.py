@@ -69,7 +69,7 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
 
 
 @pytest.mark.parametrize("arguments, failing, not_run", [
-    ([], "--no-run", ["rust", "slow", "java", "kafka", "interop", "sim"]),
+    ([], "-q --no-run", ["rust", "slow", "java", "kafka", "interop", "sim"]),
     ([], "setup.sh --check", ["setup", "deny", "java", "kafka", "interop"]),
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
     (["--long"], "--locked -q --no-run", ["rust", "interop", "kafka"]),
