@@ -266,6 +266,7 @@ async fn serve(
         None => String::new(),
     };
     let dev = running::Dev {
+        bootstrap: ready.bootstrap.clone(),
         url: cluster.http_url().to_owned(),
         token: cluster.http_token().map(str::to_owned),
         command_config: cluster.client_files().map(|files| files.java.clone()),

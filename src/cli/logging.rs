@@ -79,7 +79,7 @@ fn directives(rust_log: &str, level: &str) -> String {
     let mut directives = if rust_log.is_empty() { level.to_owned() } else { rust_log.to_owned() };
     for library in NOISY {
         if !rust_log.contains(library) {
-            let quiet = if rust_log.is_empty() { "off" } else { "warn" };
+            let quiet = if matches!(rust_log, "" | "off" | "error") { "off" } else { "warn" };
             directives.push_str(&format!(",{library}={quiet}"));
         }
     }
@@ -97,6 +97,7 @@ mod tests {
     #[test]
     fn libraries_stay_quiet_unless_they_are_named() {
         assert_eq!(directives("", "warn"), "warn,openraft=off,sled=off,ractor=error");
+        assert_eq!(directives("error", "info"), "error,openraft=off,sled=off");
         assert_eq!(directives("info", "warn"), "info,openraft=warn,sled=warn");
         assert_eq!(directives("warn,openraft=debug", "error"), "warn,openraft=debug,sled=warn");
     }

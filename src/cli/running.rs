@@ -13,6 +13,8 @@ const FILE: &str = "dev.json";
 /// How to reach a running `dev`.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Dev {
+    /// The addresses for Kafka clients, by which its user knows it.
+    pub bootstrap: String,
     /// Its HTTP API.
     pub url: String,
     /// The token for that, if it has users.
@@ -37,7 +39,7 @@ pub fn devs() -> Result<Vec<Dev>> {
         .with_context(|| format!("cannot search {} for a running dev", parent.display()))?;
     let read = |path: &PathBuf| serde_json::from_slice(&fs::read(path.join(FILE)).ok()?).ok();
     let mut devs: Vec<Dev> = running.iter().filter_map(read).collect();
-    devs.sort_by(|a, b| a.url.cmp(&b.url));
+    devs.sort_by(|a, b| a.bootstrap.cmp(&b.bootstrap));
     Ok(devs)
 }
 

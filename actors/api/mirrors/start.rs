@@ -299,10 +299,14 @@ async fn list_source(
     let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
     let names = (!lists_all).then(|| names.collect());
     let deadline = if is_optional { OPTIONAL_DEADLINE } else { SOURCE_DEADLINE };
-    match handle(context, &request.mirror_name).await?.list_topics(names, deadline).await {
+    let list = async {
+        let mirror = handle(context, &request.mirror_name).await?;
+        mirror.list_topics(names, deadline).await.map_err(|error| refusal_of(&error))
+    };
+    match list.await {
         Ok(listing) => Ok(Some(listing)),
         Err(_) if is_optional => Ok(None),
-        Err(error) => Err(refusal_of(&error)),
+        Err(error) => Err(error),
     }
 }
 

@@ -13,7 +13,7 @@ use net::JsonApi;
 use serde::de::DeserializeOwned;
 use tools::cluster;
 
-use crate::running::devs;
+use crate::running::{Dev, devs};
 
 pub const CLIENT_ID: &str = "heliograph-chaos";
 const API: &str = "/api/chaos";
@@ -21,6 +21,15 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Beyond a command's own timeout. Starting a node includes the recovery of its logs.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A line for each cluster, with the option that selects it.
+fn choices(devs: &[Dev]) -> String {
+    let line = |dev: &Dev| {
+        let address = dev.bootstrap.split(',').next().unwrap_or_default();
+        format!("  --http {}   for the cluster at {address}", dev.url)
+    };
+    Vec::from_iter(devs.iter().map(line)).join("\n")
+}
 
 /// At least one process, all of the same cluster.
 pub struct Processes {
@@ -37,11 +46,10 @@ impl Processes {
         command_config: Option<PathBuf>,
     ) -> anyhow::Result<Processes> {
         if urls.is_empty() {
-            let running: Vec<String> = devs()?.into_iter().map(|dev| dev.url).collect();
-            match running.as_slice() {
+            match devs()?.as_slice() {
                 [] => bail!("no `heliograph dev` is running: start one, or give --http URL"),
-                [only] => urls.push(only.parse()?),
-                all => bail!("several clusters are running: give --http {}", all.join(" or ")),
+                [only] => urls.push(only.url.parse()?),
+                all => bail!("several clusters are running, so choose one:\n{}", choices(all)),
             }
         }
         let token = std::env::var("HELIOGRAPH_TOKEN").ok().filter(|token| !token.is_empty());

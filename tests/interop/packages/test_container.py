@@ -67,7 +67,7 @@ def console(port, token=CONSOLE_TOKEN):
         return json.load(response)
 
 
-def test_image_is_under_50_mb(image_archive):
+def test_image_is_under_80_mb(image_archive):
     """Only that of a release build is. The archive is not compressed."""
     assert image_archive.stat().st_size < 80_000_000
 

@@ -18,7 +18,7 @@ def demo(tmp_path, *arguments):
     done = subprocess.run(command, text=True, capture_output=True, timeout=240, env=environment)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     check_story(done.stdout)
-    assert done.stderr == "", done.stderr
+    assert re.fullmatch(r"(This build is unoptimised.*\n)?", done.stderr), done.stderr
     assert os.listdir(tmp_path) == []
     return done.stdout
 

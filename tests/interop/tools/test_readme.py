@@ -56,6 +56,9 @@ def test_five_uses_work_when_pasted_in_order(paste):
     # This record has gone from the standby to the first cluster, and from there to the third.
     assert "hello" in paste("heliograph kafka-console-consumer --bootstrap-server 127.0.0.1:9492 "
                             "--topic orders --from-beginning --max-messages 1")
+    choices = paste("heliograph chaos status || true")
+    assert len(re.findall(r"--http \S+ +for the cluster at 127", choices)) == 2
+    paste("kill $!; wait $!; heliograph chaos status")
     assert "1 passed" in paste(tests)
     paste(end)
 
