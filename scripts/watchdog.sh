@@ -22,14 +22,25 @@ name_unfinished_tests() {
     END { for (name in running) print "FAILED " name ": the test hangs" }' "$log"
 }
 
-# `timeout` has no limit here. It passes a signal on to the command and all its children, and kills
-# them 20 s later. It also restores SIGINT, which the shell disables for background commands.
-timeout -k 20 0 "$@" </dev/null >"$log" 2>&1 &
-job=$!
-trap 'kill "$job"; exit 130' TERM INT HUP
+# Gives the command and all its children 20 s to shut down, and then kills those that are left.
+end_job() {
+  kill "$job"
+  for _ in {1..100}; do
+    kill -0 -- "-$job" 2>/dev/null || break
+    sleep 0.2
+  done
+  kill -KILL -- "-$job" 2>/dev/null
+  cat <&3
+}
 
 # Each `cat` of this descriptor prints what is new in the log.
 exec 3<"$log"
+# `timeout` has no limit here. It leads a process group, to which it passes signals on. It also
+# restores SIGINT, which the shell disables for background commands.
+timeout 0 "$@" </dev/null >"$log" 2>&1 &
+job=$!
+trap 'end_job; exit 130' TERM INT HUP
+
 size=0
 last_output=$SECONDS
 while kill -0 "$job" 2>/dev/null; do
@@ -40,8 +51,7 @@ while kill -0 "$job" 2>/dev/null; do
   if ((timeout_s > 0 && SECONDS - last_output > timeout_s)); then
     printf '\nerror: no output for %d s from: %s\n' "$timeout_s" "$*"
     name_unfinished_tests
-    kill "$job"
-    wait "$job"
+    end_job
     exit 124
   fi
   sleep 0.2
