@@ -169,14 +169,14 @@ sources() {
 # ignored KIND [PATHS]: runs the Rust tests that are ignored with a reason that begins "KIND:".
 # Without a pattern for their paths, it leaves out the simulation.
 ignored() {
-  local names
+  local names listed
   # shellcheck disable=SC2016
   names=$(sources "${2:-:!tests/sim}" | grep '\.rs$' | xargs awk -v kind="$1" '
     index($0, "#[ignore = \"" kind ":") { ignored = 1 }
     ignored && !/#\[/ { sub(/[(,].*/, ""); print $NF; ignored = 0 }')
   # A filter would also select the tests whose names only begin like these, so use whole names.
-  [ -z "$names" ] ||
-    names=$(cargo test --locked -q --tests -- --ignored --list | grep -wF "$names")
+  listed=$(cargo test --locked -q --tests -- --ignored --list) || return
+  [ -z "$names" ] || names=$(grep -wF "$names" <<<"$listed")
   if [ -z "$names" ]; then
     echo "no Rust test is ignored with a reason that begins \"$1:\""
     return 1

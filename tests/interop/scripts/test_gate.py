@@ -13,11 +13,12 @@ pytestmark = pytest.mark.quick
 PROGRAMS = ["path/cargo", "path/shellcheck", "scripts/setup.sh", "target/linters/bin/ruff",
             "target/linters/node_modules/.bin/biome", ".venv/bin/python", ".venv/bin/pytest",
             "target/debug/heliograph"]
-# It fails if its name and arguments match $FAILING.
+# It fails if its name and arguments match $FAILING, and writes a file if they equal $WRITING.
 STAND_IN = """#!/usr/bin/env bash
 call="${0##*/} $*"
 echo "$call" >>target/calls
 [[ $call != *--list ]] || printf 'a::%s: test\\n' {java,long,slow}_{unit,sim}{,_and_more}
+[[ $call != "$WRITING" ]] || touch written
 [[ ! $call =~ $FAILING ]] || { echo "error: planted in $call"; exit 1; }
 """
 
@@ -25,7 +26,7 @@ echo "$call" >>target/calls
 class Run:
     """A run of the gate in a repository that holds nothing else."""
 
-    def __init__(self, root, *arguments, failing="^$", program="scripts/check.sh"):
+    def __init__(self, root, *arguments, failing="^$", writing="", program="scripts/check.sh"):
         for name in PROGRAMS:
             (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(STAND_IN)
@@ -40,7 +41,7 @@ class Run:
         (root / ".gitignore").write_text("target\n")
         subprocess.run(["git", "init", "-q"], cwd=root, check=True)
         environment = {"PATH": f"{root}/path:{os.environ['PATH']}", "FAILING": failing,
-                       "HOME": str(root)}
+                       "WRITING": writing, "HOME": str(root)}
         done = subprocess.run(["bash", program, *arguments], cwd=root, env=environment,
                               capture_output=True, text=True)
         self.code, self.output = done.returncode, done.stdout
@@ -101,6 +102,16 @@ def test_ci_runs_cargo_test_and_then_the_rest_even_if_that_fails(tmp_path):
     later = run.calls[run.calls.index("cargo test"):]
     ignored = [call.split(" --exact ")[1] for call in later if " --exact " in call]
     assert ignored == ["a::slow_unit", "a::java_unit", "a::slow_sim"]
+
+
+@pytest.mark.parametrize("call", ["cargo test", "cargo fmt --all --check"])
+def test_ci_fails_if_a_step_changes_the_repository(tmp_path, call):
+    run = Run(tmp_path, writing=call, program=".ci/run")
+    assert run.code == 1 and "?? written" in run.output, run.output
+
+
+def test_step_fails_if_its_tests_are_only_partly_listed(tmp_path):
+    assert Run(tmp_path, "slow", failing="--list$").steps("FAILED") == ["slow"]
 
 
 def watched(timeout_s, script):
