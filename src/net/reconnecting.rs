@@ -183,6 +183,11 @@ impl Shared {
             open.close_because("the peer has moved");
             state.opened_at = None;
         }
+        // An attempt removes itself before it ends, unless its task is dropped, as happens when a
+        // runtime shuts down. Awaiting it again would spin without yielding, and block that.
+        if state.attempt.take_if(|attempt| attempt.outcome.peek().is_some()).is_some() {
+            return Err(unreachable("the attempt to connect was interrupted"));
+        }
         match &state.attempt {
             Some(attempt) if attempt.address == address => {
                 return Ok(Step::Await(attempt.outcome.clone()));
@@ -339,5 +344,31 @@ impl fmt::Debug for Reconnecting {
             .field("address", &(self.shared.address)())
             .field("open", &self.open_connection().is_some())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+    use crate::stream::TcpConnector;
+
+    #[tokio::test]
+    async fn caller_gets_an_error_if_the_runtime_drops_the_attempt() {
+        let lookups = AtomicUsize::new(0);
+        let address = Arc::new(move || {
+            assert!(lookups.fetch_add(1, Ordering::Relaxed) < 100, "the caller is spinning");
+            None
+        });
+        let (options, backoff) = (ConnectionOptions::default(), Backoff::new(1, 1));
+        let link = Reconnecting::new(TcpConnector::shared(), address, options, backoff, 0);
+        let timeout = Duration::from_secs(60);
+        assert!(link.connection(timeout).now_or_never().is_none());
+        link.shared.state.lock().attempt.as_ref().unwrap().task.abort();
+
+        let error = async || link.connection(timeout).await.err().unwrap().to_string();
+        assert!(error().await.contains("interrupted"));
+        assert!(error().await.contains("address is not known"), "the next call tries again");
     }
 }
