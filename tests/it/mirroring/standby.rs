@@ -152,12 +152,15 @@ async fn fetch_position(cluster: &Fixture, node: NodeId, group: &str) -> Result<
     }
 }
 
-/// The first offset that a consumer gets when it retries errors.
-async fn position(cluster: &Fixture, node: NodeId, group: &str) -> i64 {
-    let mut fetched = Err(ErrorCode::None);
+/// The first offset that a consumer gets when it retries errors. It tries all nodes, because the
+/// coordinator moves back to a node that has restarted.
+async fn position(cluster: &Fixture, group: &str) -> i64 {
+    let mut fetched = None;
     eventually("the coordinator responds", async || {
-        fetched = fetch_position(cluster, node, group).await;
-        fetched.is_ok()
+        let nodes = cluster.cluster.brokers().keys();
+        let responses = join_all(nodes.map(|node| fetch_position(cluster, *node, group))).await;
+        fetched = responses.into_iter().find_map(Result::ok);
+        fetched.is_some()
     })
     .await;
     fetched.unwrap()
@@ -282,7 +285,7 @@ async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkM
         partition.shared().view().is_some_and(|view| view.log_start() == Offset(5))
     })
     .await;
-    assert_eq!(position(&pair.standby, node, "behind").await, 5, "before the stop");
+    assert_eq!(position(&pair.standby, "behind").await, 5, "before the stop");
     assert_eq!(pair.copied("behind").await, 5, "tools see the same");
     let problems = pair.standby.described_topic("t").await.problems.concat();
     assert!(!problems.contains("have read further"), "{problems}");
@@ -294,7 +297,7 @@ async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkM
     pair.standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
     pair.standby.reconnect().await;
     for (group, offset) in [("behind", 5), ("ahead", 7), ("local", 2)] {
-        assert_eq!(position(&pair.standby, node, group).await, offset, "{group}");
+        assert_eq!(position(&pair.standby, group).await, offset, "{group}");
     }
     pair.stop().await;
 }
@@ -335,11 +338,11 @@ async fn offline_partition_delays_offsets_only_until_the_stop(links: LinkMode) {
     standby.cluster.start_node(leader).await.unwrap();
     standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
     standby.reconnect().await;
-    assert_eq!(position(&standby, coordinator, "billing").await, 3);
+    assert_eq!(position(&standby, "billing").await, 3);
 
     delete_records(&source, 5).await;
     eventually("the log start follows the source's", async || {
-        position(&standby, coordinator, "billing").await == 5
+        position(&standby, "billing").await == 5
     })
     .await;
     standby.stop_mirroring("t").await;
