@@ -373,6 +373,9 @@ impl ControllerLeaderState {
         self.survivors.on_image_changed();
         self.record_registrations(&records);
         let records = self.working.image().with_clear_elr(records);
+        if cfg!(debug_assertions) {
+            self.working.image().check_decision(&records);
+        }
         for entry in consensus::into_entries(records) {
             self.propose_entry(entry)?;
         }

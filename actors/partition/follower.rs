@@ -322,6 +322,7 @@ impl PartitionState {
     /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the
     /// truncation may leave it without a record.
     fn after_truncation(&self, reply: PositionReply) -> Reply<Truncated> {
+        assert!(self.leading_epoch().is_none(), "a leader never truncates to match a replica");
         let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
         let in_progress = Arc::clone(&self.running_truncations);
         Box::new(move |result| {

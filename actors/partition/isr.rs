@@ -172,6 +172,10 @@ impl ReplicaSet {
                 end = end.min(progress.log_end?);
             }
         }
+        debug_assert!(
+            self.isr.iter().all(|id| *id == self.me || self.followers.contains_key(id)),
+            "the high watermark waits for every member of the ISR"
+        );
         Some(end)
     }
 

@@ -53,6 +53,10 @@ impl PendingAcks {
         if enough {
             let count = self.entries.partition_point(|entry| entry.committed_at <= high_watermark);
             for entry in self.entries.drain(..count) {
+                assert!(
+                    entry.result.last_offset < high_watermark,
+                    "a write is acknowledged only once it is committed"
+                );
                 respond(entry.reply, Ok(entry.result));
             }
             return;

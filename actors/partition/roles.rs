@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::WriteAccess;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use raft::{LogEnd, MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
 use storage::{Serving, ServingRole};
@@ -128,9 +129,24 @@ impl PartitionState {
         let incarnation = image.mirror_incarnation(id.topic_id);
         self.configure_forwarding(image);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
+        self.check_leadership(&mirror_role);
         self.maybe_advance_high_watermark();
         self.complete_deletions();
         self.maybe_expand_isr(None);
+    }
+
+    /// Asserts what must hold once a leader has applied an image, before it handles a write.
+    fn check_leadership(&self, mirror_role: &MirrorRole) {
+        let id = self.shared.id();
+        assert!(!self.is_being_truncated(), "{id}: a replica leads only after its truncation");
+        let is_writable = self
+            .mirror
+            .as_ref()
+            .is_none_or(|runner| runner.write_access() == WriteAccess::Allowed);
+        assert!(
+            !(is_writable && mirror_role.is_read_only()),
+            "{id}: a mirror partition accepts writes only once the controller has its stop"
+        );
     }
 
     /// A mirror's copy that lost records leads while it copies them again. After a failover

@@ -38,6 +38,7 @@ impl Script {
     /// Replays decided records as one Raft entry, and returns a line for each.
     pub(crate) fn apply(&mut self, records: Vec<MetadataRecord>) -> Vec<String> {
         let records = self.image.with_clear_elr(records);
+        self.image.check_decision(&records);
         let mut lines = Vec::new();
         let mut before = self.image.clone();
         for record in &records {
@@ -107,6 +108,19 @@ fn scripts_give_what_they_say() {
         let text = std::fs::read_to_string(directory.join(&file)).expect("a script is readable");
         crate::GOLDEN.check(&format!("metadata/{file}"), &run(&text));
     }
+}
+
+#[test]
+#[should_panic(expected = "another leader or set of replicas gets a new leader epoch")]
+fn decision_that_adds_a_replica_in_the_same_epoch_is_detected() {
+    let mut script = Script::new();
+    for line in ["boot", "brokers 1 2 3", "create a partitions=1 rf=1"] {
+        commands::run(&mut script, line);
+    }
+    let (at, _) = script.image.topics.partitions().next().expect("the topic was created");
+    let mut change = crate::PartitionChange::new(at.topic_id, at.partition);
+    change.replicas = Some([1, 2, 3].map(protocol::ids::NodeId).into());
+    script.apply(vec![MetadataRecord::PartitionChange(change)]);
 }
 
 fn topic_name(number: u8) -> &'static str {

@@ -289,6 +289,10 @@ impl TransactionMachine {
     }
 
     fn write(&mut self, id: &str, next: Transaction, to: Option<RequestId>) {
+        assert!(!self.is_busy(id), "a transactional id has one append or call at a time");
+        if cfg!(debug_assertions) {
+            next.check_invariants(self.transactions.get(id));
+        }
         let token = self.append(id, &next);
         self.appends.insert(token, vec![id.to_owned()]);
         self.transitions.insert(id.to_owned(), Transition { next: Some(next), to });
@@ -346,6 +350,11 @@ impl TransactionMachine {
 
     fn write_markers(&mut self, id: &str) {
         if let Some(markers) = self.transactions.get(id).and_then(Transaction::markers) {
+            assert!(!self.is_busy(id), "markers are written only once the outcome is durable");
+            debug_assert!(
+                self.transactions[id].forwarding.is_none(),
+                "a forwarded transaction releases its offsets only after its steps at the source"
+            );
             let token = self.next_token();
             self.tasks.insert(token, id.to_owned());
             self.effects.push(Effect::WriteMarkers { markers, token });

@@ -36,6 +36,7 @@ use self::events::{Acks, CopyEvent, Event, LeaderFacts, SequenceLookup, Write, W
 use self::outcome::{ForwardError, ForwardOutcome};
 use self::pending_write::{PendingWrite, Stage, Verdict};
 use crate::machine::WriteAccess;
+use crate::problem::Problem;
 use crate::producer_order::ProducerOrder;
 use crate::states::MirroringState;
 
@@ -69,7 +70,7 @@ pub struct Forwarding<R> {
     committed: Offset,
     overdue: Option<OverdueCopy>,
     last_write_number: u64,
-    problem: Option<Problem>,
+    problem: Option<LastFailure>,
     direct_writes: DirectWrites,
     /// The effects that the leader has yet to take. They are kept here to reuse the allocation.
     effects: VecDeque<Effect<R>>,
@@ -109,7 +110,7 @@ struct OverdueCopy {
 
 /// The last failure that an operator should see.
 #[derive(Debug)]
-struct Problem {
+struct LastFailure {
     reason: RetryReason,
     at: TimestampMs,
 }
@@ -240,7 +241,7 @@ impl<R> Forwarding<R> {
             is_enabled: true,
             pending_writes: i32::try_from(sent.count()).unwrap_or(i32::MAX),
             problem: recent
-                .map(|problem| format!("the last forwarded write failed: {}", problem.reason)),
+                .map(|last| Problem::WriteFailed { cause: last.reason.problem().into() }.encode()),
             ..self.direct_writes.status(now)
         })
     }
@@ -380,9 +381,10 @@ impl<R> Forwarding<R> {
     }
 
     fn finish(&mut self, pending: PendingWrite<R>, verdict: Verdict, context: &mut Context<'_>) {
+        pending.check_verdict(&verdict, &context.facts);
         match verdict {
             Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => self.problem = None,
-            Verdict::AppendLocally => debug_assert!(!pending.is_sent(), "one log gets a write"),
+            Verdict::AppendLocally => {}
             Verdict::Fail(_) => {
                 context.order.on_forwarding_failed(pending.header(), context.now);
                 self.direct_writes.on_failed(pending.header(), context.now);
@@ -443,7 +445,7 @@ impl<R> Forwarding<R> {
         reason: RetryReason,
         now: TimestampMs,
     ) -> Verdict {
-        self.problem = Some(Problem { reason: reason.clone(), at: now });
+        self.problem = Some(LastFailure { reason: reason.clone(), at: now });
         pending.retry(reason)
     }
 
@@ -457,6 +459,8 @@ impl<R> Forwarding<R> {
             if is_held || awaits_predecessor || acks == Acks::All && !can_commit {
                 return;
             }
+            assert!(!pending.is_sent(), "the leader never sends a batch twice");
+            assert!(self.is_active, "no write is forwarded once a stop is requested");
             pending.stage = Stage::Sent;
             context.order.on_sent(pending.header(), context.now);
             self.direct_writes.on_sent(pending.header());

@@ -34,6 +34,7 @@ mod effects;
 mod events;
 mod failed;
 mod fencing;
+mod invariants;
 mod leading;
 mod mirroring;
 mod pausing;
@@ -244,7 +245,11 @@ pub fn next(
     if *state == PartitionMirror::Following && !matches!(event, MirrorEvent::Leadership(_)) {
         return Err(state.refuse(event.name()));
     }
-    dispatch(state.clone(), event, now)
+    let (after, effects) = dispatch(state.clone(), event, now)?;
+    if cfg!(debug_assertions) {
+        after.check_invariants(state, &effects);
+    }
+    Ok((after, effects))
 }
 
 impl PartitionMirror {
@@ -423,7 +428,7 @@ fn dispatch(
         }
         (Preparing { context, .. }, StepFailed { reason }) => {
             let attempt = context.row.attempt;
-            failed::on_error(context, attempt, &reason)
+            failed::on_error(context, attempt, reason)
         }
 
         (EpochFencing { context, step }, Source(event)) => {
@@ -443,7 +448,7 @@ fn dispatch(
             mirroring::on_fetch(context, step, attempt, event)
         }
         (Mirroring { context, step, attempt }, StepFailed { reason }) => {
-            mirroring::on_step_failed(context, step, attempt, &reason)
+            mirroring::on_step_failed(context, step, attempt, reason)
         }
 
         (Pausing { context }, Stop(event)) => pausing::on_stop(context, &event),
@@ -453,7 +458,7 @@ fn dispatch(
             stopping::on_stop(context, step, attempt, event, now)
         }
         (Stopping { context, step, attempt }, StepFailed { reason }) => {
-            stopping::on_step_failed(context, step, attempt, &reason, now)
+            stopping::on_step_failed(context, step, attempt, reason, now)
         }
         (Stopped { lead, step }, StepFailed { .. }) => stopping::on_record_failed(lead, step, now),
 

@@ -200,6 +200,7 @@ impl ActiveSegment {
             return Ok(());
         }
         let file = self.segment.file(files)?;
+        self.check_staged(position);
         write_chunks(&file, position, &self.staged).map_err(failed)?;
         self.staged.clear();
         Ok(())
@@ -210,6 +211,7 @@ impl ActiveSegment {
     pub(crate) fn begin_write(&mut self, files: &Files) -> Result<Arc<PendingWrite>, Error> {
         assert!(self.pending.is_none(), "a segment has one pending write at most");
         let position = self.staged_position();
+        self.check_staged(position);
         let (file, chunks) = (self.segment.file(files)?, std::mem::take(&mut self.staged));
         let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
         Ok(Arc::clone(self.pending.insert(write)))
@@ -220,6 +222,15 @@ impl ActiveSegment {
         if let Some(pending) = &self.pending {
             pending.cancel();
         }
+    }
+
+    /// Asserts that the staged chunks, written at `position`, end where the last noted batch does.
+    fn check_staged(&self, position: u64) {
+        debug_assert_eq!(
+            position + self.staged.iter().map(|it| it.as_slice().len() as u64).sum::<u64>(),
+            self.bytes,
+            "every byte of a batch is written exactly once"
+        );
     }
 
     /// Where the staged chunks go.

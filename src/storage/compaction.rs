@@ -281,6 +281,15 @@ impl CompactionJob {
                     continue;
                 };
                 last_dropped = None;
+                debug_assert_eq!(
+                    (kept.header.base_offset, kept.header.next_offset(), kept.header.leader_epoch),
+                    (
+                        batch.header.base_offset,
+                        batch.header.next_offset(),
+                        batch.header.leader_epoch
+                    ),
+                    "compaction keeps the offsets and the epoch of a batch"
+                );
                 staged += kept.bytes.len();
                 self.pace.spend(crate::scan::size_of_batch(&kept.header))?;
                 new.note(&kept.header, &self.config);

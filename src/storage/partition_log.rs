@@ -229,6 +229,7 @@ impl PartitionLog {
             || self.next_offset.0 - self.recovery_point.0 >= self.config.flush_messages;
         let written = self.write_staged(sync);
         self.or_close(written)?;
+        debug_assert!(self.epochs_written, "{}: epochs are written before their batches", self.id);
         self.active.publish();
         self.view.set_log_end(self.next_offset);
         if sync {

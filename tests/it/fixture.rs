@@ -1,5 +1,7 @@
 //! Shared by the tests of this ring: a cluster in temporary directories, clients over real
-//! sockets, and waiting for conditions. Asserts only that each wait ends.
+//! sockets, and waiting for conditions. Asserts only that each wait ends, and that no node panics.
+
+mod panics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -40,6 +42,8 @@ use raft::{MetadataImage, PartitionImage};
 use storage::Origin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use self::panics::PanicCheck;
 
 /// Time limit for any condition.
 pub const PATIENCE: Duration = Duration::from_secs(45);
@@ -155,6 +159,8 @@ pub struct Fixture {
     pub client: Client,
     /// The directories, removed with the fixture.
     pub dir: tempfile::TempDir,
+    /// The last field, so that it also covers the shutdown.
+    _panics: PanicCheck,
 }
 
 impl Fixture {
@@ -180,9 +186,10 @@ impl Fixture {
         for (key, value) in settings {
             options = options.setting(*key, value);
         }
+        let panics = PanicCheck::start();
         let cluster = Nodes(options.start().unwrap());
         let client = client_of(&cluster).await;
-        Fixture { cluster, client, dir }
+        Fixture { cluster, client, dir, _panics: panics }
     }
 
     /// Creates a client with the current addresses: ports change when nodes restart.

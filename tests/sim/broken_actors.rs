@@ -10,11 +10,11 @@ use protocol::messages::delete_topics_request::DeleteTopicState;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::check;
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::{self, PATIENCE, Simulation};
 use crate::harness::trace::Trace;
-use crate::harness::writer::Writer;
 
 const LEADER: &str = "node/leader:t-0/partition/t-0";
 
@@ -199,6 +199,23 @@ fn killed_replica_fetchers_leave_no_fetch_sessions_behind() {
         for broker in simulation.running.lock().unwrap().values() {
             assert_eq!(broker.fetch_sessions.len(), 2);
         }
+    });
+}
+
+/// A fail point panics as an assertion does. The actor is restarted and the story succeeds.
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "an actor or a task panicked")]
+fn failed_assertion_fails_the_simulation_although_the_cluster_recovers() {
+    // Fail points are global, so no other test may use this topic.
+    fail::cfg("partition-append-asserting", "1*panic").unwrap();
+    simulation::run(1, 3, async |simulation| {
+        let admin = client(simulation);
+        admin.create_topic("asserting", 3, &[]).await;
+        admin.wait_for_topic("asserting", 3).await;
+        let writer = Writer::start(client(simulation), "asserting", 0);
+        progress(&writer).await;
+        writer.finish().await;
     });
 }
 

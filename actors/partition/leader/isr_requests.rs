@@ -179,6 +179,11 @@ impl PartitionState {
             return;
         };
         let me = self.host.node_id();
+        debug_assert!(isr.contains(&me), "a leader stays in its ISR");
+        debug_assert!(
+            leader.replicas.requested().is_none_or(|requested| *requested == isr),
+            "the members of a requested ISR count until its outcome is known"
+        );
         let my_epoch = self.host.broker_epoch();
         let with_epochs = isr
             .iter()

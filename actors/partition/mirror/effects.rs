@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use mirror::{LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent, MirroringState};
 use protocol::ids::{Offset, TimestampMs};
 use raft::ResourceKind;
@@ -82,19 +83,19 @@ impl MirrorRunner {
         let view = Arc::clone(&self.lease.view);
         let settled = move |result: Result<(), storage::Error>| match result {
             Ok(()) => report(MirrorEvent::from(LogEvent::Facts(own_log::facts(&view)))),
-            Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+            Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
         };
         match self.host.log_dir() {
             Ok(log_dir) => log_dir.settle(&self.lease, Box::new(settled)),
-            Err(error) => self.fail_step(&error.to_string()),
+            Err(error) => self.fail_step(Problem::other(error)),
         }
     }
 
     /// Logs a transition. The new state is durable, but nothing has been done for it yet.
-    fn announce(&self, from: MirroringState, to: MirroringState, reason: Option<String>) {
+    fn announce(&self, from: MirroringState, to: MirroringState, reason: Option<Problem>) {
         crash_point_of(to.name(), &self.shared.topic);
         let (from, to) = (from.name(), to.name());
-        let reason = reason.unwrap_or_default();
+        let reason = reason.as_ref().map(Problem::to_string).unwrap_or_default();
         tracing::info!(
             topic = %self.shared.topic, partition = %self.shared.partition,
             mirror = %self.mirror, leader_epoch = %self.leader_epoch, reason, "{from} → {to}"
@@ -103,6 +104,15 @@ impl MirrorRunner {
 
     /// Truncates the log, and counts the records that this removes.
     pub(super) fn change_log(&self, change: LogChange) {
+        assert!(
+            matches!(self.machine.state(), MirroringState::Preparing | MirroringState::Mirroring),
+            "a mirror empties or truncates a log only while it prepares or copies it"
+        );
+        assert!(
+            self.machine.truncation_epoch().is_none()
+                || self.truncation.as_ref().is_some_and(|it| self.leader_epoch > it.epoch),
+            "a mirror's leader truncates only in a new leader epoch"
+        );
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
         let mirror = self.mirror.clone();
         let report = self.reporter();
@@ -123,7 +133,7 @@ impl MirrorRunner {
                     starts_over: truncated.starts_over,
                 }));
             }
-            Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+            Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
         };
         let (lease, done) = (&self.lease, Box::new(done));
         match (self.host.log_dir(), change) {
@@ -133,7 +143,7 @@ impl MirrorRunner {
             (Ok(log_dir), LogChange::Reset(start)) => {
                 log_dir.reset(lease, start, Follows::Source, done);
             }
-            (Err(error), _) => self.fail_step(&error.to_string()),
+            (Err(error), _) => self.fail_step(Problem::other(error)),
         }
     }
 
@@ -159,8 +169,8 @@ impl MirrorRunner {
         send(&self.partition, PartitionMsg::Mirror(input));
     }
 
-    pub(super) fn fail_step(&self, reason: &str) {
-        self.reporter()(MirrorEvent::StepFailed { reason: reason.to_string() });
+    pub(super) fn fail_step(&self, reason: Problem) {
+        self.reporter()(MirrorEvent::StepFailed { reason });
     }
 
     /// The function that a task calls with the result of an effect.

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::transactions::Producer;
+use mirror::problem::Problem;
 use mirror::{MirrorEvent, StopEvent};
 use protocol::control::{
     ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
@@ -78,11 +79,9 @@ impl MirrorRunner {
         match awaited {
             _ if !self.machine.is_ending_transactions() => {}
             None => self.append_aborts(partition),
-            Some(index) => self.fail_step(&format!(
-                "waiting for the transaction coordinator of {}-{index}, which needs a leader, \
-                 enough in-sync replicas, and all partitions of its transactions",
-                raft::TRANSACTION_STATE
-            )),
+            Some(index) => {
+                self.fail_step(Problem::AwaitingTransactionCoordinator { partition: index.0 })
+            }
         }
     }
 
@@ -104,6 +103,10 @@ impl MirrorRunner {
     /// Appends an ABORT marker for every transaction that is open at the end of the mirrored
     /// records.
     fn append_aborts(&mut self, partition: &mut PartitionState) {
+        assert!(
+            self.machine.is_ending_transactions(),
+            "only a stop aborts the source's transactions, and only after the copy has ended"
+        );
         crash_point_of("mirror-stop-aborts", &self.shared.topic);
         let markers = self.lease.view.abort_markers(self.host.clock.wall_time());
         if !markers.is_empty() {
@@ -122,7 +125,7 @@ impl MirrorRunner {
         self.host.runtimes.spawn_data(async move {
             for append in appends {
                 if let Err(error) = committed(append).await {
-                    return report(MirrorEvent::StepFailed { reason: error.to_string() });
+                    return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
                 }
             }
             done(StopEvent::AbortsAppended.into());
@@ -142,8 +145,10 @@ impl MirrorRunner {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
             match searched {
                 Ok(Ok(epoch)) => done(StopEvent::ResetSearched { epoch }.into()),
-                Ok(Err(error)) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
-                Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+                Ok(Err(error)) => {
+                    report(MirrorEvent::StepFailed { reason: Problem::other(error) })
+                }
+                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
             }
         });
     }
@@ -162,7 +167,7 @@ impl MirrorRunner {
         self.host.runtimes.spawn_data(async move {
             match committed(append).await {
                 Ok(()) => done(StopEvent::ResetAppended.into()),
-                Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
             }
         });
     }

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use mirror::problem::Problem;
 use mirror::{LogEvent, MirrorEvent};
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
@@ -20,7 +21,7 @@ use crate::runtime::runtimes::AbortOnDrop;
 #[derive(Debug)]
 pub(super) struct PendingTruncation {
     /// The leader epoch to exceed.
-    epoch: LeaderEpoch,
+    pub(super) epoch: LeaderEpoch,
     /// The number of the last recorded truncation before this one.
     previous: i32,
     _requests: AbortOnDrop,
@@ -90,7 +91,7 @@ impl MirrorRunner {
         let requests = self.host.runtimes.spawn_data(async move {
             for request in [recorded, raised] {
                 if let Err(error) = request.await {
-                    return report(MirrorEvent::StepFailed { reason: error.to_string() });
+                    return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
                 }
             }
         });

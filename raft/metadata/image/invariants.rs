@@ -1,9 +1,14 @@
-//! Checks the invariants that hold for every image built from decided records.
+//! The invariants of the metadata, and of each decision that changes it. Debug builds check them
+//! before the controller proposes records. Replay does not, because its records come from a disk.
 
-use super::{MetadataImage, TopicImage};
+use mirror::epochs;
+use protocol::ids::{NodeId, PartitionIndex};
+
+use super::{MetadataImage, MirrorRole, PartitionImage, TopicImage};
+use crate::metadata::records::{MetadataRecord, ResourceKind};
 
 impl MetadataImage {
-    /// Checks the whole image; for tests and simulations.
+    /// Checks the whole image:
     ///
     /// - names and ids of topics agree, partitions have no gap;
     /// - an ISR holds only replicas, a leader is in the ISR and neither fenced nor shutting down;
@@ -14,48 +19,131 @@ impl MetadataImage {
     /// # Panics
     /// If any of them is violated.
     pub fn check_invariants(&self) {
-        for topic in self.topics.iter() {
-            assert_eq!(self.topics.id_of(&topic.name), Some(topic.id), "names and ids agree");
-            self.check_partitions(topic);
-            if let Some(membership) = &topic.mirror {
-                assert!(
-                    self.mirror_exists(&membership.mirror),
-                    "topic {} is in mirror {}, which does not exist",
-                    topic.name,
-                    membership.mirror
-                );
-            }
-        }
+        self.topics.iter().for_each(|topic| self.check_topic_invariants(topic));
         assert_eq!(self.topics.names().count(), self.topics.len(), "each topic has one name");
     }
 
-    fn check_partitions(&self, topic: &TopicImage) {
+    /// Checks the records of a whole decision on this image: that they keep the invariants, and
+    /// raise epochs where they must. It visits only the partitions that they can affect.
+    ///
+    /// # Panics
+    /// If the decision breaks an invariant.
+    pub fn check_decision(&self, records: &[MetadataRecord]) {
+        let mut after = self.clone();
+        let delta = after.replay_batch(records).expect("decided records replay");
+        assert!(
+            after.next_producer_id.0 >= self.next_producer_id.0,
+            "no producer id is allocated twice"
+        );
+        let configured = |kind| delta.configs.iter().filter(move |it| it.kind == kind);
+        if delta.cluster
+            || !delta.brokers.is_empty()
+            || configured(ResourceKind::Broker)
+                .chain(configured(ResourceKind::Mirror))
+                .next()
+                .is_some()
+        {
+            after.check_invariants();
+        } else {
+            let changed = delta.topics.iter().map(|id| after.topics.by_id(*id));
+            let altered = configured(ResourceKind::Topic).map(|it| after.topics.by_name(&it.name));
+            changed.chain(altered).flatten().for_each(|topic| after.check_topic_invariants(topic));
+        }
+        for at in delta.partitions.difference(&delta.removed_partitions) {
+            let topic = after.topics.by_id(at.topic_id).expect("a delta lists existing topics");
+            after.check_partition_invariants(
+                topic,
+                at.partition,
+                &topic.partitions[&at.partition],
+            );
+            if let Some(old_topic) = self.topics.by_id(at.topic_id) {
+                after.check_partition_change(old_topic, topic, at.partition);
+            }
+        }
+    }
+
+    fn check_topic_invariants(&self, topic: &TopicImage) {
+        let name = &topic.name;
+        assert_eq!(self.topics.id_of(name), Some(topic.id), "names and ids agree");
+        if let Some(membership) = &topic.mirror {
+            assert!(self.mirror_exists(&membership.mirror), "{name}: a topic's mirror exists");
+        }
         for ((index, partition), expected) in topic.partitions.iter().zip(0..) {
-            let at = format!("{}-{index}", topic.name);
-            assert_eq!(index.0, expected, "{at} follows a gap");
-            let is_stale =
-                !partition.eligibility.elr.is_empty() && self.may_commit(topic, partition);
-            assert!(!is_stale, "{at} commits records that its eligible replicas miss");
-            for id in &partition.eligibility.elr {
-                let is_outside = partition.is_replica(*id) && !partition.is_in_sync(*id);
-                assert!(is_outside, "{id} is eligible for {at}, but in sync or without a replica");
-            }
-            for id in &partition.isr {
-                assert!(partition.is_replica(*id), "{id} is in the ISR of {at} without a replica");
-            }
-            if let Some(reassignment) = &partition.reassignment {
-                let mut moving = reassignment.adding.iter().chain(&reassignment.removing);
-                assert!(moving.all(|id| partition.is_replica(*id)), "{at} moves no replica");
-                assert!(partition.replication_factor() > 0, "{at} has only new replicas");
-                assert!(!partition.target_replicas().is_empty(), "{at} has no target");
-            }
-            if let Some(leader) = partition.leader {
-                assert!(partition.is_in_sync(leader), "{at} is led by {leader}, outside its ISR");
-                assert!(
-                    self.cluster.is_active(leader),
-                    "{at} is led by {leader}, which is not active"
-                );
-            }
+            assert_eq!(index.0, expected, "{name}: partitions are numbered without a gap");
+            self.check_partition_invariants(topic, *index, partition);
+        }
+    }
+
+    fn check_partition_invariants(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) {
+        let at = format_args!("{}-{index}", topic.name);
+        let elr = &partition.eligibility.elr;
+        let is_replica = |id: &NodeId| partition.is_replica(*id);
+        assert!(partition.isr.iter().all(is_replica), "{at}: only replicas are in sync");
+        assert!(
+            elr.iter().all(|id| is_replica(id) && !partition.is_in_sync(*id)),
+            "{at}: only replicas outside the ISR are eligible"
+        );
+        assert!(
+            elr.is_empty() || !self.may_commit(topic, partition),
+            "{at}: replicas are eligible only while the high watermark stands still"
+        );
+        if let Some(reassignment) = &partition.reassignment {
+            let mut moving = reassignment.adding.iter().chain(&reassignment.removing);
+            assert!(moving.all(is_replica), "{at}: a reassignment moves only replicas");
+            assert!(
+                partition.replication_factor() > 0 && !partition.target_replicas().is_empty(),
+                "{at}: a reassignment leaves a replica, whether it completes or not"
+            );
+        }
+        if let Some(leader) = partition.leader {
+            assert!(partition.is_in_sync(leader), "{at}: the leader is in sync");
+            assert!(self.cluster.is_active(leader), "{at}: the leader's broker is active");
+        }
+    }
+
+    /// Compares a partition of this image's `topic` with what it was before a decision.
+    fn check_partition_change(
+        &self,
+        old_topic: &TopicImage,
+        topic: &TopicImage,
+        index: PartitionIndex,
+    ) {
+        let Some(old) = old_topic.partitions.get(&index) else { return };
+        let new = &topic.partitions[&index];
+        let at = format_args!("{}-{index}", topic.name);
+        assert!(
+            new.leader_epoch >= old.leader_epoch && new.partition_epoch >= old.partition_epoch,
+            "{at}: epochs never fall"
+        );
+        let has_same_replicas = new.replicas.len() == old.replicas.len()
+            && new.replicas.iter().all(|id| old.is_replica(*id));
+        if new.leader != old.leader || !has_same_replicas {
+            assert!(
+                new.leader_epoch.0 >= old.leader_epoch.0.saturating_add(1),
+                "{at}: another leader or set of replicas gets a new leader epoch"
+            );
+        }
+        assert!(
+            new.isr.iter().all(|id| old.is_in_sync(*id) || self.cluster.is_active(*id)),
+            "{at}: only active brokers join the ISR"
+        );
+        if old_topic.mirror_role(old).is_read_only()
+            && matches!(topic.mirror_role(new), MirrorRole::Stopped { .. })
+        {
+            let raised = old.leader_epoch.0.saturating_add(epochs::STOP_INCREMENT);
+            assert!(
+                new.leader_epoch.0 >= raised.min(epochs::BUMP_MAX),
+                "{at}: a stop raises the leader epoch far above the source's"
+            );
+            assert!(
+                new.eligibility.survivors.is_empty(),
+                "{at}: a replica that can miss acknowledged writes is no survivor"
+            );
         }
     }
 }

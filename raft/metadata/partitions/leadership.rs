@@ -103,6 +103,10 @@ impl MetadataImage {
         let leader = draft.most_complete(|id| {
             is_candidate(id) && (is_survivor(id) || draft.has_lost_disk(id) && !draft.is_new(id))
         })?;
+        debug_assert!(
+            self.is_only_a_copy(draft.topic, draft.before),
+            "a survivor leads only where it lacks no acknowledged write"
+        );
         draft.lead_in_place_of_eligible(leader);
         let others = draft.next.replicas.iter().copied().filter(|id| *id != leader);
         draft.next.eligibility.passed_over = others.collect();
@@ -481,6 +485,10 @@ impl<'a> Draft<'a> {
     fn into_change(mut self, wanted: PartitionChange) -> Option<PartitionChange> {
         self.complete_reassignment();
         self.next.eligibility.survivors = self.survivors();
+        debug_assert!(
+            !self.next.isr.iter().chain(&self.next.eligibility.elr).any(|id| self.is_unclean(*id)),
+            "a replica that may have lost records is neither in sync nor eligible"
+        );
         let Draft { image, topic, status, before, mut next } = self;
         if image.may_commit(topic, &next) {
             next.eligibility.elr.clear();

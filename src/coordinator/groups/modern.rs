@@ -40,6 +40,9 @@ pub(super) trait Protocol: Debug + Default {
 
     fn groups(all: &mut Groups) -> &mut BTreeMap<String, ModernGroup<Self>>;
 
+    /// Whether at most one member may hold this item at a time.
+    fn is_exclusive(item: &Self::Item) -> bool;
+
     fn instance_id(_profile: &Self::Profile) -> Option<&String> {
         None
     }

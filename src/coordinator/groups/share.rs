@@ -47,6 +47,10 @@ impl Protocol for Share {
         &mut all.share
     }
 
+    fn is_exclusive(_: &Partition) -> bool {
+        false
+    }
+
     fn state_name(&self) -> Option<&'static str> {
         Some("Stable")
     }

@@ -148,6 +148,10 @@ impl Protocol for Streams {
         &mut all.streams
     }
 
+    fn is_exclusive(task: &Task) -> bool {
+        task.role == Role::Active
+    }
+
     fn instance_id(profile: &Profile) -> Option<&String> {
         profile.instance_id.as_ref()
     }

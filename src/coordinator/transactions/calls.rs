@@ -23,6 +23,7 @@ impl TransactionMachine {
         step: ForwardingStep,
         init: Option<PendingInit>,
     ) {
+        assert!(!self.is_busy(id), "the source is called only once the previous step is durable");
         let token = self.next_token();
         self.tasks.insert(token, id.to_owned());
         self.calls.insert(id.to_owned(), PendingCall { token, init });

@@ -158,6 +158,34 @@ impl Transaction {
         }
     }
 
+    /// Asserts that a decision may replace `before` with this state. `before` may come from a
+    /// log, so nothing is assumed about it.
+    pub(super) fn check_invariants(&self, before: Option<&Transaction>) {
+        let (from, to) = (before.map_or(Phase::Empty, |it| it.phase), self.phase);
+        match from {
+            Phase::Empty | Phase::Complete(_) => assert!(
+                !matches!(to, Phase::Asking | Phase::Prepare(TransactionEnd::Commit)),
+                "only an open transaction is committed"
+            ),
+            Phase::Ongoing => assert!(
+                !to.is_idle()
+                    && before.is_some_and(|it| it.partitions.is_subset(&self.partitions)),
+                "an open transaction keeps its partitions, so that markers end it in each"
+            ),
+            Phase::Asking => {
+                assert!(matches!(to, Phase::Prepare(_)), "only an outcome ends the phase Asking")
+            }
+            Phase::Prepare(_) => unreachable!("the outcome of a transaction never changes"),
+        }
+        if to == Phase::Ongoing && self.forwarding.is_some() {
+            assert_eq!(
+                (self.issuer, self.protocol),
+                (Issuer::Source, EpochPerTransaction),
+                "a forwarded transaction has an epoch of its own, which the source has issued"
+            );
+        }
+    }
+
     /// Decides on a request for an id without a state.
     pub(super) fn decide_unknown(now: TimestampMs, request: &ProducerRequest) -> Step {
         match *request {

@@ -5,8 +5,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
 use super::effects::{Effect, Failure, RetryReason};
-use super::events::{SequenceLookup, Write, WriteId};
+use super::events::{Acks, LeaderFacts, SequenceLookup, Write, WriteId};
 use super::outcome::{ForwardOutcome, SourceAppend, SourceRefusal};
+use crate::machine::WriteAccess;
 
 #[derive(Debug)]
 pub(super) struct PendingWrite<R> {
@@ -87,6 +88,29 @@ impl<R> PendingWrite<R> {
             return self.retry(RetryReason::SourceLackedBatch);
         }
         Verdict::Fail(Failure::Refused(refusal.clone()))
+    }
+
+    /// Asserts the promises to the producer, whichever rule has led to `verdict`.
+    pub fn check_verdict(&self, verdict: &Verdict, facts: &LeaderFacts) {
+        match verdict {
+            Verdict::Acknowledge(appended) | Verdict::CompareRecords(appended) => assert!(
+                self.write.acks == Acks::Leader || appended.last_offset < facts.high_watermark,
+                "with acks=all, a forwarded write succeeds only once its copy is committed"
+            ),
+            Verdict::AppendLocally => {
+                assert!(!self.is_sent(), "a write goes to only one of the two clusters");
+                assert_eq!(
+                    facts.write_access,
+                    WriteAccess::Allowed,
+                    "a held write is appended only after the stop"
+                );
+            }
+            Verdict::Fail(failure) => debug_assert!(
+                matches!(self.stage, Stage::Queued | Stage::Responded(Err(_)))
+                    || matches!(failure, Failure::Retry { is_in_doubt: true, .. }),
+                "a producer is told if the source may have its failed batch"
+            ),
+        }
     }
 
     pub fn into_effect(self, verdict: Verdict) -> Effect<R> {

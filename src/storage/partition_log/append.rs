@@ -264,7 +264,15 @@ impl PartitionLog {
         batches: &Batches,
         first_offset: Offset,
     ) -> Result<Appended, Error> {
+        let follows_stop = append.reset.as_ref().is_some_and(|it| it.log_end == self.next_offset);
         for placed in batches {
+            if follows_stop && placed.header.base_offset == first_offset {
+                debug_assert!(
+                    self.view.with_producers(|states| states.iter().next().is_none()),
+                    "{}: the source's producers are reset before the first write",
+                    self.id
+                );
+            }
             self.admit(placed, append.now)?;
             let BatchHeader { base_offset, batch_length, leader_epoch, .. } = placed.header;
             self.active.stage(Chunk::Prefix(prefix(base_offset, batch_length, leader_epoch)));
@@ -306,9 +314,16 @@ impl PartitionLog {
     /// its bytes.
     fn admit(&mut self, placed: &PlacedBatch, now: TimestampMs) -> Result<(), Error> {
         let header = &placed.header;
+        assert!(self.closed.is_none(), "{}: a log accepts nothing after a failed write", self.id);
+        assert!(header.next_offset() > self.next_offset, "{}: offsets only rise", self.id);
         // Before a roll, which writes the epochs file: it must not contain an epoch that this
         // batch replaces.
         self.assign_epoch(header.leader_epoch, header.base_offset);
+        debug_assert!(
+            !self.view.with_epochs(|epochs| epochs.contradicts(header)),
+            "{}: epochs never fall, and each is recorded before its first batch",
+            self.id
+        );
         if self.active.is_full_for(header, &self.config, now) {
             self.roll(header.base_offset)?;
         }

@@ -234,6 +234,11 @@ impl PartitionLog {
     ) -> Result<CompactionJob, Error> {
         let segments = self.view.segments();
         let end = segments[self.compactable(&segments, now)].base;
+        debug_assert!(
+            end <= self.view.high_watermark(),
+            "{}: compaction reads only committed records",
+            self.id
+        );
         // Where an earlier epoch begins is not certain if its first records were compacted away.
         let epoch = self.view.with_epochs(Epochs::latest);
         self.add_reach(CompactionReach::new(end, epoch, false));

@@ -50,6 +50,7 @@ impl PartitionLog {
             self.find_truncation_point(to).inspect_err(|error| self.view.note_damage(error))?;
         let records_truncated = self.records_after(&point);
         self.changed = true;
+        debug_assert!(point.log_end <= to, "{}: a truncation keeps nothing from {to} on", self.id);
         let mut log_end = point.log_end;
         let committed = match follows {
             Follows::Leader | Follows::IncompleteLeader => self.view.high_watermark(),

@@ -50,6 +50,7 @@ impl ReadView {
     pub(crate) fn begin_incarnation(&self, incarnation: u64) {
         let _guard = self.bounds.lock();
         self.serving.store(Serving::OFFLINE.to_word(), Ordering::Release);
+        assert!(incarnation > self.incarnation(), "{}: a lease fences all earlier ones", self.id);
         self.incarnation.store(incarnation, Ordering::Release);
     }
 
@@ -66,6 +67,7 @@ impl ReadView {
     /// Raises the log's start, to at most the high watermark.
     pub(crate) fn set_log_start(&self, start: Offset) {
         let _guard = self.bounds.lock();
+        assert!(start <= self.high_watermark(), "{}: only committed records are deleted", self.id);
         self.log_start.store(start.0, Ordering::Release);
     }
 
@@ -73,6 +75,11 @@ impl ReadView {
     /// until the producers are rebuilt and [`Self::refresh_transactions`] is called.
     pub(crate) fn lower_end(&self, log_end: Offset) {
         let _guard = self.bounds.lock();
+        debug_assert!(
+            (self.log_start()..=self.log_end()).contains(&log_end),
+            "{}: a truncation ends inside the log, not at {log_end}",
+            self.id
+        );
         self.first_unstable.store(self.log_start().0, Ordering::Release);
         self.high_watermark.fetch_min(log_end.0, Ordering::AcqRel);
         self.log_end.store(log_end.0, Ordering::Release);
@@ -123,6 +130,15 @@ impl ReadView {
         let mut segments = self.segments.write();
         let is_old = |segment: &Arc<Segment>| old.iter().any(|old| Arc::ptr_eq(old, segment));
         let first = segments.iter().position(is_old).unwrap_or(0);
+        debug_assert!(
+            first + old.len() < segments.len()
+                && segments[first..][..old.len()]
+                    .iter()
+                    .zip(old)
+                    .all(|(one, old)| Arc::ptr_eq(one, old)),
+            "{}: compaction replaces only consecutive sealed segments",
+            self.id
+        );
         let mut kept: Vec<_> = segments.iter().filter(|one| !is_old(one)).cloned().collect();
         kept.insert(first, Arc::clone(new));
         *segments = Arc::new(kept);

@@ -21,6 +21,7 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 
 use crate::harness::network::Route;
+use crate::harness::panics::forbid_panics;
 use crate::harness::seeds::command_to_repeat;
 use crate::harness::trace::Trace;
 
@@ -62,8 +63,8 @@ pub struct Simulation {
     _process: ProcessHandle,
 }
 
-/// Runs one story with one seed and returns its trace. If the story panics, prints the seed and
-/// the end of the trace.
+/// Runs one story with one seed and returns its trace. If anything panics, fails and prints the
+/// seed and the end of the trace.
 pub fn run<T>(
     seed: u64,
     nodes: usize,
@@ -94,12 +95,14 @@ pub fn in_virtual_time<T>(
         tracing_subscriber::registry().with(trace.clone()).with(LevelFilter::from(level));
     let on_panic = ShowOnPanic { seed, trace: trace.clone() };
     let outcome = tracing::subscriber::with_default(subscriber, || {
-        let outcome = runtime.block_on(async {
-            trace.start();
-            story(&trace).await
-        });
-        drop(runtime);
-        outcome
+        forbid_panics(|| {
+            let outcome = runtime.block_on(async {
+                trace.start();
+                story(&trace).await
+            });
+            drop(runtime);
+            outcome
+        })
     });
     drop(on_panic);
     (trace, outcome)

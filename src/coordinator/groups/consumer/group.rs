@@ -38,6 +38,10 @@ impl Protocol for Consumer {
         &mut all.consumer
     }
 
+    fn is_exclusive(_: &Partition) -> bool {
+        true
+    }
+
     fn instance_id(profile: &Profile) -> Option<&String> {
         profile.instance_id.as_ref()
     }

@@ -136,6 +136,13 @@ impl<P: Protocol> ModernGroup<P> {
     ) {
         let is_classic = P::classic_session_timeout_ms(&self.members[id].profile).is_some();
         let must_revoke = next.state == MemberState::Unrevoked && !is_classic;
+        let before = &self.members[id].progress;
+        debug_assert!(
+            next.held()
+                .filter(|item| P::is_exclusive(item) && before.assignment_epoch(item).is_none())
+                .all(|item| !self.is_held(item)),
+            "a partition or active task is assigned only after its previous owner has given it up"
+        );
         self.set_progress(id, next);
         self.set_duty(cx, id, must_revoke.then_some(Duty::Revoke));
     }

@@ -43,7 +43,8 @@ impl MemoryFile {
         state.writes += 1;
         if state.panic_write_at == Some(state.writes) {
             state.panic_write_at = None;
-            panic!("a write panicked on purpose");
+            // This skips the panic hook, with which tests detect failed assertions.
+            std::panic::resume_unwind(Box::new("a write panicked on purpose"));
         }
         let fails = state.fail_write_at == Some(state.writes);
         state.check_space(self.inode, position + bytes.len())?;
