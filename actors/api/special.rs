@@ -1,5 +1,11 @@
-//! What the few APIs whose schemas do not say everything about their items need besides. Their
-//! rows name these functions under `implies` and `on_fault`.
+//! Hooks for the few APIs that the generic code for authorization and fault injection cannot
+//! handle alone. That code works on the *items* of a request, such as its topics and partitions.
+//!
+//! The API table in `actors/api.rs` names two kinds of hook:
+//!
+//! - An `implies` hook expands a request for "all topics" into a list of their names.
+//! - An `on_fault` hook runs after a chaos rule has divided a request into a [`Split`]. It either
+//!   starts the request itself, or returns `None` to have the split served as usual.
 
 use std::collections::BTreeMap;
 
@@ -29,24 +35,27 @@ const SESSION_CODES: [ErrorCode; 3] = [
 
 /// A request, divided into the parts that get injected errors and the part that is served.
 pub(crate) struct Split {
+    /// The parts that are not served, each with the error that it gets.
     pub(crate) refused: Vec<(Request, Refusal<'static>)>,
+    /// The part that is served; `None` if every item gets an error.
     pub(crate) rest: Option<Request>,
 }
 
+/// The topics that the client has permission to describe.
 fn visible_topics(context: &RequestContext) -> Vec<String> {
     let (image, access) = (context.broker.host.image(), context.access());
     let names = image.topics.names().map(ToString::to_string);
     names.filter(|name| access.allows(Operation::Describe, ResourceType::Topic, name)).collect()
 }
 
-/// A null list means all topics; in version 0, an empty one does.
+/// Expands a Metadata request for all topics. Its list is null, or in version 0 empty.
 pub(super) fn all_metadata(context: &RequestContext, request: &mut MetadataRequest) {
     request.topics.take_if(|topics| context.version == 0 && topics.is_empty());
     let named = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
     request.topics.get_or_insert_with(|| visible_topics(context).into_iter().map(named).collect());
 }
 
-/// An empty list means all topics.
+/// Expands a DescribeTopicPartitions request with an empty list, which means all topics.
 pub(super) fn all_topics(context: &RequestContext, request: &mut DescribeTopicPartitionsRequest) {
     if request.topics.is_empty() {
         let names = visible_topics(context).into_iter();
@@ -54,7 +63,8 @@ pub(super) fn all_topics(context: &RequestContext, request: &mut DescribeTopicPa
     }
 }
 
-/// As with a real error, a producer that expects no response loses its connection.
+/// Closes the connection if all partitions of a Produce with acks=0 get errors. Such a producer
+/// reads no response, so a real error closes its connection too.
 pub(super) fn close_without_acks(
     _: &RequestContext,
     whole: ProduceRequest,
@@ -64,7 +74,8 @@ pub(super) fn close_without_acks(
         .then(|| StartedRequest::Closing(Box::pin(async { Reply::Close })))
 }
 
-/// Clients need the brokers even if every topic has an error.
+/// Serves a Metadata request even if every topic gets an error, because the client still needs
+/// the list of brokers.
 pub(super) fn list_brokers(
     _: &RequestContext,
     whole: MetadataRequest,
@@ -74,7 +85,8 @@ pub(super) fn list_brokers(
     None
 }
 
-/// A fetch is not split, because its session has to see all of it.
+/// Serves a Fetch undivided, because its session has to see all of its partitions. The handler
+/// puts the injected errors into the response. A session's error fails the whole request.
 pub(super) fn fetch_whole(
     context: &RequestContext,
     whole: FetchRequest,

@@ -46,6 +46,9 @@ const STOP_FETCHING_DEADLINE: Duration = Duration::from_secs(30);
 /// Pause before checking again whether a mirror's actor runs.
 const MIRROR_RETRY: Duration = Duration::from_millis(50);
 
+/// The partition of `__transaction_state` whose coordinator a stopping partition still waits for.
+type AwaitedCoordinator = Option<PartitionIndex>;
+
 /// The services that a node's mirror partitions use.
 #[derive(Debug, Clone)]
 pub struct NodeMirrorServices {
@@ -54,10 +57,11 @@ pub struct NodeMirrorServices {
     shards: Shards,
     /// The mirrors that run here.
     mirrors: RunningMirrors,
+    // Each batcher combines the concurrent calls of many partitions into one request.
     truncations: Batcher<(), PartitionEvent, Result<(), Error>>,
     epoch_bumps: Batcher<(), BumpPartition, Result<(), Error>>,
     stops: Batcher<MirrorName, StoppedPartition, Result<(), Error>>,
-    transaction_checks: Batcher<(), (), i32, TopicPartition>,
+    transaction_checks: Batcher<(), (), AwaitedCoordinator, TopicPartition>,
 }
 
 impl NodeMirrorServices {
@@ -185,7 +189,7 @@ impl MirrorServices for NodeMirrorServices {
         Box::pin(async move {
             match mirror {
                 Ok(mirror) => mirror.stop_fetching(partition, STOP_FETCHING_DEADLINE).await,
-                // No actor, no fetcher.
+                // A mirror that is not running has no fetcher to stop.
                 Err(_not_running) => Ok(()),
             }
         })
@@ -199,8 +203,7 @@ impl MirrorServices for NodeMirrorServices {
         Box::pin(async move {
             let send = move |(), batch| check_transactions(Arc::clone(&host), batch);
             // Without a result, not even the first coordinator is known to have finished.
-            let awaited = checks.submit((), partition, (), send).await.unwrap_or(0);
-            (awaited >= 0).then_some(PartitionIndex(awaited))
+            checks.submit((), partition, (), send).await.unwrap_or(Some(PartitionIndex(0)))
         })
     }
 
@@ -245,11 +248,15 @@ impl MirrorServices for NodeMirrorServices {
     }
 }
 
-async fn check_transactions(host: Arc<Host>, mut batch: Batch<(), i32, TopicPartition>) {
-    let stopping = Vec::from_iter(batch.items().into_iter().map(|(at, ())| at));
+/// Queries all brokers for unfinished forwarded transactions in the partitions of a batch.
+async fn check_transactions(
+    host: Arc<Host>,
+    mut batch: Batch<(), AwaitedCoordinator, TopicPartition>,
+) {
+    let stopping = Vec::from_iter(batch.items().into_iter().map(|(partition, ())| partition));
     let awaited = unfinished::check_everywhere(&host, &stopping).await.awaited_coordinators;
-    for (at, coordinator) in stopping.into_iter().zip(awaited) {
-        batch.reply(at, coordinator);
+    for (partition, coordinator) in stopping.into_iter().zip(awaited) {
+        batch.reply(partition, (coordinator >= 0).then_some(PartitionIndex(coordinator)));
     }
 }
 
@@ -288,21 +295,19 @@ async fn send_stops(
     .await;
 }
 
-/// Sends the request that `request_for` builds from a batch's items by topic id.
+/// Sends a batch to the controller in one request, and passes each partition its result.
+/// `request_for` builds that request from the batch's items, grouped by topic id.
 async fn send_to_controller<T: Clone>(
     host: &Arc<Host>,
     mut batch: ControllerBatch<T>,
     request_for: impl FnOnce(Vec<(Uuid, Vec<T>)>) -> Request,
 ) {
     let items = batch.items();
-    let topics = items
-        .chunk_by(|(left, _), (right, _)| left.topic_id == right.topic_id)
-        .map(|items| (items[0].0.topic_id.0, items.iter().map(|(_, item)| item.clone()).collect()))
-        .collect();
+    let request = request_for(group_by_topic(&items));
     let response = tokio::select! {
         biased;
         () = batch.abandoned() => return,
-        result = controller_client::call(host, request_for(topics), CONTROLLER_DEADLINE) => result,
+        result = controller_client::call(host, request, CONTROLLER_DEADLINE) => result,
     };
     match response.and_then(partition_codes) {
         Ok(codes) => {
@@ -312,6 +317,19 @@ async fn send_to_controller<T: Clone>(
         }
         Err(error) => batch.reply_to_all(&Err(error)),
     }
+}
+
+/// Groups items that are sorted by partition, and keeps their order.
+fn group_by_topic<T: Clone>(items: &[(TopicIdPartition, T)]) -> Vec<(Uuid, Vec<T>)> {
+    let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
+    for (partition, item) in items {
+        let topic_id = partition.topic_id.0;
+        match topics.last_mut() {
+            Some((last_id, group)) if *last_id == topic_id => group.push(item.clone()),
+            Some(_) | None => topics.push((topic_id, vec![item.clone()])),
+        }
+    }
+    topics
 }
 
 /// The code of each partition. The controller keeps the order of the request.

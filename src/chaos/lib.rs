@@ -1,6 +1,9 @@
 //! The commands that break a cluster on purpose, and what they report. The Rust library, the HTTP
 //! API and `heliograph chaos` share these types; `actors` executes them.
 
+// The `heliograph` crate exports these types to users.
+#![deny(clippy::missing_errors_doc)]
+
 mod command;
 mod error;
 mod report;

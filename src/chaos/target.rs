@@ -63,6 +63,8 @@ pub fn actor_path(text: &str) -> String {
 impl FromStr for NodeRef {
     type Err = Error;
 
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the text has none of the forms of a node.
     fn from_str(text: &str) -> Result<NodeRef, Error> {
         let parsed = match text.split_once(':') {
             Some(("leader", name)) => name.rsplit_once('-').and_then(|(topic, index)| {
@@ -85,6 +87,8 @@ impl FromStr for NodeRef {
 impl FromStr for Endpoint {
     type Err = Error;
 
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the text has none of the forms of an end of a link.
     fn from_str(text: &str) -> Result<Endpoint, Error> {
         match (text, text.strip_prefix("mirror:")) {
             (_, Some(name)) => Ok(Endpoint::Mirror(name.to_owned())),

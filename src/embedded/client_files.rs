@@ -27,6 +27,9 @@ pub(super) struct ClientSpec<'a> {
 
 impl ClientSpec<'_> {
     /// Writes both files into `directory`, named after the user.
+    ///
+    /// # Errors
+    /// A file cannot be written.
     pub fn write(&self, directory: &Path) -> io::Result<ClientFiles> {
         let (servers, protocol) = (self.bootstrap, self.protocol.name());
         let mut java = format!("bootstrap.servers={servers}\nsecurity.protocol={protocol}\n");

@@ -161,6 +161,9 @@ impl Drop for Cluster {
 }
 
 /// The runtime for what is outside the nodes. Each node works on runtimes of its own.
+///
+/// # Errors
+/// The operating system refuses the resources for it.
 pub fn main_runtime() -> anyhow::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

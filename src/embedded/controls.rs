@@ -16,97 +16,152 @@ use crate::error::Result;
 /// - A `node` is an id, `"leader:orders-0"`, `"coordinator:GROUP"`, `"controller"` or `"all"`.
 /// - A link joins two nodes, a node and `"clients"`, or `"mirror:NAME"` and `"source"`.
 ///
-/// Each command reports what it hit. It fails with [`Error::Chaos`](crate::error::Error::Chaos)
-/// if it is invalid or matches nothing.
+/// Each command reports what it hit. Every error is an
+/// [`Error::Chaos`](crate::error::Error::Chaos), and each method names its [kinds](ErrorKind).
+/// In addition, a malformed path, node or link is always `Invalid`. A node or mirror that does not
+/// exist, or a role that no node has at the moment, is always `NoMatch`.
 impl Cluster {
     /// Kills actors. Their supervisors restart them, however often that happens.
+    ///
+    /// # Errors
+    /// `NoMatch` if no actor matches, and `Failed` if all matching actors are down.
     pub fn kill(&self, actors: impl Into<String>) -> Result<Report> {
         self.execute(Command::Kill { actors: actors.into() })
     }
 
     /// Makes actors panic. That counts towards restart limits, and so can escalate.
+    ///
+    /// # Errors
+    /// `NoMatch` if no actor matches, and `Failed` if all matching actors are down.
     pub fn panic(&self, actors: impl Into<String>) -> Result<Report> {
         self.execute(Command::Panic { actors: actors.into() })
     }
 
     /// Holds the mailboxes of actors. Work that needs no message, such as a fetch, continues.
+    ///
+    /// # Errors
+    /// `NoMatch` if no actor matches, and `Failed` if all matching actors are down.
     pub fn pause(&self, actors: impl Into<String>) -> Result<Report> {
         self.execute(Command::Pause { actors: actors.into() })
     }
 
     /// Ends a [`pause`](Self::pause).
+    ///
+    /// # Errors
+    /// `NoMatch` if no paused actor matches.
     pub fn resume(&self, actors: impl Into<String>) -> Result<Report> {
         self.execute(Command::Resume { actors: actors.into() })
     }
 
     /// Ends a node like `kill -9`. Nobody notifies the controller.
+    ///
+    /// # Errors
+    /// `Failed` if the node is already down. With `"all"`, `NoMatch` if every node is down.
     pub fn crash(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Crash { node: parse(node)? })
     }
 
     /// Stops a node cleanly, after it has handed over its leaderships.
+    ///
+    /// # Errors
+    /// `Failed` if the node is already down. With `"all"`, `NoMatch` if every node is down.
     pub fn stop(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Stop { node: parse(node)? })
     }
 
     /// Starts a node that is down, on its old ports.
+    ///
+    /// # Errors
+    /// `Failed` if the node is not down, or cannot start. With `"all"`, `NoMatch` if no node is
+    /// down.
     pub fn start(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Start { node: parse(node)? })
     }
 
     /// Stops a node cleanly, and starts it again.
+    ///
+    /// # Errors
+    /// `Failed` if the node cannot start again.
     pub fn restart(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Restart { node: parse(node)? })
     }
 
     /// Suspends a node like SIGSTOP: its sockets stay open, but it responds to nothing and sends
     /// nothing.
+    ///
+    /// # Errors
+    /// `Failed` if the node is down or already frozen. With `"all"`, `NoMatch` if no node is
+    /// running.
     pub fn freeze(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Freeze { node: parse(node)? })
     }
 
     /// Ends a [`freeze`](Self::freeze).
+    ///
+    /// # Errors
+    /// `Failed` if the node is not frozen. With `"all"`, `NoMatch` if no node is frozen.
     pub fn thaw(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Thaw { node: parse(node)? })
     }
 
     /// Cuts a link silently, in both directions.
+    ///
+    /// # Errors
+    /// `Invalid` if no link joins `from` and `to`.
     pub fn cut(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
         self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: false })
     }
 
     /// Silently cuts only what `from` sends to `to`.
+    ///
+    /// # Errors
+    /// `Invalid` if no link joins `from` and `to`.
     pub fn cut_one_way(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
         self.execute(Command::Cut { from, to, one_way: true, reset: false, dial: false })
     }
 
     /// Silently blocks the calls of the node `from` to the node `to`, but not those of `to`.
+    ///
+    /// # Errors
+    /// `Invalid` unless the link joins two nodes.
     pub fn cut_dial(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
         self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: true })
     }
 
     /// Cuts a link and closes its connections, so that callers fail fast.
+    ///
+    /// # Errors
+    /// `Invalid` if no link joins `from` and `to`.
     pub fn cut_with_reset(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
         self.execute(Command::Cut { from, to, one_way: false, reset: true, dial: false })
     }
 
     /// Adds `delay`, in whole milliseconds, to each direction of a link.
+    ///
+    /// # Errors
+    /// `Invalid` if no link joins `from` and `to`, or if `delay` is below 1 ms or above one hour.
     pub fn slow(&self, from: impl Display, to: impl Display, delay: Duration) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
         let delay_ms = delay.as_millis().try_into().unwrap_or(u32::MAX);
         self.execute(Command::Slow { from, to, one_way: false, delay_ms })
     }
 
-    /// Removes the faults of a link, in both directions. One without faults is no match.
+    /// Removes the faults of a link, in both directions.
+    ///
+    /// # Errors
+    /// `Invalid` if no link joins `from` and `to`, and `NoMatch` if the link has no fault.
     pub fn heal(&self, from: impl Display, to: impl Display) -> Result<Report> {
         self.execute(Command::Heal { from: parse(from)?, to: parse(to)?, one_way: false })
     }
 
     /// Sets the condition of the disk that holds a node's logs.
+    ///
+    /// # Errors
+    /// `NoMatch` if the call would repair a disk that has no fault.
     pub fn disk(&self, node: impl Display, fault: DiskFault) -> Result<Report> {
         self.execute(Command::Disk { node: parse(node)?, fault, delay_ms: None })
     }
@@ -114,40 +169,64 @@ impl Cluster {
     /// Adds a rule for the requests of clients, and returns its name. Call
     /// [`await_rule`](Self::await_rule) after your client has run, so that the test cannot pass
     /// without having met its fault. The crate's documentation has an example.
+    ///
+    /// # Errors
+    /// `Invalid` if the rule cannot work, for example with an unknown API or error code. `Failed`
+    /// if its name is taken, or the cluster has too many rules.
     pub fn inject(&self, rule: Rule) -> Result<String> {
         Ok(self.execute(Command::Inject(rule))?.hit.concat())
     }
 
     /// Waits up to 30 seconds until a rule has hit its `count` of requests, or one.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such rule, `Failed` if it is removed during the wait, and
+    /// `TimedOut` if it has too few hits after 30 seconds.
     pub fn await_rule(&self, name: &str) -> Result<Report> {
         self.block_on(async || self.await_rule_async(name).await)
     }
 
     /// [`await_rule`](Self::await_rule) for async tests, whose clients must keep running
     /// meanwhile.
+    ///
+    /// # Errors
+    /// The same as for [`await_rule`](Self::await_rule).
     pub async fn await_rule_async(&self, name: &str) -> Result<Report> {
         let rule = name.to_owned();
         self.execute_async(Command::AwaitRule { rule, hits: None, timeout_ms: None }).await
     }
 
     /// Removes a rule.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such rule.
     pub fn remove_rule(&self, name: &str) -> Result<Report> {
         self.execute(Command::RemoveRule { rule: name.to_owned() })
     }
 
     /// Removes every fault, starts the nodes that are down, and waits up to 60 seconds until each
     /// partition has a leader and its full ISR.
+    ///
+    /// # Errors
+    /// `Failed` if a node cannot start, and `TimedOut` if the cluster does not recover in time.
+    /// The faults are removed in both cases.
     pub fn undo_all(&self) -> Result<Report> {
         self.execute(Command::UndoAll { timeout_ms: None })
     }
 
     /// Executes any command, also with options that the methods above leave out.
+    ///
+    /// # Errors
+    /// Those of the command's own method, and `Invalid` for options that contradict each other.
     pub fn execute(&self, command: Command) -> Result<Report> {
         self.block_on(async || self.execute_async(command).await)
     }
 
     /// [`execute`](Self::execute) without blocking, on any async runtime. Dropping the future does
     /// not cancel the command.
+    ///
+    /// # Errors
+    /// The same as for [`execute`](Self::execute).
     pub async fn execute_async(&self, command: Command) -> Result<Report> {
         let chaos = self.nodes.chaos();
         let outcome = self.handle.spawn(async move { chaos.execute(command).await }).await;
@@ -165,6 +244,9 @@ impl Cluster {
     }
 
     /// The id of the node that currently is, for example, `"leader:orders-0"`.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such node, and `Invalid` if `node` stands for several.
     pub fn node_id(&self, node: impl Display) -> Result<i32> {
         let node: NodeRef = parse(node)?;
         match self.block_on(async || self.nodes.chaos().resolve(&node).await)?.as_slice() {
@@ -176,47 +258,80 @@ impl Cluster {
 
 /// # Test controls
 ///
-/// Each returns once its work is done. Where a name is optional, `None` means all, and a name that
-/// matches nothing is an error.
+/// Each returns once its work is done. Where a name is optional, `None` means all.
+///
+/// Errors are reported as for the chaos commands. In addition to the kinds that it names, a
+/// control returns `Failed` if it needs a running node and there is none. It returns `TimedOut` if
+/// a step is not done after 60 seconds, for example because a leader is down.
 impl Cluster {
     /// Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
     /// The builder's topics are created again, empty.
+    ///
+    /// # Errors
+    /// Those of [`undo_all`](Self::undo_all), and `Failed` if the builder's topics cannot be
+    /// created again.
     pub fn reset(&self) -> Result<Report> {
         self.execute(Command::Reset {})
     }
 
     /// Deletes the segments that are past their topic's `retention.ms` or `retention.bytes`.
+    ///
+    /// # Errors
+    /// `NoMatch` if the named topic does not exist, or its `cleanup.policy` lacks `delete`.
+    /// `Failed` if a replica cannot delete its segments.
     pub fn run_retention<'a>(&self, topic: impl Into<Option<&'a str>>) -> Result<Report> {
         self.execute(Command::RunRetention { topic: topic.into().map(str::to_owned) })
     }
 
     /// Compacts topics with `cleanup.policy=compact`, including their active segments.
+    ///
+    /// # Errors
+    /// `NoMatch` if the named topic does not exist, or its `cleanup.policy` lacks `compact`.
+    /// `Failed` if a replica cannot compact its log.
     pub fn run_compaction<'a>(&self, topic: impl Into<Option<&'a str>>) -> Result<Report> {
         self.execute(Command::RunCompaction { topic: topic.into().map(str::to_owned) })
     }
 
     /// Expires committed offsets, except those of topics that the group's members subscribe to.
+    ///
+    /// # Errors
+    /// `NoMatch` if the named group has no offsets that can expire.
     pub fn expire_offsets<'a>(&self, group: impl Into<Option<&'a str>>) -> Result<Report> {
         self.execute(Command::ExpireOffsets { group: group.into().map(str::to_owned) })
     }
 
     /// Aborts open transactions as if they had timed out. `id` is a `transactional.id`.
+    ///
+    /// # Errors
+    /// `NoMatch` if the named id has no open transaction.
     pub fn expire_transactions<'a>(&self, id: impl Into<Option<&'a str>>) -> Result<Report> {
         let transactional_id = id.into().map(str::to_owned);
         self.execute(Command::ExpireTransactions { transactional_id })
     }
 
     /// Adds a broker without partitions, and returns its id.
+    ///
+    /// # Errors
+    /// `Failed` if the cluster has the maximum number of nodes, or the node cannot start. Also
+    /// `Failed` if a cluster whose directory is kept would grow from two nodes to three.
     pub fn add_node(&self) -> Result<i32> {
         self.node_id(self.execute(Command::AddNode {})?.hit.concat())
     }
 
     /// Makes a node the leader of a partition. If it has no replica, it gets the old leader's.
+    ///
+    /// # Errors
+    /// `NoMatch` if there is no such partition, and `Invalid` if `node` stands for several nodes.
+    /// `Failed` if the node is not running, or the controller refuses the reassignment.
     pub fn move_leader(&self, topic: &str, partition: i32, node: impl Display) -> Result<Report> {
         self.execute(Command::MoveLeader { topic: topic.into(), partition, node: parse(node)? })
     }
 
     /// Makes a node the coordinator of a group, which need not exist yet.
+    ///
+    /// # Errors
+    /// Those of [`move_leader`](Self::move_leader), for the group's partition of
+    /// `__consumer_offsets`.
     pub fn move_coordinator(&self, group: &str, node: impl Display) -> Result<Report> {
         self.execute(Command::MoveCoordinator { group: group.into(), node: parse(node)? })
     }

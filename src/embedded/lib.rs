@@ -1,6 +1,9 @@
 //! A cluster inside this process: for Rust tests, which get it as `heliograph::Cluster`, and for
 //! `heliograph dev`.
 
+// The `heliograph` crate exports these types to users.
+#![deny(clippy::missing_errors_doc)]
+
 pub mod builder;
 pub mod client_files;
 pub mod cluster;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use client::mirrors::admin::{MirrorAdmin, TopicOutcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use client::mirrors::rows::PartitionRow;
+use client::mirrors::rows::{PartitionRow, PartitionState};
 use client::mirrors::start::{self, Verdict};
 use client::settings::ClientSettings;
 use mirror::MirroringState;
@@ -58,18 +58,26 @@ pub struct MirrorPartition {
 /// # Mirroring (KIP-1279)
 ///
 /// Call these on the destination. They are requests of a client with the id `heliograph-library`,
-/// so faults for clients apply. They fail with [`Error::Refused`] or [`Error::Unavailable`].
+/// so faults for clients apply. In addition to the errors that it names, each fails with
+/// [`Error::Unavailable`] if the cluster does not respond, and with [`Error::Refused`] if it
+/// responds with any other error code, such as an injected one.
 ///
 /// Operations on topics return the names of the affected topics once the change is recorded; the
 /// partitions follow, see [`await_mirror`](Self::await_mirror). If one topic is refused, the
 /// change still applies to the others.
 impl Cluster {
     /// Creates a mirror of the cluster at the bootstrap servers `source`, which may be down.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the name is taken or invalid, or `source` is not a list of addresses.
     pub fn create_mirror(&self, mirror: &str, source: &str) -> Result<()> {
         self.create_mirror_with(mirror, &[("bootstrap.servers", source)])
     }
 
     /// Creates a mirror from its settings, which must include `bootstrap.servers`.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the name is taken or invalid, or a setting is missing or invalid.
     pub fn create_mirror_with(&self, mirror: &str, settings: &[(&str, &str)]) -> Result<()> {
         let settings = settings.iter().map(|&(key, value)| (key.into(), value.into())).collect();
         if let Some(problem) = self.admin(async |admin| admin.create(mirror, &settings).await)? {
@@ -79,13 +87,21 @@ impl Cluster {
     }
 
     /// Starts mirroring topics, given as names or regular expressions, and makes them read-only.
-    /// Fails with [`Error::LocalRecords`] rather than discard records that were written here.
-    /// Starts none of the topics if one has a log that cannot be compared with the source's.
+    ///
+    /// # Errors
+    /// [`Error::LocalRecords`] if the start would discard records of this cluster, and
+    /// [`Error::Refused`] if a log cannot be compared with the source's. In both cases no topic is
+    /// started. Also [`Error::Refused`] if the mirror does not exist, or a topic cannot be
+    /// mirrored.
     pub fn start_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
         self.start_mirror_topics_with(mirror, topics, &StartOptions::default())
     }
 
     /// [`start_mirror_topics`](Self::start_mirror_topics) with options.
+    ///
+    /// # Errors
+    /// The same as for [`start_mirror_topics`](Self::start_mirror_topics), except that
+    /// [`StartOptions::discard_local_records`] rules out [`Error::LocalRecords`].
     pub fn start_mirror_topics_with(
         &self,
         mirror: &str,
@@ -116,6 +132,9 @@ impl Cluster {
 
     /// Fails over topics, given as names or regular expressions. They take writes once they are
     /// [`MirroringState::Stopped`]. The source is not needed.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the mirror does not exist, or a named topic is not in it.
     pub fn stop_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
         let topics = TopicSelector::parse(&topics.join(","));
         let request = TopicRequest::new(mirror, &topics);
@@ -123,23 +142,36 @@ impl Cluster {
     }
 
     /// Pauses the named topics. They stay read-only.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn pause_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
         let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
         names(self.admin(async |admin| admin.pause(mirror, &topics).await)?)
     }
 
     /// Resumes the named topics where they were paused.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn resume_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
         let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
         names(self.admin(async |admin| admin.resume(mirror, &topics).await)?)
     }
 
     /// Deletes a mirror whose topics are all stopped. The topics stay.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the mirror does not exist, or is still in use: a topic is not
+    /// stopped, or it has a bootstrap port.
     pub fn delete_mirror(&self, mirror: &str) -> Result<()> {
         self.admin(async |admin| admin.delete(mirror).await)
     }
 
     /// Lists the cluster's mirrors.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the cluster does not respond.
     pub fn list_mirrors(&self) -> Result<Vec<MirrorListing>> {
         let rows = self.admin(async |admin| admin.list().await)?;
         let listings = rows.into_iter().map(|row| MirrorListing {
@@ -152,6 +184,9 @@ impl Cluster {
     }
 
     /// Describes the partitions of a mirror, sorted by topic and index.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the mirror does not exist.
     pub fn describe_mirror(&self, mirror: &str) -> Result<Vec<MirrorPartition>> {
         let mut rows = self.admin(async |admin| admin.describe(Some(mirror)).await)?;
         rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -159,7 +194,10 @@ impl Cluster {
     }
 
     /// Waits until a mirror has partitions and all of them meet `condition`, and returns them.
-    /// Fails with [`Error::TimedOut`] after 60 seconds.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] after 60 seconds. An error of
+    /// [`describe_mirror`](Self::describe_mirror) ends the wait at once.
     pub fn await_mirror(
         &self,
         mirror: &str,
@@ -216,15 +254,17 @@ fn names(mut outcomes: Vec<TopicOutcome>) -> Result<Vec<String>> {
 }
 
 fn partition(row: PartitionRow) -> MirrorPartition {
-    let known = |figure: i64| (figure >= 0).then_some(figure);
     MirrorPartition {
-        state: MirroringState::from_name(&row.state).unwrap_or(MirroringState::Unknown),
+        state: match row.state {
+            PartitionState::Known(state) => state,
+            PartitionState::Other(_) => MirroringState::Unknown,
+        },
         mirror: row.mirror,
         topic: row.topic,
         partition: row.partition,
-        source_offset: known(row.source_offset),
-        destination_offset: known(row.destination_offset),
-        lag: known(row.lag),
-        reason: row.reason,
+        source_offset: row.source.end_offset,
+        destination_offset: row.destination.end_offset,
+        lag: row.lag,
+        reason: row.reason.as_ref().map(ToString::to_string),
     }
 }

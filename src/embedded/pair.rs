@@ -50,6 +50,11 @@ impl MirroredPair {
     }
 
     /// Waits until the destination has the topics and records that the source has now.
+    ///
+    /// # Errors
+    /// [`Error::Mirror`] if the pair has failed over or a partition cannot be copied, and
+    /// [`Error::TimedOut`] if the copy is still behind after 60 seconds. Also those of
+    /// [`Cluster::start_mirror_topics`].
     pub fn catch_up(&self) -> Result<()> {
         if self.has_failed_over.load(Ordering::Relaxed) {
             let why = "the pair has failed over, and mirrors nothing any more";
@@ -74,12 +79,21 @@ impl MirroredPair {
     }
 
     /// Makes the destination's topics writable, even if the source is gone.
+    ///
+    /// # Errors
+    /// [`Error::Mirror`] if a topic cannot be stopped, or is not writable after 60 seconds.
+    /// [`Error::Unavailable`] if the destination does not respond, and [`Error::Refused`] if it
+    /// refuses the request.
     pub fn fail_over(&self) -> Result<()> {
         self.stop_topics(StopMode::Immediately)
     }
 
     /// Fails over once the clients have left the source, and the destination has all records and
     /// group offsets.
+    ///
+    /// # Errors
+    /// [`Error::Mirror`] if the drain fails or takes longer than 60 seconds, in which case no
+    /// topic is stopped. Also those of [`fail_over`](Self::fail_over).
     pub fn fail_over_after_drain(&self) -> Result<()> {
         self.stop_topics(StopMode::AfterDrain)
     }

@@ -51,6 +51,9 @@ pub struct Security {
 
 impl SecurityOptions {
     /// Generates what the options need, in the cluster's directory, and adds it to `spec`.
+    ///
+    /// # Errors
+    /// The options are invalid, or the certificates or their directory cannot be created.
     pub fn apply(&self, spec: &mut DevSpec) -> Result<Security> {
         self.check()?;
         let http_token = self.add_token(spec);
@@ -150,6 +153,9 @@ impl Security {
     }
 
     /// Writes the files for clients, once the nodes have their ports.
+    ///
+    /// # Errors
+    /// A file cannot be written.
     pub fn write_client_files(&mut self, bootstrap: &str) -> Result<()> {
         let write = |user| {
             let (truststore, keystore) =
@@ -188,6 +194,9 @@ impl Security {
     }
 
     /// Gives the users their SCRAM credentials, and waits until every node has them.
+    ///
+    /// # Errors
+    /// The cluster refuses a user, or does not respond, or a node does not get the users in time.
     pub async fn create_credentials(&self, cluster: &DevCluster) -> Result<()> {
         let first = cluster.brokers().values().next().filter(|_| !self.users.is_empty());
         let Some(host) = first.map(|broker| &broker.host) else { return Ok(()) };

@@ -29,6 +29,9 @@ pub enum Owner {
 
 impl TemporaryDir {
     /// Creates `heliograph-PURPOSE-RANDOM` in `parent`.
+    ///
+    /// # Errors
+    /// The directory or its lock file cannot be created.
     pub fn create(parent: &Path, purpose: &str) -> io::Result<TemporaryDir> {
         let directory = tempfile::Builder::new()
             .prefix(&format!("{PREFIX}{purpose}-"))
@@ -54,6 +57,9 @@ impl Drop for TemporaryDir {
 }
 
 /// This user's temporary directories in `parent` whose owner is in the given state.
+///
+/// # Errors
+/// `parent` cannot be read.
 pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
     let user = rustix::process::geteuid().as_raw();
     let paths = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
@@ -72,6 +78,9 @@ pub fn remove_abandoned(parent: &Path) {
 
 /// Exempts an abandoned directory from removal, because the user has named it, or a directory in
 /// it, as one to keep.
+///
+/// # Errors
+/// `path` does not exist, or the lock file cannot be removed.
 pub fn adopt(path: &Path) -> io::Result<()> {
     let (path, user) = (path.canonicalize()?, rustix::process::geteuid().as_raw());
     path.ancestors()

@@ -43,6 +43,9 @@ impl FromStr for NewTopic {
 }
 
 /// Creates those of the topics that no earlier run has created.
+///
+/// # Errors
+/// The same as for [`create`].
 pub async fn create_missing(host: &Host, topics: &[NewTopic]) -> Result<()> {
     let (image, mut missing) = (host.image(), Vec::new());
     for topic in topics {
@@ -61,6 +64,10 @@ pub async fn create_missing(host: &Host, topics: &[NewTopic]) -> Result<()> {
 }
 
 /// Creates topics in one request.
+///
+/// # Errors
+/// [`Error::Refused`] for the first topic that the cluster refuses, and [`Error::Unavailable`] if
+/// the node does not respond.
 pub async fn create(host: &Host, topics: &[NewTopic]) -> Result<()> {
     let topics = topics.iter().map(NewTopic::creatable).collect();
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };

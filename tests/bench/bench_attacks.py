@@ -15,7 +15,9 @@ import time
 from pathlib import Path
 
 import harness
-from harness import attacks, servers, wire
+from harness.clusters import servers
+from harness.protocol import wire
+from harness.security import attacks
 
 SECONDS = float(os.environ.get("BENCH_ATTACK_SECONDS", 5))
 # The bystander's pause between two requests.

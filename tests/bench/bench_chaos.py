@@ -10,7 +10,8 @@ import random
 import time
 
 import harness
-from harness import batches, confluent, transactions, wire
+from harness.clients import confluent, transactions
+from harness.protocol import batches, wire
 
 ROUNDS = int(os.environ.get("BENCH_CHAOS_ROUNDS", 100))
 RESETS = 20

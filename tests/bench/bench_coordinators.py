@@ -6,7 +6,8 @@ import os
 import statistics
 
 import harness
-from harness import queues, servers
+from harness.clients import queues
+from harness.clusters import servers
 from measure import cpu_seconds, perf
 
 SECONDS = int(os.environ.get("BENCH_TRANSACTION_SECONDS", 15))

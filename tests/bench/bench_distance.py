@@ -12,9 +12,9 @@ import time
 import harness
 from bench_mirroring import LAG_METER_FLAGS
 from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
-from harness import transactions
-from harness.distance import DistantKafka
-from harness.push_back import RoundTrip, ends
+from harness.clients import transactions
+from harness.hosts.distance import DistantKafka
+from harness.mirroring.push_back import RoundTrip, ends
 from measure import RECORD_BYTES, create, perf
 
 ROUND_TRIP_MS = 80
@@ -112,7 +112,7 @@ def measure_failback(report):
         trip.wait_stable(standby)
         trip.connect(kafka.far)
         began = time.monotonic()
-        trip.cli.must(*trip.arguments(), timeout=600)
+        trip.fail_back("--until", "copied", timeout=600)
         rate = FAILBACK_TRANSACTIONS / (time.monotonic() - began)
         trip.assert_equal()
     report.line(f"failback at {ROUND_TRIP_MS} ms with equal offsets", rate, "transactions/s",

@@ -13,8 +13,8 @@ import time
 from types import SimpleNamespace
 
 import harness
-from harness import steady_producers
-from harness.distance import DistantKafka
+from harness.clients import steady_producers
+from harness.hosts.distance import DistantKafka
 from measure import RECORD_BYTES, perf
 
 ROUND_TRIPS_MS = (0, 10)

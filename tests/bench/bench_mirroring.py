@@ -15,7 +15,7 @@ from pathlib import Path
 import harness
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from harness.running_clients import Failover
+from harness.clients.running_clients import Failover
 from measure import cpu_seconds, create, perf
 
 GIGABYTES = float(os.environ.get("BENCH_MIRROR_GB", 2))

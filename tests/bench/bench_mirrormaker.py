@@ -12,9 +12,9 @@ from pathlib import Path
 
 import harness
 from bench_mirroring import LAG_METER_FLAGS
-from harness import confluent
-from harness.mirror_sync import committed
-from harness.push_back import ends, write_properties
+from harness.clients import confluent
+from harness.mirroring.mirror_sync import committed
+from harness.mirroring.push_back import ends, write_properties
 from measure import RECORD_BYTES, create, perf
 
 GIGABYTES = float(os.environ.get("BENCH_MIRRORMAKER_GB", 1))
@@ -139,7 +139,7 @@ def push_back(kafka):
         perf(standby, "back", RECORDS)
         os.sync()
         began = time.monotonic()
-        cli.must("--push-back", "--mirror", "bench", "--mirror-config", config, timeout=240)
+        cli.fail_back("bench", config, "--until", "copied", timeout=240)
         ours = rate(kafka, "back", began)
         delete(kafka, "back")
         os.sync()

@@ -6,7 +6,7 @@ import statistics
 
 import harness
 from bench_mirroring import fail_over
-from harness import servers
+from harness.clusters import servers
 from measure import RECORD_BYTES, cpu_seconds, perf
 
 RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))

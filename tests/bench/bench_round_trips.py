@@ -7,8 +7,8 @@ import os
 import time
 
 import harness
-from harness import many_topics
-from harness.distance import DistantKafka
+from harness.hosts.distance import DistantKafka
+from harness.mirroring import many_topics
 
 COUNT = int(os.environ.get("BENCH_TOPICS", 1000))
 

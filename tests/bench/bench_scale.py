@@ -14,7 +14,8 @@ import time
 import harness
 from bench_processes import three_nodes
 from confluent_kafka import Producer
-from harness import servers, wire
+from harness.clusters import servers
+from harness.protocol import wire
 
 SCALE = float(os.environ.get("BENCH_SCALE", 1))
 PARTITIONS_PER_TOPIC = 100

@@ -11,7 +11,7 @@ import time
 import harness
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter
-from harness.certificates import Issuer
+from harness.security.certificates import Issuer
 from measure import RECORD_BYTES, cpu_seconds, create
 
 RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import harness
 import soak_load
-from harness.metrics import Scrape
+from harness.clusters.metrics import Scrape
 from measure import Report, cpu_seconds
 
 MINUTES = float(os.environ.get("BENCH_SOAK_MINUTES", 120))

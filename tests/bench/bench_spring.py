@@ -8,7 +8,7 @@ import re
 import tempfile
 from pathlib import Path
 
-from harness import java_packages
+from harness.packages import java_packages
 
 SUITE = Path(__file__).with_name("SpringSuiteTest.java")
 # With Boot 4.0.10 and 4.2.0, two of @EmbeddedKafka's three brokers lose their Raft thread.

@@ -9,7 +9,9 @@ import time
 import harness
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
-from harness import confluent, topics, transactions, wire
+from harness.clients import confluent, transactions
+from harness.clusters import topics
+from harness.protocol import wire
 
 SETTINGS = {
     "offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 15_000,

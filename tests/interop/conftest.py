@@ -15,17 +15,16 @@ import random
 
 import harness
 import pytest
-from harness import box, cluster_under_test, namespaces, real_kafka_under_test
+from harness import box, cluster_under_test, real_kafka_under_test
+from harness.hosts import namespaces
 
 # packages/test_examples.py runs them.
 collect_ignore = ["examples"]
 
-# Failed assertions in these modules show their values, as those in tests do.
+# Failed assertions in these packages show their values, as those in tests do.
 pytest.register_assert_rewrite(
-    "harness.compaction", "harness.configs_tool", "harness.confluent", "harness.dev_tool",
-    "harness.dump_log", "harness.guides", "harness.ledger", "harness.metrics",
-    "harness.mirror_sync", "harness.mirrors", "harness.topics", "harness.transactions",
-    "harness.push_back", "harness.steady_producers", "harness.users")
+    "harness.clients", "harness.clusters", "harness.commands", "harness.mirroring",
+    "harness.security")
 
 PROMISES = {
     "acknowledged_is_kept": "acknowledged records are never lost",

@@ -9,8 +9,9 @@ import tarfile
 
 import harness
 from confluent_kafka.admin import ConfigResource
-from harness import confluent, servers
-from harness.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
+from harness.clients import confluent
+from harness.clusters import servers
+from harness.clusters.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
 
 # The controller writes a snapshot after this many entries of the metadata log.
 SNAPSHOT_ENTRIES = 2000

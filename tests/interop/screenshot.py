@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 import harness
-from harness import browser
+from harness.commands import browser
 
 BYTES_MAX = 200_000
 

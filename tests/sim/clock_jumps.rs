@@ -15,9 +15,9 @@ use protocol::messages::{
 };
 use tokio::time::sleep;
 
-use crate::harness::client::{Client, partition_id};
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, PATIENCE, Simulation};
-use crate::harness::writer::Writer;
 
 const HOUR_MS: i64 = 3_600_000;
 const SESSION: Duration = Duration::from_secs(6);

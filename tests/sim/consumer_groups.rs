@@ -21,8 +21,8 @@ use protocol::messages::{
 use tokio::time::{Instant, sleep};
 use tracing::Level;
 
-use crate::harness::client::{Client, partition_id};
-use crate::harness::nemesis::{self, Options};
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time};
 

@@ -4,8 +4,6 @@
 //! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
 //! thousands of seeds, build with `--release`.
 
-mod any_topic;
-mod clients;
 mod delayed_deletion;
 mod drain;
 mod exactly_once;
@@ -13,23 +11,18 @@ mod forwarding;
 mod gaps;
 mod group_offsets;
 mod late_start;
+mod live_source;
 mod lost_tail;
 mod model;
 mod moved_groups;
 mod moving_clients;
 mod offset_expiry;
-mod operator;
-mod pair;
 mod processing;
 mod push_back;
-mod site;
 mod standby;
 mod story;
 mod survivors;
-mod tool;
-mod transactional_producer;
 mod transactions;
-mod workload;
 
 use tracing::Level;
 
@@ -37,7 +30,6 @@ use crate::harness::check;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation;
 use crate::harness::trace::Trace;
-pub use site::TOPIC;
 use story::{REASSIGNING_SEEDS, Story};
 
 fn run(seed: u64, level: Level) -> Trace {

@@ -5,5 +5,5 @@ mod formats;
 mod new_controller;
 mod rebuild;
 mod silent_broker;
-pub mod unreachable;
+mod unreachable;
 mod voter_changes;

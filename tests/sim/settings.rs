@@ -21,7 +21,7 @@ use protocol::messages::{IncrementalAlterConfigsRequest, ProduceRequest};
 use storage::disk::Disk;
 use storage::{ReadMode, ReadUpTo};
 
-use crate::harness::client::{Client, partition_id};
+use crate::harness::clients::client::{Client, partition_id};
 use crate::harness::simulation::{self, Simulation};
 
 /// A setting's name for a topic, its name for all brokers, and a value whose effect shows.

@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep};
 use tracing::Level;
 
 use crate::harness::check;
-use crate::harness::client::{Client, partition_id};
-use crate::harness::nemesis::{self, Options};
-use crate::harness::reader::records_of;
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::clients::reader::records_of;
+use crate::harness::clients::writer::Writer;
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Crash, PATIENCE, Simulation, in_virtual_time};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "jobs";
 const ACCEPT: i8 = 1;

@@ -13,14 +13,14 @@ use actors::runtime::entropy::Entropy;
 use tracing::Level;
 
 use crate::harness::check;
-use crate::harness::client::Client;
-use crate::harness::nemesis::{self, Options};
+use crate::harness::clients::client::Client;
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Simulation, in_virtual_time};
 use application::{Application, Outcome, Transaction};
 use consumer::Consumer;
 
-const TOPIC: &str = crate::mirroring::TOPIC;
+const TOPIC: &str = crate::harness::mirroring::site::TOPIC;
 pub const PARTITIONS: i32 = 3;
 const APPLICATIONS: i32 = 3;
 

@@ -880,23 +880,9 @@ fn licenses_are_allowed() {
     assert_tidy(&check_licenses(&metadata_with("--locked"), &allowed_licenses(&deny)));
 }
 
-/// Only a report: it shows where assertions are rare.
-#[test]
-fn assertion_density_is_reported() {
-    for directory in ["src/storage/", "src/mirror/", "raft/"] {
-        let (mut lines, mut asserts) = (0, 0);
-        for file in tree().iter().filter(|file| file.path.starts_with(directory)) {
-            let text = file.text.as_deref().unwrap_or_default();
-            if file.path.ends_with(".rs") {
-                lines += text.lines().count();
-                asserts += text.matches("assert").count();
-            }
-        }
-        println!("{directory}: {asserts} assertions in {lines} lines");
-    }
-}
-
+mod commands;
 mod cycles;
 mod documents;
 mod examples;
 mod files;
+mod sentences;

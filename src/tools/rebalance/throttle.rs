@@ -1,5 +1,8 @@
 //! Sets and removes the replication throttles of KIP-73, with the same settings as
 //! `kafka-reassign-partitions`.
+//!
+//! A throttle has two parts: each broker has a rate, and each topic lists the replicas to which
+//! that rate applies. Both are set once for leaders, which send, and once for followers.
 
 use std::collections::BTreeSet;
 
@@ -12,44 +15,97 @@ use client::text::plural;
 
 use crate::say;
 
-const RATES: [&str; 2] =
-    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const REPLICAS: [&str; 2] =
-    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// Topics in one request: the response has all settings of each.
 const TOPICS_PER_REQUEST: usize = 500;
 
-/// The throttle of one run.
+/// The throttle of one rebalance.
 pub struct Throttle<'a> {
     admin: &'a Admin,
-    /// Bytes per second; `None` sets no throttle.
-    rate: Option<i64>,
-    /// The brokers whose rates this run has set.
-    brokers: BTreeSet<i32>,
+    /// `None` sets no throttle.
+    bytes_per_second: Option<i64>,
+    /// The brokers whose rates this rebalance has set.
+    throttled_brokers: BTreeSet<i32>,
 }
 
+/// The topics of the cluster that have throttled replicas.
 #[derive(Default)]
 struct ThrottledTopics {
-    /// Those that list single replicas, as a reassignment does.
-    listed: Vec<String>,
-    /// One of those that throttle all replicas with `*`. An operator has then set the rates.
+    /// The topics that list single replicas, as a reassignment does.
+    temporary: Vec<String>,
+    /// Any topic that throttles all its replicas with `*`. If there is one, an operator has set
+    /// the brokers' rates, and they must not be changed.
     permanent: Option<String>,
 }
 
 impl Throttle<'_> {
-    /// Sets nothing yet.
-    pub fn new(admin: &Admin, rate: Option<i64>) -> Throttle<'_> {
-        Throttle { admin, rate, brokers: BTreeSet::new() }
+    /// Changes nothing in the cluster until [`Self::apply`] is called.
+    pub fn new(admin: &Admin, bytes_per_second: Option<i64>) -> Throttle<'_> {
+        Throttle { admin, bytes_per_second, throttled_brokers: BTreeSet::new() }
     }
 
-    /// Throttles these moves: any old replica may send, and the new ones receive.
-    pub async fn apply(&mut self, moves: &[Reassignment]) -> Result<()> {
-        let copying = || moves.iter().filter(|it| it.adding().next().is_some());
-        let Some(rate) = self.rate.filter(|_| copying().next().is_some()) else { return Ok(()) };
-        if self.brokers.is_empty()
-            && let Some(topic) = self.throttled_topics().await?.permanent
-        {
+    /// Throttles the reassignments that add a replica. The others copy no records.
+    pub async fn apply(&mut self, reassignments: &[Reassignment]) -> Result<()> {
+        let Some(bytes_per_second) = self.bytes_per_second else { return Ok(()) };
+        let copying = reassignments
+            .iter()
+            .filter(|reassignment| reassignment.adding().next().is_some())
+            .map(|reassignment| (&reassignment.partition, reassignment));
+        let topic_changes: Vec<_> = by_topic(copying)
+            .map(|(topic, reassignments)| (Resource::topic(topic), set_replicas(&reassignments)))
+            .collect();
+        if topic_changes.is_empty() {
+            return Ok(());
+        }
+        if self.throttled_brokers.is_empty() {
+            self.ensure_no_permanent_throttle().await?;
+        }
+        for broker in self.admin.retry(|| self.admin.brokers()).await? {
+            if self.throttled_brokers.insert(broker) {
+                let changes = [(Resource::broker(broker), set_rates(bytes_per_second))];
+                self.admin.ensure_configs(&changes).await.context("cannot set the throttle")?;
+            }
+        }
+        self.admin.ensure_configs(&topic_changes).await.context("cannot set the throttle")
+    }
+
+    /// Removes the temporary throttles, including those that an interrupted rebalance has left.
+    /// Does nothing while reassignments are in progress, because they may need their throttles.
+    pub async fn remove(&self) -> Result<()> {
+        if !self.admin.reassignments().await?.is_empty() {
+            say("Other reassignments are in progress, so the throttles stay.\n");
+            return Ok(());
+        }
+        let ThrottledTopics { temporary, permanent } = self.throttled_topics().await?;
+        if temporary.is_empty() && self.throttled_brokers.is_empty() {
+            return Ok(());
+        }
+        // Delete the rates first. If the tool is interrupted, the next rebalance finds the
+        // remaining throttles only through the topics' settings.
+        if permanent.is_none() {
+            for broker in self.admin.retry(|| self.admin.brokers()).await? {
+                let changes = [(Resource::broker(broker), delete(&[LEADER_RATE, FOLLOWER_RATE]))];
+                self.admin.ensure_configs(&changes).await.context("cannot remove the throttle")?;
+            }
+        }
+        let deletions = delete(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]);
+        for topics in temporary.chunks(TOPICS_PER_REQUEST) {
+            let changes: Vec<_> =
+                topics.iter().map(|topic| (Resource::topic(topic), deletions.clone())).collect();
+            self.admin.ensure_configs(&changes).await.context("cannot remove the throttle")?;
+        }
+        let brokers = if permanent.is_none() { "the running brokers and of " } else { "" };
+        let topics = plural(temporary.len(), "topic");
+        say(&format!("Removed the throttles of {brokers}{topics}.\n"));
+        Ok(())
+    }
+
+    async fn ensure_no_permanent_throttle(&self) -> Result<()> {
+        if let Some(topic) = self.throttled_topics().await?.permanent {
             bail!(
                 "Topic {topic} already throttles all its replicas (a throttled.replicas setting \
                  is '*'). --throttle would overwrite the brokers' current throttle rates. Leave \
@@ -58,56 +114,6 @@ impl Throttle<'_> {
                  follower.replication.throttled.replicas."
             );
         }
-        for broker in self.admin.retry(|| self.admin.brokers()).await? {
-            if self.brokers.insert(broker) {
-                let rates = RATES.map(|key| (key, Some(rate.to_string())));
-                let rates = [changes(Resource::broker(broker), rates)];
-                self.admin.ensure_configs(&rates).await.context("cannot set the throttle")?;
-            }
-        }
-        let topics = by_topic(copying().map(|it| (&it.partition, it))).map(|(topic, moves)| {
-            let list = |brokers: fn(&Reassignment) -> Vec<i32>| {
-                let entries = moves.iter().flat_map(|it| {
-                    let index = it.partition.partition.0;
-                    brokers(it).into_iter().map(move |broker| format!("{index}:{broker}"))
-                });
-                Some(entries.collect::<Vec<_>>().join(","))
-            };
-            let (senders, receivers) =
-                (list(|it| it.from.clone()), list(|it| it.adding().collect()));
-            changes(Resource::topic(topic), [(REPLICAS[0], senders), (REPLICAS[1], receivers)])
-        });
-        let topics: Vec<_> = topics.collect();
-        self.admin.ensure_configs(&topics).await.context("cannot set the throttle")
-    }
-
-    /// Removes the throttles, also those that an interrupted run has left. Leaves them while
-    /// reassignments are in progress, and leaves permanent ones alone.
-    pub async fn remove(&self) -> Result<()> {
-        if !self.admin.reassignments().await?.is_empty() {
-            say("Other reassignments are in progress, so the throttles stay.\n");
-            return Ok(());
-        }
-        let ThrottledTopics { listed, permanent } = self.throttled_topics().await?;
-        if listed.is_empty() && self.brokers.is_empty() {
-            return Ok(());
-        }
-        // The rates first: only the topics show a later run that there is something to remove.
-        if permanent.is_none() {
-            for broker in self.admin.retry(|| self.admin.brokers()).await? {
-                let rates = [changes(Resource::broker(broker), RATES.map(|key| (key, None)))];
-                self.admin.ensure_configs(&rates).await.context("cannot remove the throttle")?;
-            }
-        }
-        for topics in listed.chunks(TOPICS_PER_REQUEST) {
-            let cleared =
-                |topic: &String| changes(Resource::topic(topic), REPLICAS.map(|key| (key, None)));
-            let resources: Vec<_> = topics.iter().map(cleared).collect();
-            self.admin.ensure_configs(&resources).await.context("cannot remove the throttle")?;
-        }
-        let brokers = if permanent.is_none() { "the running brokers and of " } else { "" };
-        let topics = plural(listed.len(), "topic");
-        say(&format!("Removed the throttles of {brokers}{topics}.\n"));
         Ok(())
     }
 
@@ -118,12 +124,15 @@ impl Throttle<'_> {
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let topics = self.admin.topic_settings(names).await;
             for (topic, settings) in topics.context("cannot check for throttles")? {
-                let lists = REPLICAS.map(|key| settings.get(key).and_then(|it| it.value.clone()));
-                let any_has = |mark: char| lists.iter().flatten().any(|list| list.contains(mark));
-                if any_has('*') {
+                // Each list is empty, or `*`, or has entries of the form `PARTITION:BROKER`.
+                let replica_lists: Vec<&str> = [LEADER_REPLICAS, FOLLOWER_REPLICAS]
+                    .into_iter()
+                    .filter_map(|key| settings.get(key)?.value.as_deref())
+                    .collect();
+                if replica_lists.iter().any(|list| list.contains('*')) {
                     found.permanent = Some(topic);
-                } else if any_has(':') {
-                    found.listed.push(topic);
+                } else if replica_lists.iter().any(|list| list.contains(':')) {
+                    found.temporary.push(topic);
                 }
             }
         }
@@ -131,9 +140,28 @@ impl Throttle<'_> {
     }
 }
 
-/// The leader's and the follower's setting; `None` deletes one.
-type Settings = [(&'static str, Option<String>); 2];
+/// The changes that limit what a broker sends and receives for throttled replicas.
+fn set_rates(bytes_per_second: i64) -> Vec<Change> {
+    let rate = bytes_per_second.to_string();
+    vec![set(LEADER_RATE, &rate), set(FOLLOWER_RATE, &rate)]
+}
 
-fn changes(resource: Resource, settings: Settings) -> (Resource, Vec<Change>) {
-    (resource, settings.map(|(key, value)| (key.to_owned(), value)).into())
+/// The changes that throttle the reassignments of one topic. Every old replica counts as a leader,
+/// because the leadership can move while the new replicas are copying.
+fn set_replicas(reassignments: &[&Reassignment]) -> Vec<Change> {
+    let (mut leaders, mut followers) = (Vec::new(), Vec::new());
+    for reassignment in reassignments {
+        let partition = reassignment.partition.partition.0;
+        leaders.extend(reassignment.from.iter().map(|broker| format!("{partition}:{broker}")));
+        followers.extend(reassignment.adding().map(|broker| format!("{partition}:{broker}")));
+    }
+    vec![set(LEADER_REPLICAS, &leaders.join(",")), set(FOLLOWER_REPLICAS, &followers.join(","))]
+}
+
+fn set(key: &str, value: &str) -> Change {
+    (key.to_owned(), Some(value.to_owned()))
+}
+
+fn delete(keys: &[&str]) -> Vec<Change> {
+    keys.iter().map(|&key| (key.to_owned(), None)).collect()
 }

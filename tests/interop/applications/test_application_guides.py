@@ -7,7 +7,7 @@ import re
 
 import harness
 import pytest
-from harness.guides import Shell, blocks, page
+from harness.commands.guides import Shell, blocks, page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -8,11 +8,11 @@ import signal
 import harness
 import pytest
 from confluent_kafka import KafkaException
-from harness import confluent, load, transactions
-from harness.connect import Connect
-from harness.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
-from harness.package_sources import build_go
-from harness.products import java_program
+from harness.clients import confluent, load, transactions
+from harness.clients.connect import Connect
+from harness.clients.products import java_program
+from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
+from harness.packages.package_sources import build_go
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600),
               pytest.mark.promise_acknowledged_is_kept]

@@ -10,8 +10,8 @@ from collections import Counter
 
 import harness
 import pytest
-from harness import load
-from harness.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
+from harness.clients import load
+from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
 

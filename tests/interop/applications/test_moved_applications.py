@@ -12,9 +12,9 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import confluent, load
-from harness.mirrors import assert_drain_waits
-from harness.products import java_program
+from harness.clients import confluent, load
+from harness.clients.products import java_program
+from harness.mirroring.mirrors import assert_drain_waits
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(1200)]
 

@@ -8,7 +8,7 @@ import harness
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
-from harness import servers
+from harness.clusters import servers
 
 CRASH = json.dumps({"command": "crash", "node": 1})
 JSON = {"Content-Type": "application/json"}

@@ -4,7 +4,8 @@ import harness
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from harness import create_topic, eventually, servers
+from harness import create_topic, eventually
+from harness.clusters import servers
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,7 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import harness
 import pytest
-from harness import load, servers, wire
+from harness.clients import load
+from harness.clusters import servers
+from harness.protocol import wire
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,9 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import load, segments, servers
-from harness.guides import Shell, blocks, page
+from harness.clients import load
+from harness.clusters import segments, servers
+from harness.commands.guides import Shell, blocks, page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(400)]
 

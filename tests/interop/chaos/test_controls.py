@@ -8,7 +8,8 @@ from contextlib import closing
 import harness
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
-from harness import confluent, load, servers, topics, transactions
+from harness.clients import confluent, load, transactions
+from harness.clusters import servers, topics
 
 DAY_MS = 86_400_000
 QUICK = {"fetch.wait.max.ms": 10}

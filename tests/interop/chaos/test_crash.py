@@ -2,9 +2,10 @@
 
 import harness
 import pytest
-from harness import cluster_under_test, load, real_kafka_under_test
-from harness.confluent import consume, consumer, produce
-from harness.topics import create_topic
+from harness import cluster_under_test, real_kafka_under_test
+from harness.clients import load
+from harness.clients.confluent import consume, consumer, produce
+from harness.clusters.topics import create_topic
 
 
 @pytest.mark.promise_acknowledged_is_kept

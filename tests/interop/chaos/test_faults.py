@@ -4,8 +4,9 @@ no acknowledged record is lost or duplicated, and no read goes back.
 
 import harness
 import pytest
-from harness import load, segments
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
 
 pytestmark = [
     pytest.mark.mirroring,

@@ -6,9 +6,10 @@ import os
 
 import harness
 import pytest
-from harness import segments, servers, workload
-from harness.metrics import Scrape
-from harness.transactions import begin, committed, producer
+from harness.clients import workload
+from harness.clients.transactions import begin, committed, producer
+from harness.clusters import segments, servers
+from harness.clusters.metrics import Scrape
 
 pytestmark = pytest.mark.mirroring
 

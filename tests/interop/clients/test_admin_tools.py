@@ -6,7 +6,7 @@ import subprocess
 
 import harness
 import pytest
-from harness import wire
+from harness.protocol import wire
 
 PUSH_TELEMETRY = 72
 

@@ -10,9 +10,9 @@ import harness
 import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, ResourceType
-from harness import load
-from harness.confluent import consumer, create
-from harness.connect import Connect
+from harness.clients import load
+from harness.clients.confluent import consumer, create
+from harness.clients.connect import Connect
 
 WORDS = "to be or not that is the question whether tis nobler in mind suffer".split()
 

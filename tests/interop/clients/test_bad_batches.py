@@ -10,8 +10,8 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from harness import batches, wire
-from harness.batches import batch, record
+from harness.protocol import batches, wire
+from harness.protocol.batches import batch, record
 
 pytestmark = pytest.mark.mirroring  # a real Kafka cannot be compared with itself
 

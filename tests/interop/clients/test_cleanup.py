@@ -7,12 +7,13 @@ import time
 import harness
 import pytest
 from confluent_kafka import OFFSET_INVALID, KafkaError, KafkaException, Producer, TopicPartition
-from harness import load, segments
-from harness.compaction import COMPACTED, QUICK, Keyed, transact, wait_compacted
-from harness.confluent import consumer, create, produce
-from harness.dump_log import dump
-from harness.mirrors import first_write, wait_equal
-from harness.topics import alter
+from harness.clients import load
+from harness.clients.confluent import consumer, create, produce
+from harness.clusters import segments
+from harness.clusters.compaction import COMPACTED, QUICK, Keyed, transact, wait_compacted
+from harness.clusters.topics import alter
+from harness.commands.dump_log import dump
+from harness.mirroring.mirrors import first_write, wait_equal
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as PythonPartition
 

@@ -19,7 +19,7 @@ from confluent_kafka.admin import (
     OffsetSpec,
     ResourceType,
 )
-from harness.confluent import consume, consumer, create, produce, producer
+from harness.clients.confluent import consume, consumer, create, produce, producer
 
 COUNT = 500
 

@@ -7,7 +7,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupType
 from confluent_kafka.admin import NewPartitions
-from harness.topics import produce
+from harness.clusters.topics import produce
 
 
 class Member(threading.Thread):

@@ -13,9 +13,10 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import Consumer, TopicPartition
-from harness import load, servers
-from harness.package_sources import build_go
-from harness.workload import CLIENT_SETTINGS, PATIENCE_S
+from harness.clients import load
+from harness.clients.workload import CLIENT_SETTINGS, PATIENCE_S
+from harness.clusters import servers
+from harness.packages.package_sources import build_go
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600),
               pytest.mark.promise_acknowledged_is_kept]

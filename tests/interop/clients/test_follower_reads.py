@@ -7,8 +7,9 @@ import struct
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import servers, wire
-from harness.confluent import consume, consumer, produce
+from harness.clients.confluent import consume, consumer, produce
+from harness.clusters import servers
+from harness.protocol import wire
 
 SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 OFFSET_OUT_OF_RANGE = 1

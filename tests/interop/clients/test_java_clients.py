@@ -3,9 +3,6 @@
 import harness
 import pytest
 
-pytestmark = pytest.mark.client_timing(
-    reason="the Java clients time out after 10 s, which includes a cold JVM on two cores")
-
 
 @pytest.mark.quick
 def test_java_admin_client_works(sut, unique):

@@ -6,7 +6,10 @@ import urllib.request
 
 import harness
 import pytest
-from harness import confluent, dev_tool, releases, servers, transactions, wire
+from harness.clients import confluent, transactions
+from harness.clusters import releases, servers
+from harness.commands import dev_tool
+from harness.protocol import wire
 
 PRODUCE, LIST_GROUPS, CONSUMER_GROUP_HEARTBEAT, FIRST_MIRROR_KEY = 0, 16, 68, 94
 

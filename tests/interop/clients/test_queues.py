@@ -7,11 +7,13 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import dump_log, load, segments, servers
-from harness.metrics import Scrape
-from harness.package_sources import build_go
-from harness.queues import Worker, configure
-from harness.transactions import begin, producer
+from harness.clients import load
+from harness.clients.queues import Worker, configure
+from harness.clients.transactions import begin, producer
+from harness.clusters import segments, servers
+from harness.clusters.metrics import Scrape
+from harness.commands import dump_log
+from harness.packages.package_sources import build_go
 
 pytestmark = pytest.mark.mirroring
 

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import confluent, wire
-from harness.filled_requests import schemas
-from harness.share_offsets import ShareGroup
-from harness.varied_requests import FRESH, TOPIC, TOPIC_ID, Request, Response
+from harness.clients import confluent
+from harness.protocol import wire
+from harness.protocol.filled_requests import schemas
+from harness.protocol.share_offsets import ShareGroup
+from harness.protocol.varied_requests import FRESH, TOPIC, TOPIC_ID, Request, Response
 
 SETTINGS = {"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0,
             "share.coordinator.state.topic.num.partitions": 1}

@@ -4,10 +4,17 @@ and is created again, and while its offsets are reset and deleted."""
 import harness
 import pytest
 from confluent_kafka.admin import NewPartitions
-from harness import confluent
-from harness.queues import configure
-from harness.share_offsets import ACCEPT, NON_EMPTY_GROUP, QUICK, REJECT, RELEASE, ShareGroup
-from harness.topics import delete_records
+from harness.clients import confluent
+from harness.clients.queues import configure
+from harness.clusters.topics import delete_records
+from harness.protocol.share_offsets import (
+    ACCEPT,
+    NON_EMPTY_GROUP,
+    QUICK,
+    REJECT,
+    RELEASE,
+    ShareGroup,
+)
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 long = pytest.mark.long

@@ -8,8 +8,9 @@ import time
 import harness
 import pytest
 from confluent_kafka import KafkaError, KafkaException
-from harness import batches, segments, servers, wire
-from harness.transactions import begin, committed, producer, transactions_tool
+from harness.clients.transactions import begin, committed, producer, transactions_tool
+from harness.clusters import segments, servers
+from harness.protocol import batches, wire
 
 pytestmark = pytest.mark.mirroring
 

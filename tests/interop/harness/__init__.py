@@ -2,7 +2,7 @@
 
 Each process that it starts has a temporary directory and free local ports, and is ended by its
 process id. Waits until a client gets a response, never for a guessed time. Knows nothing about
-pytest. The modules of this package hold whatever else several tests or benchmarks use.
+pytest. Its subpackages hold, by subject, whatever else several tests or benchmarks use.
 """
 
 import contextlib
@@ -586,6 +586,29 @@ class Mirrors:
             f"kafka-mirrors {arguments} exited {done.returncode}\n{done.stdout}\n{done.stderr}"
             f"\n--- server ---\n{self.cluster.tail()}")
         return done.stdout
+
+    def standby_command(self, action, mirror, *arguments, on=None):
+        """The command line of `heliograph standby` for a mirror of this cluster."""
+        command = [self.cluster.binary.resolve(), "standby", action,
+                   "--on", on or self.cluster.bootstrap, "--name", mirror, *arguments]
+        return [str(part) for part in command]
+
+    def status(self, mirror, *arguments, on=None):
+        """Compares the clusters, and shows all problems and warnings."""
+        options = "--all", "--timeout", "10s", *arguments
+        return subprocess.run(self.standby_command("status", mirror, *options, on=on), text=True,
+                              capture_output=True, timeout=60)
+
+    def findings(self, mirror):
+        return json.loads(self.status(mirror, "--json").stdout)["check"]["findings"]
+
+    def fail_back(self, mirror, kafka, *arguments, code=0, timeout=150):
+        """Runs `heliograph standby failback` without questions."""
+        command = self.standby_command("failback", mirror, "--yes", "--from", kafka, *arguments)
+        done = subprocess.run(command, text=True, capture_output=True, timeout=timeout,
+                              cwd=self.cluster.directory)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done
 
     def create(self, mirror, source_bootstrap, **settings):
         lines = {"bootstrap.servers": source_bootstrap, **settings}

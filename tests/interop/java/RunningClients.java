@@ -1,5 +1,5 @@
 // Runs a producer and a consumer of each group protocol until it is killed, with the Java client
-// 3.9 or 4.x. harness/running_clients.py describes its arguments and its output.
+// 3.9 or 4.x. harness/clients/running_clients.py describes its arguments and its output.
 
 import java.io.FileReader;
 import java.time.Duration;

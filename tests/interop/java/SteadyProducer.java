@@ -1,5 +1,5 @@
 // Writes numbered records to the topic that its input names, with the Java client.
-// harness/steady_producers.py describes its arguments, its input and its output.
+// harness/clients/steady_producers.py describes its arguments, its input and its output.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;

@@ -9,10 +9,10 @@ from contextlib import contextmanager
 
 import harness
 import pytest
-from harness.confluent import produce
-from harness.metrics import Scrape
-from harness.push_back import read
-from harness.users import User
+from harness.clients.confluent import produce
+from harness.clusters.metrics import Scrape
+from harness.mirroring.push_back import read
+from harness.security.users import User
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -12,9 +12,10 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka.admin import AdminClient
-from harness import confluent, wire
-from harness.mirrors import assert_refuses_writes
-from harness.topics import create_topic, produce
+from harness.clients import confluent
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.mirrors import assert_refuses_writes
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

@@ -7,8 +7,8 @@ import time
 
 import harness
 import pytest
-from harness import wire
-from harness.running_clients import MIRROR, ROLES, Failover
+from harness.clients.running_clients import MIRROR, ROLES, Failover
+from harness.protocol import wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -9,9 +9,11 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions
-from harness import batches, load, servers, wire
-from harness.mirrors import EXACTLY_NONE
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.mirrors import EXACTLY_NONE
+from harness.protocol import batches, wire
 
 pytestmark = pytest.mark.mirroring
 
@@ -219,7 +221,7 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
     assert "group.protocol" not in "".join(report["notes"])
     [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
-    assert row["rewindOffset"] == -1
+    assert row["rewindOffset"] is None
 
 
 def test_drain_waits_for_members_that_block_the_offset_sync(source, destination, unique, tmp_path):
@@ -315,13 +317,20 @@ def test_stop_and_verify_report_what_only_the_source_has(source, destination, un
     assert done.returncode == 1 and f"No mirror topic matches '{other}'." in done.stderr
 
 
-@pytest.mark.client_timing("the tool gives the source one second to respond twice")
 def test_stop_warns_of_a_source_that_is_still_written_to(source, destination, unique):
-    mirrored = Mirrored(source, destination, unique("alive"))
-    with load.Load(source.bootstrap, mirrored.topic) as producer:
-        harness.eventually(lambda: producer.acknowledged)
-        done = mirrored.cli.run("--stop", *mirrored.selection)
-    assert done.returncode == 0
+    """A stop gives up on the source after 850 ms, and a Kafka on a busy machine can be slower.
+    So a stop without the warning is repeated, but only if it took that long.
+    tests/sim/mirroring/live_source.rs tests the timing itself, in virtual time."""
+    for attempt in range(3):
+        mirrored = Mirrored(source, destination, unique(f"alive{attempt}"))
+        with load.Load(source.bootstrap, mirrored.topic) as producer:
+            harness.eventually(lambda: producer.acknowledged)
+            began = time.monotonic()
+            done = mirrored.cli.run("--stop", *mirrored.selection)
+            may_have_given_up = time.monotonic() - began >= 0.85
+        assert done.returncode == 0, done
+        if "still being written to" in done.stderr or not may_have_given_up:
+            break
     assert f"the source is still being written to: {mirrored.topic}." in done.stderr, done
     assert " lacks at least " in done.stderr, done
 

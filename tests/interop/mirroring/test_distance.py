@@ -4,10 +4,10 @@ import re
 
 import harness
 import pytest
-from harness.configs_tool import must
-from harness.distance import DistantKafka
-from harness.mirrors import copied, wait_copied, wait_equal
-from harness.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce
+from harness.commands.configs_tool import must
+from harness.hosts.distance import DistantKafka
+from harness.mirroring.mirrors import copied, wait_copied, wait_equal
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,10 +5,11 @@ import contextlib
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import confluent, push_back, transactions
-from harness.connect import Connect
-from harness.mirrors import assert_drain_waits
-from harness.push_back import DRAIN, RoundTrip
+from harness.clients import confluent, transactions
+from harness.clients.connect import Connect
+from harness.mirroring import push_back
+from harness.mirroring.mirrors import assert_drain_waits
+from harness.mirroring.push_back import DRAIN, RoundTrip
 
 pytestmark = pytest.mark.mirroring
 

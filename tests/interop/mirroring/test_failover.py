@@ -4,9 +4,10 @@ import time
 
 import harness
 import pytest
-from harness import load, segments
-from harness.mirrors import assert_copies_equal, first_write, settled, wait_equal
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.mirrors import assert_copies_equal, first_write, settled, wait_equal
 
 pytestmark = pytest.mark.mirroring
 

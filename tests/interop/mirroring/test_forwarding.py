@@ -10,11 +10,16 @@ import harness
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer
 from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
-from harness import load, segments, steady_producers
-from harness.metrics import Scrape
-from harness.mirrors import EXACTLY_NONE, assert_drain_waits, assert_refuses_writes
-from harness.steady_producers import PARTITIONS, SteadyProducer, assert_stored_once_in_order
-from harness.topics import delete_records
+from harness.clients import load, steady_producers
+from harness.clients.steady_producers import (
+    PARTITIONS,
+    SteadyProducer,
+    assert_stored_once_in_order,
+)
+from harness.clusters import segments
+from harness.clusters.metrics import Scrape
+from harness.clusters.topics import delete_records
+from harness.mirroring.mirrors import EXACTLY_NONE, assert_drain_waits, assert_refuses_writes
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1800)]
 
@@ -168,8 +173,9 @@ def test_reports_name_direct_writers_and_count_their_records(source, destination
     [writer] = forwarding(cli, topic)["directWriters"]
     producer_id = segments.replicas(source.data(), topic, 0)[0][-1].producer_id
     assert writer["producerId"] == producer_id
-    for action in ("--describe", "--check"):
-        shown = cli.must(action, "--mirror", topic)
+    status = cli.status(topic)
+    assert status.returncode == 0, status
+    for shown in (cli.must("--describe", "--mirror", topic), status.stdout):
         assert "recovery point is not zero" in shown and f"id {producer_id} (7 records" in shown
     scrape = Scrape(destination)
     names = ("zero_recovery_point", "forwarded_records_total", "direct_records_total")
@@ -209,7 +215,7 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
         write(destination, topic, 1)
     assert [partition_counts(topic) for topic in (automatic, local)] == [[1, 1], [0, 1]]
     assert len(load.read_all(source.bootstrap, automatic, 1)) == 1
-    assert "topics on the standby are in no mirror" in cli.run("--check", "--mirror", stem).stdout
+    assert "topics on the standby are in no mirror" in cli.status(stem).stdout.lower()
 
 
 @pytest.mark.long

@@ -6,9 +6,9 @@ import json
 
 import harness
 import pytest
-from harness import confluent
-from harness.push_back import DRAIN, RoundTrip
-from harness.share_offsets import QUICK, ShareGroup
+from harness.clients import confluent
+from harness.mirroring.push_back import READ_ONLY, RoundTrip
+from harness.protocol.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
@@ -92,7 +92,7 @@ def test_consumer_that_returns_right_after_a_push_back_repeats_no_record(trip, s
     trip.stop()
     trip.write(standby, 5)
     group.commit(standby, 14)
-    trip.push("--shift-offsets", *DRAIN)
+    trip.push("--shift-offsets", *READ_ONLY)
     unread = [it.key.decode() for it in trip.read(standby) if it.offset >= 14]
     settings = {"group.protocol": protocol}
     with contextlib.closing(confluent.consumer(standby, group.name, **settings)) as member:
@@ -114,20 +114,19 @@ def test_push_back_leaves_copies_alone_and_asks_if_both_clusters_have_commits(tr
         group.commit(trip.kafka, 9)
     for group in moved, both:
         group.commit(trip.standby, 6)
-    for options in ["--dry-run"], DRAIN:
-        errors = str(trip.push(*options, code=1)["errors"])
-        assert "--prefer-offsets" in errors
-        assert [it.name in errors for it in groups] == [False, False, True]
+    preview = trip.push("--dry-run", conflicts=[both.name])
+    assert [it["group"] for it in preview["offsetConflicts"]] == [both.name]
+    assert f"on both clusters: {both.name}. " in trip.fail_back("--dry-run").stdout
     assert trip.ends() == [10]
-    trip.push("--prefer-offsets", "source")
+    trip.push("--keep-kafka-offsets", conflicts=[both.name])
     assert [it.offset(trip.kafka) for it in groups] == [9, 6, 9]
-    trip.push("--prefer-offsets", "standby")
+    trip.push(conflicts=[both.name])
     assert [it.offset(trip.kafka) for it in groups] == [9, 6, 6]
 
     # Neither the tool's own commits nor a group that reads the pushed records are a conflict.
     stayed.commit(trip.kafka, 14)
     moved.commit(trip.standby, 13)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     assert [it.offset(trip.kafka) for it in groups] == [14, 13, 6]
 
 
@@ -140,7 +139,7 @@ def test_copied_offset_replaces_one_that_kafka_has_lost_or_cannot_serve(trip):
     admin = harness.admin(trip.kafka.bootstrap)
     admin.delete_consumer_groups([deleted.name])[deleted.name].result(30)
     beyond.commit(trip.kafka, 13)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     assert [it.offset(trip.kafka) for it in (deleted, beyond)] == [2, 2]
 
 
@@ -154,5 +153,5 @@ def test_group_that_runs_on_kafka_and_never_moved_holds_back_no_push_back(trip):
         member.subscribe([trip.topic])
         confluent.consume(member, 8)
         member.commit(asynchronous=False)
-        assert group.name in str(trip.push(*DRAIN, "--timeout", "30s")["notes"])
+        assert group.name in str(trip.push(*READ_ONLY, "--timeout", "30s")["notes"])
     assert group.offset(trip.kafka) == 10

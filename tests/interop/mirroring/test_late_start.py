@@ -8,9 +8,9 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewPartitions
-from harness import load
-from harness.mirror_sync import committed, consume
-from harness.topics import alter, create_topic, produce
+from harness.clients import load
+from harness.clusters.topics import alter, create_topic, produce
+from harness.mirroring.mirror_sync import committed, consume
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -68,8 +68,9 @@ def test_last_hour_is_sized_and_copied_but_compacted_topics_are_whole(source, sy
     wait_offsets(synced, topic, range(70, 100))
     wait_offsets(synced, table, range(100))
     assert "only to topics that are new" in start(cli, topic, "earliest").stderr
-    findings = json.loads(cli.run("--check", "--mirror", "late", "--json").stdout)["findings"]
-    assert [it["names"] for it in findings if "older records" in it["text"]] == [[topic]]
+    findings = cli.findings("late")
+    (partial,) = [it for it in findings if it["code"] == "partial-copies"]
+    assert [item["fields"]["name"] for item in partial["items"]] == [topic]
     cli.stop("late", topic)
     assert committed(synced, topic, group) == 70
 

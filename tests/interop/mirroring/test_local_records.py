@@ -6,9 +6,9 @@ import json
 
 import harness
 import pytest
-from harness import load
-from harness.diverged import LOCAL, PARTITIONS, mirrored_then_failed_over
-from harness.mirrors import first_write, wait_equal
+from harness.clients import load
+from harness.mirroring.diverged import LOCAL, PARTITIONS, mirrored_then_failed_over
+from harness.mirroring.mirrors import first_write, wait_equal
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(240)]
 

@@ -5,9 +5,11 @@ nothing below it can be read, and the copy stays byte-equal.
 import harness
 import pytest
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
-from harness import load, segments, wire
-from harness.mirror_sync import committed, consume
-from harness.topics import create_topic, delete_records, produce
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, delete_records, produce
+from harness.mirroring.mirror_sync import committed, consume
+from harness.protocol import wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 OFFSET_OUT_OF_RANGE = 1
@@ -107,7 +109,7 @@ def test_retention_overtaking_the_copy_leaves_a_reported_gap(source, destination
     wait_for_start(destination, topic, 150)
     wait_equal(source, destination, topic, 150)
     row, = cli.wait_state("a-to-b", topic, "MIRRORING", lag=0)
-    assert "gap: offsets 100 to 149 were gone at the source" in row["reason"], row
+    assert "gap: offsets 100 to 149 were gone at the source" in row["reason"]["text"], row
     found = load.read_all(destination.bootstrap, topic, 1)
     assert [offset for _, offset, _, _ in found] == list(range(150, 200))
 

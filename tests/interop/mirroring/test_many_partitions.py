@@ -6,8 +6,8 @@ import time
 
 import harness
 import pytest
-from harness import load
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters.topics import create_topic, produce
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(1200)]
 

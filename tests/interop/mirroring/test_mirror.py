@@ -4,9 +4,11 @@ import harness
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import NewPartitions, NewTopic
-from harness import load, segments, wire
-from harness.mirrors import assert_refuses_writes, wait_equal
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

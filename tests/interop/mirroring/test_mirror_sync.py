@@ -7,9 +7,11 @@ import harness
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource
-from harness import load, segments
-from harness.configs_tool import must
-from harness.mirror_sync import (
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import alter, create_topic, produce
+from harness.commands.configs_tool import must
+from harness.mirroring.mirror_sync import (
     check_following,
     check_group,
     committed,
@@ -17,8 +19,7 @@ from harness.mirror_sync import (
     setting,
     wait_setting,
 )
-from harness.mirrors import assert_refuses_writes, first_write
-from harness.topics import alter, create_topic, produce
+from harness.mirroring.mirrors import assert_refuses_writes, first_write
 
 pytestmark = pytest.mark.mirroring
 
@@ -120,11 +121,11 @@ def test_offsets_and_offset_topics_wait_for_the_output(source, synced, catalog, 
     produce(source, positions, 1)
     holdup = f"wait for partition {invoices}-0, which is not MIRRORING"
 
-    def reports(action):
-        done = catalog.cli.run(action, "--mirror", catalog.mirror)
+    def reports(done):
         return holdup in " ".join((done.stdout + done.stderr).split())
-    harness.eventually(lambda: reports("--describe"), what="the holdup", interval=0.5)
-    assert reports("--check")
+    harness.eventually(lambda: reports(catalog.cli.run("--describe", "--mirror", catalog.mirror)),
+                       what="the holdup", interval=0.5)
+    assert reports(catalog.cli.status(catalog.mirror))
     assert position() == (1, 1)
 
     command("--resume", invoices)
@@ -253,8 +254,8 @@ def test_topic_deleted_at_the_source_fails_permanently(source, unique):
         admin.delete_topics([topic])[topic].result(20)
         for _ in range(2):
             rows = cli.wait_state("there", topic, "FAILED", partitions=2)
-            assert [row["attempt"] for row in rows] == [-1, -1], rows
-            assert all("deleted at the source" in row["reason"] for row in rows), rows
+            assert [row["failedPermanently"] for row in rows] == [True, True], rows
+            assert all("deleted at the source" in row["reason"]["text"] for row in rows), rows
             assert_refuses_writes(destination, topic)
             assert len(load.read_all(destination.bootstrap, topic, 2)) == 100
             destination.kill()

@@ -2,11 +2,12 @@
 
 import harness
 import pytest
-from harness import confluent, servers
-from harness.mirrors import assert_drain_waits
-from harness.push_back import DRAIN, RoundTrip
-from harness.queues import configure
-from harness.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
+from harness.clients import confluent
+from harness.clients.queues import configure
+from harness.clusters import servers
+from harness.mirroring.mirrors import assert_drain_waits
+from harness.mirroring.push_back import DRAIN, READ_ONLY, RoundTrip
+from harness.protocol.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
 
 pytestmark = pytest.mark.mirroring
 
@@ -53,7 +54,7 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
 
 def test_group_without_a_start_offset_keeps_its_backlog_and_differences_are_named(trip):
     def is_named():
-        found = trip.cli.run("--check", "--mirror", trip.topic).stdout
+        found = trip.cli.status(trip.topic).stdout
         return "would get other records" in found and here.name in found
 
     there, here = groups(trip, "-new")
@@ -111,7 +112,7 @@ def test_queue_moves_here_and_back_without_a_second_delivery(trip):
     trip.write(trip.standby, 5)
     offsets = [it.offset for it in trip.read(trip.standby)[10:]]
     assert here.work(offsets[3])[:3] == offsets[:3]
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     rest = [it.offset for it in trip.read(trip.kafka)[13:]]
     assert there.work(rest[-1] + 1) == rest
 

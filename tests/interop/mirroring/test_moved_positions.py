@@ -11,12 +11,13 @@ import time
 
 import harness
 import pytest
-from harness import confluent, wire
-from harness.mirror_sync import committed
-from harness.push_back import DRAIN, RoundTrip, ends
-from harness.share_offsets import QUICK, ShareGroup
-from harness.topics import alter, create_topic, delete_records, produce
-from harness.wire import TAGS, compact_array, compact_string
+from harness.clients import confluent
+from harness.clusters.topics import alter, create_topic, delete_records, produce
+from harness.mirroring.mirror_sync import committed
+from harness.mirroring.push_back import READ_ONLY, REFUSED, RoundTrip, codes, ends
+from harness.protocol import wire
+from harness.protocol.share_offsets import QUICK, ShareGroup
+from harness.protocol.wire import TAGS, compact_array, compact_string
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
@@ -97,7 +98,7 @@ def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted
     if not is_copied:
         readers.move(standby, 50)
     trip.write(standby, 20)
-    preview, report = trip.push("--dry-run"), trip.push(*DRAIN)
+    preview, report = trip.push("--dry-run"), trip.push(*READ_ONLY)
     assert readers.offsets(trip.kafka) == {100}
     readers.assert_unread_on_kafka(trip.read(standby)[100:])
     for found in (preview, report):
@@ -114,7 +115,7 @@ def test_pushed_records_that_kafka_has_deleted_are_counted(trip, standby, own):
     trip.push("--export", trip.file)
     start = delete_records(trip.kafka, trip.topic, trip.ends()[0] - 8)
     readers.move(standby, 14)
-    report = trip.push(*DRAIN)
+    report = trip.push(*READ_ONLY)
     assert readers.offsets(trip.kafka) == {start}
     readers.assert_noted(report, "will miss as many as 9 records")
 
@@ -127,7 +128,7 @@ def test_offset_above_the_end_becomes_kafkas_end(trip, standby, own):
     trip.write(trip.kafka, own)
     trip.transact(1)
     readers.move(standby, 40)
-    report = trip.push(*DRAIN, "--export", trip.file)
+    report = trip.push(*READ_ONLY, "--export", trip.file)
     assert readers.offsets(trip.kafka) == set(trip.ends())
     if own:
         readers.assert_noted(report, "resume after the exported records")
@@ -141,7 +142,7 @@ def test_records_that_kafka_has_written_and_deleted_since_the_stop_are_passed(tr
     delete_records(trip.kafka, trip.topic, 30)
     trip.write(standby, 5)
     readers.move(standby, 4)
-    readers.assert_noted(trip.push(*DRAIN), "will miss as many as")
+    readers.assert_noted(trip.push(*READ_ONLY), "will miss as many as")
     assert readers.offsets(trip.kafka) == {30}
     readers.assert_unread_on_kafka(trip.read(standby)[10:])
 
@@ -167,9 +168,9 @@ def test_group_behind_a_late_copy_is_named_and_keeps_its_place_on_kafka(trip, st
 
     trip.write(standby, 5)
     readers.move(standby, 56)
-    for options in ([], DRAIN):
+    for options in ([], READ_ONLY):
         # The copies were raised to 50, so the tool cannot tell that Kafka's 20 is unchanged.
-        report = trip.push(*options, "--prefer-offsets", "standby")
+        report = trip.push(*options, conflicts=readers.names)
         assert readers.offsets(trip.kafka) == {20}
         readers.assert_noted(report, "is not moved forward")
 
@@ -184,7 +185,7 @@ def test_records_that_were_read_and_then_deleted_here_are_not_read_again(trip, s
     trip.write(standby, 5)
     readers.move(standby, 14)
     delete_records(standby, trip.topic, 14)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     readers.assert_unread_on_kafka(trip.read(standby))
 
 
@@ -198,7 +199,7 @@ def test_group_gets_pushed_records_that_were_deleted_here_since(trip, standby, d
     trip.push("--export", trip.file)
     trip.place_groups([14])
     delete_records(standby, trip.topic, deleted_below)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     offset = trip.position(*trip.groups).offset
     assert [record.key for record in trip.read(trip.kafka)[offset:]] == [
         record.key for record in unread]
@@ -220,7 +221,7 @@ def test_group_gets_pushed_records_that_were_compacted_here_since(trip, standby)
         return sum(record.key == b"overwritten" for record in trip.read(standby)) == 1
     harness.eventually(is_compacted, 60, "a compaction")
     readers.move(standby, 15)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     readers.assert_unread_on_kafka(unread + trip.read(standby)[14:])
 
 
@@ -228,7 +229,7 @@ def test_kafka_ends_at_the_same_offset_if_the_last_thing_here_is_a_commit_marker
     trip.fail_over()
     trip.transact(1)
     trip.place_groups([14, 15])
-    preview, report = trip.push("--dry-run"), trip.push(*DRAIN)
+    preview, report = trip.push("--dry-run"), trip.push(*READ_ONLY)
     assert trip.ends() == ends(standby, trip.topic, 1) == [15]
     assert report["partitions"] == preview["partitions"]
     assert report["partitions"][0]["offsetsEqual"] and not report["offsetMapping"]
@@ -254,7 +255,7 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
         trip.write(standby, 12_000)
         delete_records(standby, trip.topic, 12_011)
     options = ["--shift-offsets"] if difference == "no-fillers" else ["--export", trip.file]
-    report = trip.push(*DRAIN, *options)
+    report = trip.push(*READ_ONLY, *options)
     assert not report["partitions"][0]["offsetsEqual"]
     (end,) = ends(standby, trip.topic, 1)
     assert [mapped(report, end)] == trip.ends()
@@ -263,8 +264,12 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
         unread = {record.key for record in here if record.offset >= position}
         assert unread <= {record.key for record in there
                           if record.offset >= mapped(report, position)}, position
-    assert trip.push(*DRAIN)["offsetMapping"] == report["offsetMapping"]
-    assert "POSITION-AT-SOURCE" in trip.cli.must(*trip.arguments())
+    assert trip.push(*READ_ONLY)["offsetMapping"] == report["offsetMapping"]
+    assert "POSITION-AT-SOURCE" in trip.fail_back(*READ_ONLY).stdout
+
+
+def assert_offers_to_leave_behind(report, topic):
+    assert report["errors"][0]["text"].endswith(f"--leave-behind {topic}"), report
 
 
 def write_with_old_timestamp(cluster, topic):
@@ -284,13 +289,13 @@ def test_topic_that_would_stay_behind_prevents_the_push_back_until_it_is_named(
     write_with_old_timestamp(standby, written)
     trip.write(standby, 5)
     trip.place_groups([16])
-    for options in (["--dry-run"], DRAIN):
-        refused = trip.push(*options, code=1)
-        assert refused["errors"][0].endswith(f"--leave-behind {written}")
+    for options in (["--dry-run"], READ_ONLY):
+        refused = trip.push(*options, code=REFUSED)
+        assert_offers_to_leave_behind(refused, written)
         assert trip.ends() == [10] and not refused["readOnly"]
     assert trip.position(*trip.groups).offset < 0
-    assert "--topics" in str(trip.push("--leave-behind", trip.topic, code=1)["errors"])
-    assert written in str(trip.push(*DRAIN, "--leave-behind", written)["notes"])
+    assert codes(trip.push("--leave-behind", trip.topic, code=REFUSED)) == ["no-topic-selected"]
+    assert written in str(trip.push(*READ_ONLY, "--leave-behind", written)["notes"])
     trip.assert_groups_resume()
 
 
@@ -306,9 +311,9 @@ def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
     trip.push(*only, "--dry-run")
     produce(standby, output, 1)
     trip.place_groups([16])
-    assert trip.push(*only, *DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {output}")
+    assert_offers_to_leave_behind(trip.push(*only, *READ_ONLY, code=REFUSED), output)
     assert trip.position(*trip.groups).offset < 0
-    trip.push(*only, *DRAIN, "--leave-behind", output)
+    trip.push(*only, *READ_ONLY, "--leave-behind", output)
     trip.assert_groups_resume()
 
 
@@ -326,7 +331,7 @@ def test_changelog_that_was_deleted_and_created_again_prevents_the_push_back(
     create_topic(standby, changelog, 1)
     produce(standby, changelog, records)
     trip.place_groups([5])
-    assert trip.push(*DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {changelog}")
+    assert_offers_to_leave_behind(trip.push(*READ_ONLY, code=REFUSED), changelog)
     assert trip.position(*trip.groups).offset < 0
 
 
@@ -348,7 +353,7 @@ def test_written_topic_is_still_found_after_a_restart_and_a_second_stop(trip, st
     standby.kill()
     standby.restart()
     trip.cli.wait_state(trip.topic, trip.topic, "STOPPED")
-    assert trip.push(*DRAIN, code=1)["errors"][0].endswith(f"--leave-behind {table}")
+    assert_offers_to_leave_behind(trip.push(*READ_ONLY, code=REFUSED), table)
 
 
 @pytest.mark.long
@@ -361,8 +366,8 @@ def test_topic_that_appears_during_a_drain_keeps_positions_here(
     with contextlib.closing(confluent.consumer(standby, *trip.groups)) as member:
         member.subscribe([trip.topic])
         harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
-        run = trip.spawn(*DRAIN, "--json")
-        harness.eventually(lambda: "Draining" in run.tail(), 60, "the drain")
+        run = trip.spawn(*READ_ONLY, "--json")
+        harness.eventually(lambda: "Stop your applications" in run.tail(), 60, "the drain")
         table = create_topic(standby, unique("table"), 1)
         produce(standby, table, 90)
         if stores_position:
@@ -370,9 +375,9 @@ def test_topic_that_appears_during_a_drain_keeps_positions_here(
     assert run.child.wait(120) == 1
     (line,) = (line for line in run.log.read_text().splitlines() if line.startswith("{"))
     report = json.loads(line)
-    assert report["errors"][0].endswith(f"--leave-behind {table}")
+    assert_offers_to_leave_behind(report, table)
     assert report["readOnly"] != stores_position
     assert trip.ends() == [16] and trip.position(*trip.groups).offset < 0
-    trip.push(*DRAIN, "--leave-behind", table)
+    trip.push(*READ_ONLY, "--leave-behind", table)
     trip.assert_equal()
     trip.assert_groups_resume()

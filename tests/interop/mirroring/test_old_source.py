@@ -7,11 +7,12 @@ import time
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import confluent, segments
-from harness.configs_tool import must
-from harness.mirror_sync import check_following, check_group, committed, consume
-from harness.mirrors import first_write, wait_copied
-from harness.topics import create_topic, produce, write_single_batches
+from harness.clients import confluent
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce, write_single_batches
+from harness.commands.configs_tool import must
+from harness.mirroring.mirror_sync import check_following, check_group, committed, consume
+from harness.mirroring.mirrors import first_write, wait_copied
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -176,7 +177,7 @@ def check_tools_and_waiting_offsets(kafka, standby, mirror, topic, directory):
     must(standby, "--entity-type", "mirrors", "--entity-name", mirror, "--alter",
          "--add-config", "mirror.groups.sync.after.records=true")
     cli.must("--stop", *selection, "--drain", "--quiet-period", "1s")
-    cli.must("--push-back", *selection, "--mirror-config", config, "--dry-run")
+    cli.fail_back(mirror, config, "--topics", topic, "--until", "copied", "--dry-run")
 
 
 @pytest.mark.timeout(1200)
@@ -222,4 +223,4 @@ def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, versi
         create_again(kafka, kept)
         synced.restart()
         [row] = cli.wait_state(mirror, kept, "FAILED", timeout=120)
-        assert "created again" in row["reason"], row
+        assert "created again" in row["reason"]["text"], row

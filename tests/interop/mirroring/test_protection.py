@@ -5,9 +5,9 @@ import signal
 
 import harness
 import pytest
-from harness import servers
-from harness.metrics import RULES, Scrape, promtool
-from harness.topics import create_topic, produce
+from harness.clusters import servers
+from harness.clusters.metrics import RULES, Scrape, promtool
+from harness.clusters.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
 

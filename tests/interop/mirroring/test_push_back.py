@@ -1,4 +1,4 @@
-"""`kafka-mirrors --push-back` and `--export`, with a real Kafka as the source that has returned.
+"""`standby failback --until` and `kafka-mirrors --export`, with a real Kafka that has returned.
 
 Unless a test says otherwise, the history has the offsets 0 to 9, and the stop's control record 10.
 """
@@ -6,7 +6,6 @@ Unless a test says otherwise, the history has the offsets 0 to 9, and the stop's
 import contextlib
 import json
 import random
-import shlex
 import signal
 import time
 
@@ -14,13 +13,14 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, NewPartitions, ResourceType
-from harness import confluent, load, segments, servers
-from harness.certificates import Issuer
-from harness.mirrors import assert_refuses_writes, wait_equal
-from harness.push_back import DRAIN, RoundTrip, exported
-from harness.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
-from harness.secured_kafka import RIGHTS, SECRET, SecuredKafka, login
-from harness.topics import alter, delete_records
+from harness.clients import confluent, load
+from harness.clusters import segments
+from harness.clusters.topics import alter, delete_records
+from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
+from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
+from harness.mirroring.push_back import READ_ONLY, REFUSED, RoundTrip, codes, exported
+from harness.security.certificates import Issuer
+from harness.security.secured_kafka import RIGHTS, SECRET, SecuredKafka, login
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
@@ -112,7 +112,7 @@ def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(t
     preview = trip.push("--dry-run")
     assert trip.ends() == [10, 10] and trip.position(f"{trip.topic}-at-4").offset < 0
     assert_cannot_become_standby(trip)
-    report = trip.push(*DRAIN)
+    report = trip.push(*READ_ONLY)
     assert report["partitions"] == preview["partitions"]
     assert [total(report, it) for it in ("records", "fillers", "offsetsEqual")] == [14, 16, 2]
     trip.assert_equal()
@@ -121,8 +121,7 @@ def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(t
     assert_refuses_writes(standby, trip.topic)
     harness.eventually(lambda: "has been pushed back since" in trip.cli.run("--list").stdout)
 
-    done = servers.run(*shlex.split(report["nextCommand"])[1:])
-    assert done.returncode == 0, done
+    assert "Only the last step is left" in trip.fail_back().stdout
     wait_equal(trip.kafka, standby, trip.topic, 2)
 
 
@@ -136,10 +135,10 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
     alone = tmp_path / "alone.jsonl"
     assert "Saved 50 records" in trip.must("--export", alone, "--mirror-config", trip.config)
     assert exported(alone, trip.topic) == own
-    for options in (["--dry-run"], []):
-        refused = trip.push(*options, code=1)
-        assert total(refused, "recordsOnlyAtSource") == 50 and "--export" in str(refused["errors"])
-        assert trip.ends() == [60]
+    assert total(trip.push("--dry-run"), "recordsOnlyAtSource") == 50
+    unsaved = trip.push("--export", tmp_path / "missing" / "saved.jsonl", code=1)
+    assert codes(unsaved) == ["export-failed"] and unsaved["phase"] == "exporting"
+    assert trip.ends() == [60]
 
     report = trip.push("--export", trip.file)
     assert "A consumer group skips those records" in str(report["notes"])
@@ -187,7 +186,7 @@ def test_partition_without_visible_new_records_gets_fillers_only_if_a_client_wro
         trip.begin(standby).abort_transaction(30)
         trip.wait_stable(standby)
     trip.place_groups([history + 4])
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     assert trip.ends() == [history + 5 if aborts else history]
     trip.assert_groups_resume()
     trip.assert_standby_again()
@@ -200,11 +199,11 @@ def test_open_transaction_holds_back_later_records_and_the_drain(trip, standby, 
     trip.write(standby, 2)
     client = trip.begin(standby, 2500)
     trip.write(standby, 2)
-    report = trip.push(*DRAIN, "--timeout", "2s", code=1)
+    report = trip.push(*READ_ONLY, "--timeout", "2s", code=1)
     assert "open transactions" in str(report["errors"]) and not report["readOnly"]
     assert trip.ends() == [13]
     getattr(client, end)(30)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     trip.assert_equal()
     trip.assert_standby_again()
 
@@ -217,7 +216,7 @@ def test_transaction_that_was_open_at_the_stop_is_awaited_on_kafka(trip, standby
     trip.stop()
     trip.write(standby, 5)
     trip.place_groups([16])
-    run = trip.spawn(*DRAIN, "--export", trip.file)
+    run = trip.spawn(*READ_ONLY, "--export", trip.file)
     wait_output(run, "transaction is open")
     assert trip.ends() == [13]
     getattr(client, end)(30)
@@ -239,7 +238,7 @@ def test_copy_that_ends_with_a_gap_is_pushed_back(trip, source, standby):
     trip.must("--resume")
     trip.stop()
     trip.write(standby, 3)
-    (row,) = trip.push(*DRAIN)["partitions"]
+    (row,) = trip.push(*READ_ONLY)["partitions"]
     records = trip.read(standby)
     assert [record.offset for record in records] == [*range(10), 16, 17, 18]
     assert row["offsetsEqual"], row
@@ -260,8 +259,8 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     harness.eventually(is_compacted, 60, "a compaction")
     trip.place_groups([12, 14, 100, gap + 13, gap + 14])
     (row,) = trip.push("--dry-run")["partitions"]
-    assert row["offsetsEqual"] == is_equal and (is_equal or "compaction" in row["shiftReason"])
-    assert trip.push(*DRAIN)["partitions"] == [row]
+    assert row["offsetsEqual"] == is_equal and (is_equal or row["shiftReason"] == "large-gaps")
+    assert trip.push(*READ_ONLY)["partitions"] == [row]
     (trip.assert_equal if is_equal else trip.assert_shifted)()
     trip.assert_groups_resume()
     # Compaction may have removed history in favour of pushed records, so all is copied again.
@@ -279,7 +278,7 @@ def test_group_at_every_offset_is_translated_exactly(trip, own):
     trip.push("--export", trip.file)
     trip.transact(2)
     trip.place_groups(range(10, 28))
-    trip.push("--export", trip.file, *DRAIN)
+    trip.push("--export", trip.file, *READ_ONLY)
     trip.assert_shifted(exported(trip.file, trip.topic) if own else [])
     trip.assert_groups_resume()
     trip.assert_standby_again()
@@ -296,7 +295,7 @@ def test_added_partitions_are_added_on_kafka(trip, standby):
     trip.transact(3)
     assert "added" in str(trip.push("--dry-run")["notes"])
     assert harness.knows_topic(trip.kafka.bootstrap, trip.topic, 1)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     trip.assert_equal()
     trip.assert_standby_again()
 
@@ -306,7 +305,7 @@ def test_log_append_time_gives_new_timestamps_and_the_dry_run_says_so(trip, stan
     trip.fail_over(**{"message.timestamp.type": "LogAppendTime"})
     trip.transact(3)
     assert "LogAppendTime" in str(trip.push("--dry-run")["notes"])
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     here, there = trip.read(standby), trip.read(trip.kafka)
     assert [it[:5] for it in here] == [it[:5] for it in there]
     assert there[10].timestamp > here[-1].timestamp
@@ -319,7 +318,7 @@ def test_records_deleted_during_the_outage_do_not_prevent_the_way_back(trip, sta
     trip.write(standby, 20)
     delete_records(trip.kafka, trip.topic, 10)
     delete_records(standby, trip.topic, 15)
-    assert "deleted on the standby" in str(trip.push(*DRAIN)["notes"])
+    assert "deleted on the standby" in str(trip.push(*READ_ONLY)["notes"])
     trip.assert_equal()
     trip.assert_standby_again()
 
@@ -334,12 +333,32 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
     with contextlib.closing(confluent.consumer(getattr(trip, side), group)) as member:
         member.subscribe([trip.topic])
         harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
-        report = trip.push()
+        report = trip.push("--timeout", "1s", code=REFUSED if side == "kafka" else 0)
+        if side == "kafka":
+            assert codes(report) == ["consumers-at-source"] and trip.ends() == [10]
         assert [it["moved"] for it in report["groups"]] == [False]
         assert group in str(report["notes"]) and trip.position(group).offset < 0
-        run = trip.spawn(*DRAIN)
+        run = trip.spawn(*READ_ONLY)
         wait_output(run, group)
         trip.write(standby, 1)
+    assert_ends(run, 0)
+    trip.assert_equal()
+    trip.assert_groups_resume()
+
+
+@pytest.mark.long
+def test_member_that_joins_on_kafka_during_the_drain_holds_it_back(trip, standby):
+    trip.fail_over()
+    trip.place_groups([4])
+    holding = trip.begin(standby)
+    run = trip.spawn(*READ_ONLY)
+    wait_output(run, "Stop your applications")
+    with contextlib.closing(confluent.consumer(trip.kafka, *trip.groups)) as member:
+        member.subscribe([trip.topic])
+        harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
+        holding.commit_transaction(30)
+        wait_output(run, "Waiting for: - groups with members on Kafka")
+        assert trip.position(*trip.groups).offset < 0
     assert_ends(run, 0)
     trip.assert_equal()
     trip.assert_groups_resume()
@@ -351,8 +370,8 @@ def test_group_that_was_further_on_kafka_resumes_where_it_is_on_the_standby(trip
     confluent.commit(trip.kafka, f"{trip.topic}-at-4", trip.topic, [9])
     trip.write(standby, 5)
     trip.place_groups([4])
-    assert "--prefer-offsets" in str(trip.push(*DRAIN, code=1)["errors"])
-    trip.push(*DRAIN, "--prefer-offsets", "standby")
+    assert "--keep-kafka-offsets" in trip.fail_back("--dry-run").stdout
+    assert trip.push(*READ_ONLY, conflicts=trip.groups)["offsetConflicts"]
     trip.assert_groups_resume()
 
 
@@ -363,7 +382,7 @@ def test_group_that_is_rewound_between_two_runs_is_rewound_on_kafka(trip, standb
     confluent.commit(standby, f"{trip.topic}-at-12", trip.topic, [16])
     trip.push()
     trip.place_groups([12])
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     trip.assert_groups_resume()
 
 
@@ -373,10 +392,11 @@ def test_repeating_a_finished_run_leaves_applications_on_kafka_alone(trip, stand
     trip.write(standby, 5)
     trip.place_groups([12])
     (group,) = trip.groups
-    first = trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     trip.write(trip.kafka, 4)
     confluent.commit(trip.kafka, group, trip.topic, [19])
-    assert trip.push(*DRAIN)["nextCommand"] == first["nextCommand"]
+    repeated = trip.push(*READ_ONLY)
+    assert repeated["readOnly"] and not repeated["partitions"]
     assert (trip.ends(), trip.position(group).offset) == ([20], 19)
     trip.assert_standby_again()
 
@@ -386,7 +406,7 @@ def test_repeating_a_finished_run_leaves_applications_on_kafka_alone(trip, stand
 def test_runs_killed_at_random_points_store_nothing_twice(trip, own):
     trip.fail_over(partitions=3)
     trip.write(trip.kafka, own)
-    options = (*DRAIN, "--export", trip.file)
+    options = (*READ_ONLY, "--export", trip.file)
     for _ in range(5):
         trip.transact(20, size=10_000)
         run = trip.spawn_until_written(*options, *SLOWLY)
@@ -412,8 +432,8 @@ def test_runs_killed_at_random_points_store_nothing_twice(trip, own):
 def test_more_partitions_than_read_slots_survive_a_killed_run(trip, size):
     trip.fail_over(partitions=50)
     trip.transact(7, size)
-    trip.spawn_until_written(*DRAIN, *SLOWLY).kill()
-    trip.push(*DRAIN)
+    trip.spawn_until_written(*READ_ONLY, *SLOWLY).kill()
+    trip.push(*READ_ONLY)
     trip.assert_equal()
     trip.assert_standby_again()
     trip.must("--verify", "--complete", "--mirror-config", trip.config)
@@ -424,9 +444,9 @@ def test_more_partitions_than_read_slots_survive_a_killed_run(trip, size):
 def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     trip.fail_over(partitions=2)
     trip.transact(100, size=10_000)
-    old = trip.spawn_until_written(*SLOWLY, "--drain", "--quiet-period", "5m")
+    old = trip.spawn_until_written(*SLOWLY, "--until", "read-only", "--quiet-period", "5m")
     old.child.send_signal(signal.SIGSTOP)
-    new = (trip.spawn if wakes == "before" else trip.spawn_until_written)(*SLOWLY, *DRAIN)
+    new = (trip.spawn if wakes == "before" else trip.spawn_until_written)(*SLOWLY, *READ_ONLY)
     if wakes == "after":
         assert_ends(new, 0)
     old.child.send_signal(signal.SIGCONT)
@@ -444,13 +464,13 @@ def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
 def test_another_writer_on_kafka_ends_the_run(trip, is_idle):
     trip.fail_over()
     trip.transact(1 if is_idle else 100, size=20_000)
-    run = trip.spawn_until_written(*SLOWLY, "--drain", "--quiet-period", "5m")
+    run = trip.spawn_until_written(*SLOWLY, "--until", "read-only", "--quiet-period", "5m")
     trip.write(trip.kafka, 1, key="intruder")
     assert_ends(run, 1, "another writer")
     trip.transact(3)
     trip.place_groups([trip.read(trip.standby)[-2].offset])
-    trip.push(code=1)
-    trip.push(*DRAIN, "--export", trip.file)
+    assert trip.push("--dry-run")["recordsOnlyOnKafka"] == 1
+    trip.push(*READ_ONLY, "--export", trip.file)
     own = exported(trip.file, trip.topic)
     assert [it.key for it in own] == [b"intruder"]
     trip.assert_shifted(own)
@@ -462,7 +482,7 @@ def test_another_writer_on_kafka_ends_the_run(trip, is_idle):
 def test_drain_loses_no_write_of_a_producer_that_never_stops(trip, standby):
     trip.fail_over(partitions=2, history=0)
     with load.Load(standby.bootstrap, trip.topic, 200, **{"enable.idempotence": False}) as writer:
-        run = trip.spawn_until_written(*DRAIN)
+        run = trip.spawn_until_written(*READ_ONLY)
         harness.eventually(lambda: sum(trip.ends()) > 300 or not run.alive())
         # Ever longer pauses, so that a write comes just as the topics become read-only.
         while run.alive():
@@ -478,11 +498,11 @@ def test_drain_loses_no_write_of_a_producer_that_never_stops(trip, standby):
 def test_one_unpushed_record_prevents_becoming_the_standby(trip, standby):
     trip.fail_over()
     trip.write(standby, 5)
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     trip.must("--stop", "--wait")
     trip.write(standby, 1)
     assert_cannot_become_standby(trip)
-    assert total(trip.push(*DRAIN), "records") == 1
+    assert total(trip.push(*READ_ONLY), "records") == 1
     trip.assert_equal()
     trip.assert_standby_again()
 
@@ -495,7 +515,7 @@ def test_three_rounds_keep_the_history_and_equal_offsets(trip, standby, settings
         trip.stop()
         trip.transact(4)
         trip.place_groups([trip.read(standby)[-2].offset])
-        assert total(trip.push(*DRAIN), "records") == 18
+        assert total(trip.push(*READ_ONLY), "records") == 18
         trip.assert_equal()
         trip.assert_groups_resume()
         trip.assert_standby_again()
@@ -512,7 +532,7 @@ def test_progress_and_read_only_state_survive_a_crash_of_the_standby(trip, stand
     trip.transact(50, size=20_000)
     trip.spawn_until_written(*SLOWLY).kill()
     crash()
-    trip.push(*DRAIN)
+    trip.push(*READ_ONLY)
     crash()
     assert_refuses_writes(standby, trip.topic)
     trip.assert_equal()
@@ -549,9 +569,11 @@ def test_offsets_shift_without_the_right_to_write_markers(rough, issuer):
     rough.fail_over()
     rough.transact(4)
     rough.place_groups([4, 10, 12, 14, 17, 20, 27])
-    (row,) = rough.push("--dry-run")["partitions"]
-    assert "ClusterAction" in row["shiftReason"]
-    assert rough.push(*DRAIN)["partitions"] == [row] and rough.ends() == [19]
+    refused = rough.push(*READ_ONLY, code=REFUSED)
+    (row,) = refused["partitions"]
+    assert row["shiftReason"] == "missing-permission" and "ClusterAction" in refused["message"]
+    report = rough.push(*READ_ONLY, "--shift-offsets")
+    assert report["partitions"] == [row | {"shiftReason": "requested"}] and rough.ends() == [19]
     rough.assert_shifted()
     rough.assert_groups_resume()
     rough.assert_standby_again()
@@ -562,7 +584,7 @@ def test_dry_run_finds_that_the_user_may_not_write(rough, issuer, standby):
     log_in(rough, issuer)
     rough.fail_over()
     rough.write(standby, 1)
-    assert "Write" in str(rough.push("--dry-run", code=1)["errors"])
+    assert "Write" in str(rough.push("--dry-run", code=REFUSED)["errors"])
 
 
 @pytest.mark.long
@@ -572,13 +594,13 @@ def test_topics_of_a_drain_that_died_in_its_last_step_can_be_made_writable(rough
     rough.place_groups([12])
     rough.connect(relay.address)
     relay.hold(OFFSET_COMMIT, 1)
-    run = rough.spawn(*DRAIN)
+    run = rough.spawn(*READ_ONLY)
     relay.held.get(timeout=60)
     run.kill()
     assert_refuses_writes(standby, rough.topic)
     rough.must("--stop", "--wait")
     rough.write(standby, 1)
-    assert total(rough.push(*DRAIN), "records") == 1
+    assert total(rough.push(*READ_ONLY), "records") == 1
     rough.assert_equal()
     rough.assert_groups_resume()
 
@@ -592,9 +614,10 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
     rough.transact(15)
     rough.place_groups([12, 20, 70])
     rough.connect(relay.address)
-    # The third has several markers, so it differs in size from the one that tests the right.
-    relay.hold(key, 3)
-    run = rough.spawn(*DRAIN)
+    # The plan and the copy each test the permission to write markers first. The fourth request has
+    # several markers, so it differs in size from those tests.
+    relay.hold(key, 4 if key == WRITE_TXN_MARKERS else 3)
+    run = rough.spawn(*READ_ONLY)
     request, hang_up = relay.held.get(timeout=60), relay.hang_up
     if arrives == "at-once":
         relay.deliver(request)
@@ -602,7 +625,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         relay.precede(key, request)
     if is_killed:
         run.kill()
-        run = rough.spawn(*DRAIN)
+        run = rough.spawn(*READ_ONLY)
     hang_up.set()
     assert_ends(run, 0)
     assert not relay.late
@@ -618,15 +641,15 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [2, 3], ids=["before-a-record", "at-the-end"])
+@pytest.mark.parametrize("number", [3, 4], ids=["before-a-record", "at-the-end"])
 def test_another_writer_at_the_offset_of_a_filler_is_noticed(rough, relay, number):
     rough.fail_over()
     rough.transact(1)
     rough.connect(relay.address)
-    # The first request tests the right. The others fill the offsets 10 and 14.
+    # The first two requests test the permission. The others fill the offsets 10 and 14.
     relay.run_before(WRITE_TXN_MARKERS, number, lambda: rough.write(rough.kafka, 1, key="other"))
     assert_ends(rough.spawn(), 1, "another writer")
-    rough.push(*DRAIN, "--export", rough.file)
+    rough.push(*READ_ONLY, "--export", rough.file)
     own = exported(rough.file, rough.topic)
     assert [record.key for record in own] == [b"other"]
     rough.assert_shifted(own)
@@ -640,7 +663,7 @@ def test_crash_of_kafka_during_a_run_stores_nothing_twice(rough):
     rough.kafka.kill()
     rough.kafka.restart()
     run.child.wait(120)
-    rough.push(*DRAIN)
+    rough.push(*READ_ONLY)
     rough.assert_equal()
     rough.assert_standby_again()
 
@@ -653,7 +676,7 @@ def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_pushed_too(rough, s
         rough.stop()
     rough.write(standby, 5)
     rough.kafka.restart()
-    assert total(rough.push(*DRAIN), "records") == 10
+    assert total(rough.push(*READ_ONLY), "records") == 10
     rough.assert_equal()
     rough.assert_standby_again()
 
@@ -694,7 +717,7 @@ def test_tombstone_outlives_its_retention_or_the_tool_warns(trip, standby, keeps
 def test_drain_waits_while_a_consumer_that_is_no_member_commits(trip, standby):
     trip.fail_over()
     trip.place_groups([0])
-    run = trip.spawn("--drain", "--quiet-period", "4s", "--timeout", "8s")
+    run = trip.spawn("--until", "read-only", "--quiet-period", "4s", "--timeout", "8s")
     with contextlib.closing(confluent.consumer(standby, *trip.groups)) as client:
         while run.alive():
             position = TopicPartition(trip.topic, 0, random.randrange(10))
@@ -709,11 +732,11 @@ def test_no_filler_takes_the_offset_of_a_batch_that_is_too_large_for_kafka(trip)
     trip.transact(1, size=20_000)
     trip.transact(4)
     alter(trip.kafka, trip.topic, max_message_bytes="10000")
-    harness.eventually(lambda: "max.message.bytes" in str(trip.push("--dry-run")))
+    harness.eventually(lambda: "max.message.bytes" in str(trip.push("--dry-run")["notes"]))
     assert "MessageTooLarge" in str(trip.push(code=1)["errors"])
     alter(trip.kafka, trip.topic, max_message_bytes=None)
-    harness.eventually(lambda: "max.message.bytes" not in str(trip.push("--dry-run")))
-    trip.push(*DRAIN)
+    harness.eventually(lambda: "max.message.bytes" not in str(trip.push("--dry-run")["notes"]))
+    trip.push(*READ_ONLY)
     trip.assert_equal()
 
 
@@ -723,7 +746,7 @@ def test_offsets_stay_equal_if_the_source_is_heliograph(standby, unique, tmp_pat
           contextlib.closing(RoundTrip(source, standby, unique("back"), tmp_path)) as trip):
         trip.fail_over()
         trip.transact(30)
-        trip.push(*DRAIN)
+        trip.push(*READ_ONLY)
         trip.assert_equal()
 
 
@@ -732,7 +755,7 @@ def test_offsets_shift_on_request_without_any_filler(trip):
     trip.fail_over()
     trip.transact(6)
     trip.place_groups(range(9, 35, 5))
-    report = trip.push("--shift-offsets", *DRAIN)
+    report = trip.push("--shift-offsets", *READ_ONLY)
     assert (total(report, "fillers"), trip.ends()) == (0, [22])
     trip.assert_shifted()
     trip.assert_groups_resume()
@@ -746,7 +769,7 @@ def test_kafka_of_three_brokers_can_lose_one_during_the_run(standby, unique, tmp
         trip.fail_over(partitions=3)
         trip.transact(90, size=10_000)
         trip.place_groups([5, 100, 200])
-        run = trip.spawn_until_written(*SLOWLY, *DRAIN)
+        run = trip.spawn_until_written(*SLOWLY, *READ_ONLY)
         kafka.kill(1)
         assert_ends(run, 0)
         kafka.restart()

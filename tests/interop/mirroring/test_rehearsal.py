@@ -8,8 +8,9 @@ import re
 
 import harness
 import pytest
-from harness import guides, load
-from harness.guides import CAUGHT_UP
+from harness.clients import load
+from harness.commands import guides
+from harness.commands.guides import CAUGHT_UP
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

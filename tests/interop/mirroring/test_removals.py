@@ -7,9 +7,9 @@ import harness
 import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
-from harness import load
-from harness.mirrors import EXACTLY_NONE
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.mirrors import EXACTLY_NONE
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,7 +5,9 @@ import struct
 import harness
 import pytest
 from confluent_kafka import KafkaError
-from harness import confluent, segments, wire
+from harness.clients import confluent
+from harness.clusters import segments
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

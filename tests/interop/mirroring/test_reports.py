@@ -4,9 +4,10 @@ import json
 
 import harness
 import pytest
-from harness import batches, segments, wire
-from harness.push_back import DRAIN, RoundTrip
-from harness.topics import create_topic, produce
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.push_back import READ_ONLY, RoundTrip
+from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 
@@ -43,7 +44,7 @@ def test_stop_while_preparing_does_not_count_pushed_records_as_lost(single, uniq
         trip = RoundTrip(origin, single, unique("preparing"), tmp_path)
         trip.fail_over()
         trip.write(single, 100)
-        trip.push(*DRAIN)
+        trip.push(*READ_ONLY)
         trip.write(origin, 10)
         origin.chaos("inject", api="OffsetForLeaderEpoch", count=100_000,
                      effect={"error": "UNKNOWN_LEADER_EPOCH"})

@@ -12,17 +12,18 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import many_topics, wire
-from harness.distance import DelayRelay, DistantKafka
-from harness.metrics import Scrape
-from harness.relay import read_frame
-from harness.share_offsets import QUICK, ShareGroup
+from harness.clusters.metrics import Scrape
+from harness.hosts.distance import DelayRelay, DistantKafka
+from harness.hosts.relay import read_frame
+from harness.mirroring import many_topics
+from harness.protocol import wire
+from harness.protocol.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 
 # With room for polls and for the mirror's own periodic requests.
-ROUND_TRIPS_MAX = {"first start": 45, "sync": 20, "--check": 20, "--verify": 25, "drain": 60,
-                   "--push-back": 120, "start after it": 65}
+ROUND_TRIPS_MAX = {"first start": 45, "sync": 20, "status": 20, "--verify": 25, "drain": 60,
+                   "plan of the failback": 120, "failback": 120, "start after it": 65}
 
 
 def are_children_busy():
@@ -83,13 +84,17 @@ def test_round_trips_do_not_grow_with_topics_and_groups():
     with (DistantKafka(0, many_topics.KAFKA) as kafka, CountingRelay(kafka.relay.target) as relay,
           harness.Heliograph(nodes=1, overrides=many_topics.STANDBY) as standby):
         kafka.relay.target = relay.server_address[1]
+        counts = {}
 
         @contextlib.contextmanager
         def counted(name):
             relay.trips = 0
             yield
-            print(f"{name}: {relay.trips} round trips")
-            assert 0 < relay.trips <= ROUND_TRIPS_MAX[name], name
+            # A failback begins with its plan, which has a limit of its own.
+            planning = counts["plan of the failback"] if name == "failback" else 0
+            counts[name] = relay.trips - planning
+            print(f"{name}: {counts[name]} round trips")
+            assert 0 < counts[name] <= ROUND_TRIPS_MAX[name], name
 
         many_topics.there_and_back(kafka, standby, 1000, counted)
 

@@ -10,8 +10,8 @@ import re
 import harness
 import pytest
 from confluent_kafka import ConsumerGroupType
-from harness.guides import page
-from harness.running_clients import LIBRARIES, PARTITIONS, PROTOCOLS, ROLES, Failover
+from harness.clients.running_clients import LIBRARIES, PARTITIONS, PROTOCOLS, ROLES, Failover
+from harness.commands.guides import page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1200),
               pytest.mark.promise_stop_never_needs_the_source]

@@ -12,8 +12,8 @@ import harness
 import pytest
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import NewPartitions
-from harness import load
-from harness.compaction import COMPACTED, QUICK
+from harness.clients import load
+from harness.clusters.compaction import COMPACTED, QUICK
 
 pytestmark = [
     pytest.mark.mirroring,

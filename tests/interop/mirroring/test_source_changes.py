@@ -9,10 +9,11 @@ from contextlib import ExitStack
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import load, segments
-from harness.configs_tool import must
-from harness.mirrors import first_write
-from harness.topics import create_topic, produce, wait_in_sync, write_single_batches
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce, wait_in_sync, write_single_batches
+from harness.commands.configs_tool import must
+from harness.mirroring.mirrors import first_write
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -116,7 +117,8 @@ def test_logs_converge_after_unclean_elections(source, destination, cli, unique)
         cli.wait_state("a-to-b", topic, "MIRRORING", lag=0)
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 20
     row, = cli.wait_state("a-to-b", topic, "FAILED", timeout=60)
-    assert "at offset 10," in row["reason"] and " 10 records exist only" in row["reason"], row
+    assert "at offset 10," in row["reason"]["text"], row
+    assert " 10 records exist only" in row["reason"]["text"], row
     assert len(load.read_all(destination.bootstrap, topic, 1)) == 20
     cli.start("a-to-b", topic, discard=True)
     wait_equal(source, destination, topic, 1)
@@ -149,7 +151,7 @@ def test_wiped_source_does_not_empty_the_copy(destination, unique):
             checkpoint.unlink()
         lost.restart()
         row, = cli.wait_state(mirror, topic, "FAILED", timeout=60)
-        assert " 100 records exist only on this cluster" in row["reason"], row
+        assert " 100 records exist only on this cluster" in row["reason"]["text"], row
         cli.stop(mirror, topic)
         cli.wait_state(mirror, topic, "STOPPED")
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 100
@@ -175,10 +177,11 @@ def test_records_that_the_source_lost_are_kept_until_they_are_exported(
 
         def is_decided():
             row, = cli.rows(mirror, topic)
-            return (row["recordsTruncated"] or "exist only on" in (row["reason"] or "")) and row
+            return (row["recordsTruncated"] or "exist only on" in str(row["reason"])) and row
         row = harness.eventually(is_decided, 90, "the divergence")
         assert (row["state"], row["recordsTruncated"]) == ("FAILED", 0), row
-        assert "at offset 600," in row["reason"] and " 400 records " in row["reason"], row
+        assert "at offset 600," in row["reason"]["text"], row
+        assert " 400 records " in row["reason"]["text"], row
         start = ("--start", "--mirror", mirror, "--topics", topic)
         refused = cli.run(*start)
         assert refused.returncode == 1 and "has 400 records" in refused.stderr, refused.stderr

@@ -1,13 +1,12 @@
 """The standby takes every write that a real Kafka takes, or its check says that it would not."""
 
-import json
 import time
 
 import harness
 import pytest
-from harness import batches, wire
-from harness.mirror_sync import setting
-from harness.topics import alter
+from harness.clusters.topics import alter
+from harness.mirroring.mirror_sync import setting
+from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 
@@ -42,8 +41,8 @@ def write(cluster, topic, days_ahead=0, size=10):
 
 def findings(cli, topic):
     """What the check names among the settings, by severity."""
-    found = json.loads(cli.run("--check", "--mirror", topic, "--json").stdout)["findings"]
-    return {one["severity"]: " ".join(one["names"]) for one in found
+    found = cli.findings(topic)
+    return {one["severity"]: " ".join(item["text"] for item in one["items"]) for one in found
             if one["subject"] == "settings"}
 
 

@@ -13,11 +13,11 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, ResourceType, ScramMechanism
-from harness import confluent
-from harness.certificates import Issuer
-from harness.guides import Shell, blocks, confirmed, page
-from harness.push_back import ends, exported, read, write_properties
-from harness.secured_kafka import SECRET, SecuredKafka, login
+from harness.clients import confluent
+from harness.commands.guides import Shell, blocks, confirmed, page
+from harness.mirroring.push_back import ends, exported, read, write_properties
+from harness.security.certificates import Issuer
+from harness.security.secured_kafka import SECRET, SecuredKafka, login
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

@@ -6,10 +6,11 @@ import re
 
 import harness
 import pytest
-from harness import load, segments
-from harness.diverged import LOCAL, PARTITIONS, mirrored_then_failed_over
-from harness.mirrors import first_write, wait_equal
-from harness.topics import produce, wait_in_sync
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import produce, wait_in_sync
+from harness.mirroring.diverged import LOCAL, PARTITIONS, mirrored_then_failed_over
+from harness.mirroring.mirrors import first_write, wait_equal
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(240)]
 LOGGING = {"RUST_LOG": "warn,actors::partition=info"}  # followers' truncations, too
@@ -38,7 +39,7 @@ def assert_mirrored_again(source, destination, cli, topic):
     rows = cli.wait_state("standby", topic, "MIRRORING", partitions=PARTITIONS, lag=0)
     assert sum(row["recordsTruncated"] for row in rows) == LOCAL, "without the stop's own records"
     assert all(row["recordsTruncated"] >= 1 for row in rows), rows
-    assert all(re.search("records? truncated", row["reason"]) for row in rows), rows
+    assert all(re.search("records? truncated", row["reason"]["text"]) for row in rows), rows
     wait_in_sync(destination, topic)
     wait_equal(source, destination, topic, PARTITIONS)
     produce(source, topic, 100, first=500)

@@ -4,10 +4,20 @@ never count as mirrored, and the next start tells them apart from copies."""
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import load, segments, wire
-from harness.ledger import MIRROR, PARTITIONS, TOPIC, Ledger, assert_stopped_once, keys, write
-from harness.mirrors import first_write, wait_equal
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
+from harness.mirroring.ledger import (
+    MIRROR,
+    PARTITIONS,
+    TOPIC,
+    Ledger,
+    assert_stopped_once,
+    keys,
+    write,
+)
+from harness.mirroring.mirrors import first_write, wait_equal
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 
@@ -99,7 +109,7 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
         with wire.Connection(destination.bootstrap.split(",")[0]) as connection:
             assert wire.start_mirror_topic(connection, mirror, topic, identity, 1) == 0
         rows = cli.wait_state(mirror, topic, "FAILED")
-        assert "never came from a mirror" in rows[0]["reason"], rows
+        assert "never came from a mirror" in rows[0]["reason"]["text"], rows
         done = cli.run("--stop", "--mirror", mirror, "--topics", topic, "--wait")
         assert done.returncode == 0 and "Warning" not in done.stderr, done.stderr
         rows = stopped(cli, mirror, topic)

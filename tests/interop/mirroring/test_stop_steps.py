@@ -14,9 +14,17 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import segments
-from harness.ledger import ABORT, MIRROR, PARTITIONS, RESET, TOPIC, Ledger, assert_stopped_once
-from harness.mirrors import settled
+from harness.clusters import segments
+from harness.mirroring.ledger import (
+    ABORT,
+    MIRROR,
+    PARTITIONS,
+    RESET,
+    TOPIC,
+    Ledger,
+    assert_stopped_once,
+)
+from harness.mirroring.mirrors import settled
 
 BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 pytestmark = [

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import harness
 import pytest
-from harness.configs_tool import must, refused
-from harness.mirrors import copied, wait_copied, wait_equal
-from harness.topics import create_topic, write_small_batches
+from harness.clusters.topics import create_topic, write_small_batches
+from harness.commands.configs_tool import must, refused
+from harness.mirroring.mirrors import copied, wait_copied, wait_equal
 
 pytestmark = pytest.mark.mirroring
 

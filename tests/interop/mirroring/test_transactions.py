@@ -3,9 +3,10 @@
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import load, segments
-from harness.topics import create_topic
-from harness.transactions import wait_until_complete
+from harness.clients import load
+from harness.clients.transactions import wait_until_complete
+from harness.clusters import segments
+from harness.clusters.topics import create_topic
 
 pytestmark = pytest.mark.mirroring
 

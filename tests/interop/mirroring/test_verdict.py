@@ -3,16 +3,15 @@ commands that `heliograph standby status` prints make it READY again."""
 
 import json
 import re
-import shlex
 import subprocess
 
 import harness
 import pytest
-from harness.confluent import commit
-from harness.metrics import Scrape, request
-from harness.scram_kafka import SCRAM, at_source, secured_kafka
-from harness.terminal import paste, printed_commands
-from harness.users import User
+from harness.clients.confluent import commit
+from harness.clusters.metrics import Scrape, request
+from harness.commands.terminal import paste, printed_commands
+from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.security.users import User
 
 pytestmark = pytest.mark.mirroring
 
@@ -55,28 +54,28 @@ class Pair:
         harness.eventually(reached, 60, verdict, interval=0.5)
 
     def status(self, verdict):
-        """The texts of `standby status` and of `--check`, which both compare the clusters."""
-        command = [harness.heliograph_binary(), "standby", "status",
-                   "--on", self.standby.ready["users"]["admin"]["java"]]
+        """The texts of `standby status` without and with `--all`, which compare the clusters."""
+        on = self.standby.ready["users"]["admin"]["java"]
+        command = [harness.heliograph_binary(), "standby", "status", "--on", on]
         done = subprocess.run(command, text=True, capture_output=True, timeout=60)
         assert done.stdout.startswith(verdict), done
         assert done.returncode == (0 if verdict == "READY" else 2), done
-        check = self.mirrors("--check", "--mirror", "m")
-        assert re.search("(NOT READY|READY) to fail over", check)[1] == verdict, check
-        return done.stdout, check
+        complete = self.standby.mirrors().status("m", on=on).stdout
+        assert complete.startswith(verdict), complete
+        return done.stdout, complete
 
     def diagnose(self, problem):
-        """Returns the status, if it and `--check` name only `problem`, with the same commands."""
-        status, check = self.status("NOT READY")
-        problems = re.findall(r"^\d+\. .*", status, re.MULTILINE)
-        assert len(problems) == 1 and problem.lower() in problems[0].lower(), status
-        entries = [it for it in re.split(r"\n(?=\S)", check) if it.startswith("BLOCKER")]
-        assert len(entries) == 1 and problem in entries[0], check
-        lines = re.findall(r"On the (source|standby), run: (.*)", entries[0])
-        for (side, line), command in zip(lines, printed_commands(status), strict=True):
-            action, connection = command.replace("\\\n", "").split("--bootstrap-server")
-            assert shlex.split(action) == ["heliograph", *shlex.split(line)], (status, check)
-            assert (self.standby.bootstrap in connection) == (side == "standby"), (status, check)
+        """Returns the status, if it and `--all` name only `problem`, with the same commands."""
+        status, complete = self.status("NOT READY")
+        for text in status, complete:
+            problems = re.findall(r"^\d+\. .*", text, re.MULTILINE)
+            assert len(problems) == 1 and problem.lower() in problems[0].lower(), text
+        (entry,) = (it + "\n" for it in complete.split("\n\n") if it.startswith("1. "))
+        assert printed_commands(entry) == printed_commands(status), (status, complete)
+        for section in entry.split("\n  On ")[1:]:
+            for command in printed_commands(section + "\n"):
+                is_for_standby = self.standby.bootstrap in command
+                assert is_for_standby == section.startswith("the standby"), complete
         return status
 
     def repair(self, problem):

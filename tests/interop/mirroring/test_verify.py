@@ -8,10 +8,10 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewPartitions
-from harness import load
-from harness.compaction import COMPACTED, QUICK, Keyed, transact, wait_compacted
-from harness.mirrors import first_write
-from harness.topics import create_topic, delete_records, produce
+from harness.clients import load
+from harness.clusters.compaction import COMPACTED, QUICK, Keyed, transact, wait_compacted
+from harness.clusters.topics import create_topic, delete_records, produce
+from harness.mirroring.mirrors import first_write
 
 pytestmark = pytest.mark.mirroring
 

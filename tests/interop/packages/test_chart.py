@@ -6,8 +6,10 @@ import subprocess
 import harness
 import pytest
 import yaml
-from harness import box, guides, servers
-from harness.certificates import Issuer
+from harness import box
+from harness.clusters import servers
+from harness.commands import guides
+from harness.security.certificates import Issuer
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring]
 

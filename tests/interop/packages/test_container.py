@@ -13,11 +13,11 @@ from types import SimpleNamespace
 import harness
 import pytest
 from confluent_kafka import TopicPartition
-from harness import guides
-from harness.certificates import STORE_PASSWORD, Issuer
-from harness.confluent import consume, consumer, produce, write_read_and_commit
-from harness.containers import Containers, docker_output
-from harness.real_settings import BROKERS, WITH_JAAS_FILE
+from harness.clients.confluent import consume, consumer, produce, write_read_and_commit
+from harness.clusters.real_settings import BROKERS, WITH_JAAS_FILE
+from harness.commands import guides
+from harness.hosts.containers import Containers, docker_output
+from harness.security.certificates import STORE_PASSWORD, Issuer
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import package_sources
+from harness.packages import package_sources
 
 pytestmark = pytest.mark.mirroring
 

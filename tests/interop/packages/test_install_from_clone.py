@@ -7,7 +7,8 @@ import subprocess
 
 import harness
 import pytest
-from harness import guides, java_packages, package_sources
+from harness.commands import guides
+from harness.packages import java_packages, package_sources
 
 pytestmark = pytest.mark.mirroring
 

@@ -11,7 +11,8 @@ from xml.etree import ElementTree
 
 import harness
 import pytest
-from harness import guides, java_packages, package_sources
+from harness.commands import guides
+from harness.packages import java_packages, package_sources
 
 pytestmark = pytest.mark.mirroring
 

@@ -13,10 +13,11 @@ import harness
 import pytest
 import yaml
 from confluent_kafka.admin import AdminClient
-from harness import guides, load
-from harness.certificates import Issuer
-from harness.confluent import produce
-from harness.scram_kafka import SCRAM, at_source
+from harness.clients import load
+from harness.clients.confluent import produce
+from harness.commands import guides
+from harness.security.certificates import Issuer
+from harness.security.scram_kafka import SCRAM, at_source
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(3000)]
 

@@ -9,7 +9,8 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import guides, package_sources
+from harness.commands import guides
+from harness.packages import package_sources
 
 sys.path.append(str(package_sources.PYTHON))
 from heliograph import Cluster, HeliographError, MirroredPair  # noqa: E402

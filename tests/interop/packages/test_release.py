@@ -13,9 +13,9 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness.guides import page
 from harness import box
-from harness.package_sources import EXAMPLES
+from harness.commands.guides import page
+from harness.packages.package_sources import EXAMPLES
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]
 

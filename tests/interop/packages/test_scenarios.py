@@ -14,7 +14,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import java_packages, package_sources
+from harness.packages import java_packages, package_sources
 
 sys.path += [str(package_sources.PYTHON), str(package_sources.PYTHON.parent)]
 import generate  # noqa: E402

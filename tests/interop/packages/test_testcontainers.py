@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import harness
 import pytest
-from harness import servers
-from harness.confluent import write_read_and_commit
+from harness.clients.confluent import write_read_and_commit
+from harness.clusters import servers
 from testcontainers.community.kafka import KafkaContainer
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]

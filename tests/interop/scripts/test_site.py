@@ -5,7 +5,7 @@ import subprocess
 
 import harness
 import pytest
-from harness import browser
+from harness.commands import browser
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

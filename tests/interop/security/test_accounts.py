@@ -11,8 +11,15 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import batches, filled_requests, wire
-from harness.attacks import USERS, describe_producers, flood, log_in, unfinished_frames, write
+from harness.protocol import batches, filled_requests, wire
+from harness.security.attacks import (
+    USERS,
+    describe_producers,
+    flood,
+    log_in,
+    unfinished_frames,
+    write,
+)
 
 pytestmark = pytest.mark.mirroring
 

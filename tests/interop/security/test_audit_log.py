@@ -6,8 +6,9 @@ import struct
 import harness
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import servers, wire
-from harness.wire import TAGS, compact_array, compact_string
+from harness.clusters import servers
+from harness.protocol import wire
+from harness.protocol.wire import TAGS, compact_array, compact_string
 
 pytestmark = pytest.mark.mirroring
 

@@ -6,7 +6,8 @@ import uuid
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import batches, servers, wire
+from harness.clusters import servers
+from harness.protocol import batches, wire
 
 pytestmark = pytest.mark.mirroring  # a real Kafka without an authorizer serves brokers' requests
 

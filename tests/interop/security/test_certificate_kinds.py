@@ -9,10 +9,11 @@ from collections import namedtuple
 
 import harness
 import pytest
-from harness import servers, wire
-from harness.confluent import produce
-from harness.mirrors import wait_copied
-from harness.token_endpoint import encoded
+from harness.clients.confluent import produce
+from harness.clusters import servers
+from harness.mirroring.mirrors import wait_copied
+from harness.protocol import wire
+from harness.security.token_endpoint import encoded
 
 pytestmark = pytest.mark.mirroring
 

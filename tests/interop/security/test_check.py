@@ -1,4 +1,4 @@
-"""`kafka-mirrors --check` finds what would keep applications out after a failover, and the brokers
+"""`standby status` finds what would keep applications out after a failover, and the brokers
 remember it when the source is gone."""
 
 import json
@@ -6,9 +6,9 @@ import json
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness.confluent import commit
-from harness.scram_kafka import SCRAM, at_source, secured_kafka
-from harness.users import User, login
+from harness.clients.confluent import commit
+from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.security.users import User, login
 
 pytestmark = pytest.mark.mirroring
 
@@ -21,9 +21,15 @@ def mirrors(user, line):
                                       *line.split())
 
 
+def status(user, *options):
+    on = user.file.with_suffix(".on")
+    on.write_text(f"bootstrap.servers={user.cluster.bootstrap}\n{user.file.read_text()}")
+    return user.cluster.mirrors().status("m", *options, on=on)
+
+
 def check(user):
-    done = mirrors(user, "--check --json")
-    result = json.loads(done.stdout)
+    done = status(user, "--json")
+    result = json.loads(done.stdout)["check"]
     assert done.returncode == (0 if result["verdict"] == "ready" else 2), done
     return result
 
@@ -32,7 +38,7 @@ def wait_for(user, severity, **expected):
     """Waits until these are the subjects with this severity, and their names."""
     def is_found():
         findings = check(user)["findings"]
-        assert {it["subject"]: it["names"] for it in findings
+        assert {it["subject"]: [item["text"] for item in it["items"]] for it in findings
                 if it["severity"] == severity} == expected, json.dumps(findings)
         return True
     harness.eventually(is_found, interval=0.2)
@@ -81,11 +87,12 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
                 ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
-        text = mirrors(admin, "--check").stdout
-        assert text.endswith("NOT READY to fail over: 2 blockers.\n"), text
+        text = status(admin).stdout
+        assert text.startswith("NOT READY") and "\n2. " in text and "\n3. " not in text, text
         assert "in to the standby: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
 
-        viewer.run("mirrors --check --mirror m", "MIRROR_AUTHORIZATION_FAILED")
+        denied = status(viewer)
+        assert denied.returncode == 1 and "MIRROR_AUTHORIZATION_FAILED" in denied.stderr, denied
         admin.run("acls --add --allow-principal User:viewer --operation Describe "
                   "--operation AlterConfigs --cluster-mirror m")
         wait_for(viewer, "blocker", logins=[], acls=[])
@@ -109,7 +116,8 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         preview = mirrors(admin, "--stop --topics .* --dry-run")
         assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
         assert "The standby was last compared with the source " in preview.stderr
-        assert "still fail over with --stop" in mirrors(admin, "--check").stdout
+        assert "The standby was last compared with " in status(admin).stdout
+        harness.eventually(lambda: "heliograph standby failover" in status(admin).stdout, 60)
         admin.run(f"{USER} late {PASSWORD}")
         wait_for(admin, "blocker", copy=[])
 
@@ -127,6 +135,7 @@ def test_check_names_topics_that_are_not_copied_or_closed_to_applications():
                           "security.protocol=SASL_PLAINTEXT", login("admin")])
         wait_for(here, "blocker", topics=["c"])
         findings = check(here)["findings"]
-        assert [it["names"] for it in findings if it["subject"] == "acls"] == [["b"]]
+        (acls,) = [it for it in findings if it["subject"] == "acls"]
+        assert [item["text"] for item in acls["items"]] == ["b"]
         here.set("m", "mirror.topics.exclude=c")
         wait_for(here, "blocker")

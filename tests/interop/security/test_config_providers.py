@@ -1,8 +1,8 @@
 """Servers and tools use the providers in their own settings, but never for a request."""
 
 import pytest
-from harness import servers
-from harness.users import PLAIN, User
+from harness.clusters import servers
+from harness.security.users import PLAIN, User
 
 pytestmark = pytest.mark.mirroring
 

@@ -8,9 +8,9 @@ import select
 
 import harness
 import pytest
-from harness import scaled_requests
-from harness.attacks import USERS, log_in
-from harness.scaled_requests import FilledList, RepartitionChain
+from harness.protocol import scaled_requests
+from harness.protocol.scaled_requests import FilledList, RepartitionChain
+from harness.security.attacks import USERS, log_in
 
 pytestmark = pytest.mark.mirroring
 

@@ -9,7 +9,9 @@ import harness
 import kafka
 import pytest
 from confluent_kafka import Producer
-from harness import load, servers, wire
+from harness.clients import load
+from harness.clusters import servers
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import servers, wire
-from harness.attacks import BACKLOG, greet, slow_tls
+from harness.clusters import servers
+from harness.protocol import wire
+from harness.security.attacks import BACKLOG, greet, slow_tls
 
 pytestmark = pytest.mark.mirroring
 

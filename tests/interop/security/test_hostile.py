@@ -12,7 +12,7 @@ import threading
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import batches, filled_requests, wire
+from harness.protocol import batches, filled_requests, wire
 
 ANNOUNCED = 100 * 1024 * 1024
 OUR_KEYS = sorted(key for key in filled_requests.schemas() if key in wire.MIRROR_EXTENSIONS)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import wire
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

@@ -3,8 +3,8 @@
 import harness
 import pytest
 from confluent_kafka.admin import AdminClient
-from harness import servers
-from harness.users import PLAIN
+from harness.clusters import servers
+from harness.security.users import PLAIN
 
 pytestmark = pytest.mark.mirroring
 

@@ -4,9 +4,9 @@
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import load
-from harness.topics import create_topic
-from harness.users import User, login
+from harness.clients import load
+from harness.clusters.topics import create_topic
+from harness.security.users import User, login
 
 pytestmark = pytest.mark.mirroring
 

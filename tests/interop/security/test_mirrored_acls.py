@@ -6,7 +6,7 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from harness.users import PLAIN, User, login
+from harness.security.users import PLAIN, User, login
 
 pytestmark = pytest.mark.mirroring
 

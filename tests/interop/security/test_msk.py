@@ -1,4 +1,4 @@
-"""Logins to Amazon MSK with IAM, at the stand-ins of harness/aws.py."""
+"""Logins to Amazon MSK with IAM, at the stand-ins of harness/security/aws.py."""
 
 import contextlib
 import json
@@ -8,10 +8,11 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import aws, servers
-from harness.certificates import Issuer
-from harness.confluent import produce
-from harness.mirrors import recover_until_copied, wait_copied
+from harness.clients.confluent import produce
+from harness.clusters import servers
+from harness.mirroring.mirrors import recover_until_copied, wait_copied
+from harness.security import aws
+from harness.security.certificates import Issuer
 
 pytestmark = pytest.mark.mirroring
 

@@ -4,7 +4,8 @@ import select
 
 import harness
 import pytest
-from harness import attacks, wire
+from harness.protocol import wire
+from harness.security import attacks
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,9 +5,9 @@ import socket
 
 import harness
 import pytest
-from harness.configs_tool import kafkas, must, refused
-from harness.mirrors import copied, wait_copied
-from harness.topics import create_topic, produce, write_small_batches
+from harness.clusters.topics import create_topic, produce, write_small_batches
+from harness.commands.configs_tool import kafkas, must, refused
+from harness.mirroring.mirrors import copied, wait_copied
 
 pytestmark = pytest.mark.mirroring
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import servers
-from harness.certificates import Issuer
-from harness.confluent import produce
-from harness.mirrors import copied, recover_until_copied, wait_copied
-from harness.push_back import read
-from harness.scram_kafka import SCRAM, at_source, secured_kafka
-from harness.token_endpoint import TokenEndpoint, encoded
-from harness.users import PLAIN
+from harness.clients.confluent import produce
+from harness.clusters import servers
+from harness.mirroring.mirrors import copied, recover_until_copied, wait_copied
+from harness.mirroring.push_back import read
+from harness.security.certificates import Issuer
+from harness.security.scram_kafka import SCRAM, at_source, secured_kafka
+from harness.security.token_endpoint import TokenEndpoint, encoded
+from harness.security.users import PLAIN
 
 pytestmark = pytest.mark.mirroring
 

@@ -16,9 +16,9 @@ from confluent_kafka.admin import (
     UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
-from harness import servers
-from harness.certificates import Issuer
-from harness.token_endpoint import KeyEndpoint
+from harness.clusters import servers
+from harness.security.certificates import Issuer
+from harness.security.token_endpoint import KeyEndpoint
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
 pytestmark = pytest.mark.mirroring

@@ -19,13 +19,14 @@ from confluent_kafka.admin import (
     NewTopic,
     ResourceType,
 )
-from harness import wire
-from harness.certificates import STORE_PASSWORD, Issuer
-from harness.configs_tool import must
-from harness.confluent import commit
-from harness.metrics import Scrape
-from harness.mirrors import wait_equal
-from harness.secured_kafka import (
+from harness.clients.confluent import commit
+from harness.clusters.metrics import Scrape
+from harness.clusters.topics import create_topic, produce
+from harness.commands.configs_tool import must
+from harness.mirroring.mirrors import wait_equal
+from harness.protocol import wire
+from harness.security.certificates import STORE_PASSWORD, Issuer
+from harness.security.secured_kafka import (
     MODULES,
     NOWHERE,
     RIGHTS,
@@ -35,8 +36,7 @@ from harness.secured_kafka import (
     login,
     user_without,
 )
-from harness.token_endpoint import TokenEndpoint
-from harness.topics import create_topic, produce
+from harness.security.token_endpoint import TokenEndpoint
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
@@ -169,8 +169,8 @@ def test_wrong_password_fails_partitions_until_corrected(source, destination, is
     cli = destination.mirrors()
     rows = cli.wait_state(mirror, topic, "FAILED", partitions=2)
     for row in rows:
-        assert "SCRAM-SHA-256 as user alice: it refused the user" in row["reason"], row
-        assert "wrong" not in row["reason"], row
+        assert "SCRAM-SHA-256 as user alice: it refused the user" in row["reason"]["text"], row
+        assert "wrong" not in str(row["reason"]), row
     assert "SCRAM-SHA-256 as user alice" in refusal(destination, mirror, unique("other"))
     log = destination.process.log.read_text(errors="replace").splitlines()
     refusals = [line for line in log if "the source refuse" in line and mirror in line]
@@ -290,7 +290,7 @@ def test_missing_right_at_the_source_is_reported(source, destination, issuer, un
     done = cli.run("--start", "--mirror", mirror, "--topics", topic)
     if done.returncode == 0:
         rows = cli.wait_state(mirror, topic, "FAILED", partitions=2)
-        text = rows[0]["reason"]
+        text = rows[0]["reason"]["text"]
     else:
         text = done.stdout + done.stderr
     assert f"lacks {operation.name} on topic {topic}" in text, text
@@ -355,11 +355,13 @@ def test_missing_right_to_forward_is_reported_before_any_write(source, synced, i
     mirror, topic = assert_mirrors(source, synced, unique, source.listener("SASL"), settings)
 
     def is_reported(action):
-        return "needs WRITE" in synced.mirrors().run(action, "--mirror", mirror).stdout
-    assert is_reported("--check")
+        cli = synced.mirrors()
+        done = cli.status(mirror) if action == "status" else cli.run(action, "--mirror", mirror)
+        return "needs WRITE" in done.stdout
+    assert is_reported("status")
     harness.eventually(lambda: is_reported("--describe"), interval=0.2)
     source.set_rights("alice", [(AclOperation.WRITE, ResourceType.TOPIC)], name=topic)
-    harness.eventually(lambda: not any(map(is_reported, ["--check", "--describe"])), interval=0.2)
+    harness.eventually(lambda: not any(map(is_reported, ["status", "--describe"])), interval=0.2)
     produce(synced, topic, 10)
     wait_equal(source, synced, topic, 2)
 
@@ -404,7 +406,7 @@ def test_check_names_each_right_that_forwarding_lacks(source, destination, issue
     cli.must("--start", "--mirror", name, "--topics", f"{name}.*", "--wait")
 
     def check():
-        return cli.run("--check", "--mirror", name, "--json").stdout
+        return cli.status(name, "--json").stdout
 
     def create():
         admin.create_topics([NewTopic(f"{name}-new", 1)])[f"{name}-new"].result(30)

@@ -6,7 +6,7 @@ import ssl
 
 import harness
 import pytest
-from harness.machines import Machines, block
+from harness.hosts.machines import Machines, block
 
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300)]
 

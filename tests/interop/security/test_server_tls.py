@@ -7,8 +7,9 @@ import ssl
 import harness
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import load, servers
-from harness.certificates import STORE_PASSWORD, Issuer
+from harness.clients import load
+from harness.clusters import servers
+from harness.security.certificates import STORE_PASSWORD, Issuer
 
 pytestmark = pytest.mark.mirroring
 

@@ -13,7 +13,8 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from harness import load, wire
+from harness.clients import load
+from harness.protocol import wire
 
 RECORD = b"x" * 100_000
 RECORDS = 800

@@ -10,10 +10,13 @@ import subprocess
 
 import harness
 import pytest
-from harness import batches, load, namespaces, servers, wire
-from harness.guides import Ports, blocks, page
-from harness.machines import Machines, block
-from harness.metrics import promtool
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.metrics import promtool
+from harness.commands.guides import Ports, blocks, page
+from harness.hosts import namespaces
+from harness.hosts.machines import Machines, block
+from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -8,9 +8,10 @@ import urllib.parse
 
 import harness
 import pytest
-from harness import confluent, guides
-from harness.metrics import RULES, http_urls, prometheus_program, request
-from harness.topics import create_topic, produce
+from harness.clients import confluent
+from harness.clusters.metrics import RULES, http_urls, prometheus_program, request
+from harness.clusters.topics import create_topic, produce
+from harness.commands import guides
 
 DASHBOARD = json.loads(RULES.with_name("dashboard.json").read_text())
 TARGETS = [target for panel in DASHBOARD["panels"] for target in panel.get("targets", [])]

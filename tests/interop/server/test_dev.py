@@ -13,10 +13,11 @@ import harness
 import pytest
 from confluent_kafka import KafkaError, Producer
 from confluent_kafka.admin import ConfigResource, NewTopic, ResourceType
-from harness import confluent, load, wire
-from harness.dev_tool import assert_one_sentence, dev
-from harness.mirrors import wait_equal
-from harness.topics import create_topic, produce
+from harness.clients import confluent, load
+from harness.clusters.topics import create_topic, produce
+from harness.commands.dev_tool import assert_one_sentence, dev
+from harness.mirroring.mirrors import wait_equal
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

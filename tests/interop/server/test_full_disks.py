@@ -9,8 +9,11 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import OFFSET_END, TopicPartition
-from harness import batches, confluent, namespaces, servers, wire
-from harness.metrics import Scrape
+from harness.clients import confluent
+from harness.clusters import servers
+from harness.clusters.metrics import Scrape
+from harness.hosts import namespaces
+from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.timeout(300),
               pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)]

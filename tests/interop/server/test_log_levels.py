@@ -4,9 +4,9 @@ import re
 
 import harness
 import pytest
-from harness import servers
-from harness.configs_tool import kafkas, must, refused
-from harness.confluent import produce
+from harness.clients.confluent import produce
+from harness.clusters import servers
+from harness.commands.configs_tool import kafkas, must, refused
 
 # A follower logs this at DEBUG for each new partition.
 FOLLOWING = re.compile(r"DEBUG .*actors::partition\S* following")

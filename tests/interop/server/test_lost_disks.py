@@ -2,9 +2,10 @@
 
 import harness
 import pytest
-from harness import load, servers
-from harness.mirrors import wait_copied
-from harness.topics import produce, wait_in_sync
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.topics import produce, wait_in_sync
+from harness.mirroring.mirrors import wait_copied
 
 pytestmark = pytest.mark.promise_acknowledged_is_kept
 

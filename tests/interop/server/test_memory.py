@@ -10,8 +10,10 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from harness import cgroups, servers, wire
-from harness.metrics import Scrape
+from harness.clusters import servers
+from harness.clusters.metrics import Scrape
+from harness.hosts import cgroups
+from harness.protocol import wire
 
 MIB = 1 << 20
 LIMIT = 256 * MIB

@@ -6,11 +6,13 @@ import time
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import guides, segments, servers, wire
-from harness.confluent import commit
-from harness.dev_tool import assert_one_sentence, dev
-from harness.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
-from harness.topics import create_topic, produce
+from harness.clients.confluent import commit
+from harness.clusters import segments, servers
+from harness.clusters.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
+from harness.clusters.topics import create_topic, produce
+from harness.commands import guides
+from harness.commands.dev_tool import assert_one_sentence, dev
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

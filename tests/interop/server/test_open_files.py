@@ -7,7 +7,9 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from harness import load, servers, wire
+from harness.clients import load
+from harness.clusters import servers
+from harness.protocol import wire
 
 SOFT = 256
 PARTITIONS = 100

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import harness
 import pytest
 from confluent_kafka.admin import ConfigResource, NewTopic, ResourceType
-from harness import servers
-from harness.certificates import STORE_PASSWORD, Issuer
-from harness.confluent import write_read_and_commit
-from harness.real_settings import BROKERS, CLIENTS, TOPICS, WITH_JAAS_FILE
-from harness.users import PLAIN
+from harness.clients.confluent import write_read_and_commit
+from harness.clusters import servers
+from harness.clusters.real_settings import BROKERS, CLIENTS, TOPICS, WITH_JAAS_FILE
+from harness.security.certificates import STORE_PASSWORD, Issuer
+from harness.security.users import PLAIN
 
 pytestmark = pytest.mark.mirroring
 

@@ -9,10 +9,11 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import load, servers
-from harness.mirrors import first_write, wait_copied
-from harness.servers import BROKER, COMBINED, CONTROLLER, Cluster
-from harness.topics import assert_serves_clients, produce
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.servers import BROKER, COMBINED, CONTROLLER, Cluster
+from harness.clusters.topics import assert_serves_clients, produce
+from harness.mirroring.mirrors import first_write, wait_copied
 
 pytestmark = [pytest.mark.promise_acknowledged_is_kept, pytest.mark.timeout(600)]
 

@@ -9,9 +9,9 @@ import harness
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
-from harness import confluent
-from harness.mirrors import assert_refuses_writes
-from harness.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
+from harness.clients import confluent
+from harness.clusters.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
+from harness.mirroring.mirrors import assert_refuses_writes
 
 pytestmark = pytest.mark.mirroring
 

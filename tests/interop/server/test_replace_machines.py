@@ -10,9 +10,10 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
-from harness import load, servers
-from harness.confluent import commit
-from harness.workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
+from harness.clients import load
+from harness.clients.confluent import commit
+from harness.clients.workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
+from harness.clusters import servers
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
 

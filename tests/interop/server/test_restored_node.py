@@ -7,8 +7,9 @@ import signal
 
 import harness
 import pytest
-from harness import load, servers
-from harness.topics import produce
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.topics import produce
 
 pytestmark = pytest.mark.promise_acknowledged_is_kept
 

@@ -3,9 +3,10 @@ as it was written, and the replica ends up equal to the others."""
 
 import harness
 import pytest
-from harness import load, segments, servers
-from harness.metrics import Scrape
-from harness.topics import produce
+from harness.clients import load
+from harness.clusters import segments, servers
+from harness.clusters.metrics import Scrape
+from harness.clusters.topics import produce
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
 

@@ -2,19 +2,22 @@
 cluster ids, and directories that must not be touched."""
 
 import json
+import os
 import re
 import shutil
 import socket
 
 import harness
 import pytest
-from harness import load, servers
-from harness.servers import BROKER, COMBINED, CONTROLLER, Cluster
-from harness.topics import produce
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.servers import BROKER, COMBINED, CONTROLLER, Cluster
+from harness.clusters.topics import produce
 
 pytestmark = pytest.mark.mirroring
 
 CLUSTER_ID = "copiedFromAnExample12w"
+DEBUG_BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 
 
 @pytest.fixture
@@ -66,6 +69,14 @@ def test_server_reports_ready_and_keeps_its_data_over_a_restart(cluster, node):
     again = cluster.start().processes[1].wait_ready()
     assert again["cluster_id"] == ready["cluster_id"] and again["nodes"][0]["http"] is None
     assert len(load.read_all(cluster.bootstrap, "kept", 1)) == 10
+
+
+@pytest.mark.skipif(not DEBUG_BINARY, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
+def test_debug_build_of_server_says_in_one_line_that_it_is_unoptimised():
+    with Cluster([COMBINED], binary=DEBUG_BINARY) as cluster:
+        lines = cluster.processes[1].logged().splitlines()
+    assert [line for line in lines if "unoptimised" in line] == [
+        "This build is unoptimised. For a fast one, run: cargo install --path . --locked"]
 
 
 def test_server_names_the_voters_it_waits_for_and_is_healthy_but_not_ready():

@@ -7,8 +7,10 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import load, servers, wire
-from harness.workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
+from harness.clients import load
+from harness.clients.workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
+from harness.clusters import servers
+from harness.protocol import wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(400),
               pytest.mark.promise_acknowledged_is_kept, pytest.mark.promise_mirrored_is_byte_equal]

@@ -3,8 +3,9 @@ silently drop all packets, and then heal."""
 
 import harness
 import pytest
-from harness import namespaces, servers
-from harness.workload import CLUSTER_SETTINGS, TIMEOUTS, Workload
+from harness.clients.workload import CLUSTER_SETTINGS, TIMEOUTS, Workload
+from harness.clusters import servers
+from harness.hosts import namespaces
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(400),
               pytest.mark.promise_acknowledged_is_kept, pytest.mark.promise_mirrored_is_byte_equal,

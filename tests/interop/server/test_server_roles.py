@@ -5,10 +5,12 @@ import socket
 
 import harness
 import pytest
-from harness import load, segments, servers, wire
-from harness.mirrors import assert_copies_equal
-from harness.servers import BROKER, COMBINED, CONTROLLER, Cluster
-from harness.topics import assert_serves_clients, produce
+from harness.clients import load
+from harness.clusters import segments, servers
+from harness.clusters.servers import BROKER, COMBINED, CONTROLLER, Cluster
+from harness.clusters.topics import assert_serves_clients, produce
+from harness.mirroring.mirrors import assert_copies_equal
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

@@ -5,9 +5,17 @@ import re
 
 import harness
 import pytest
-from harness import load, servers
-from harness.servers import BOOTSTRAP_SERVERS, BROKER, COMBINED, CONTROLLER, VOTERS, Cluster
-from harness.topics import assert_serves_clients
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.servers import (
+    BOOTSTRAP_SERVERS,
+    BROKER,
+    COMBINED,
+    CONTROLLER,
+    VOTERS,
+    Cluster,
+)
+from harness.clusters.topics import assert_serves_clients
 
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 

@@ -10,10 +10,11 @@ import shlex
 
 import harness
 import pytest
-from harness import load, servers, workload
-from harness.machines import block
-from harness.servers import BROKER, CONTROLLER, Cluster
-from harness.topics import assert_serves_clients
+from harness.clients import load, workload
+from harness.clusters import servers
+from harness.clusters.servers import BROKER, CONTROLLER, Cluster
+from harness.clusters.topics import assert_serves_clients
+from harness.hosts.machines import block
 
 NEXT_BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 pytestmark = [pytest.mark.skipif(not NEXT_BINARY, reason="HELIOGRAPH_FAILPOINTS_BIN is not set"),

@@ -2,7 +2,8 @@
 
 import harness
 import pytest
-from harness import dev_tool, guides, servers
+from harness.clusters import servers
+from harness.commands import dev_tool, guides
 
 pytestmark = pytest.mark.mirroring
 

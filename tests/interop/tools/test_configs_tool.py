@@ -3,9 +3,9 @@
 
 import harness
 import pytest
-from harness import wire
-from harness.configs_tool import kafkas, must, refused
-from harness.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce
+from harness.commands.configs_tool import kafkas, must, refused
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

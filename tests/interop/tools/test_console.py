@@ -10,9 +10,11 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import browser, load, servers
-from harness.push_back import read
-from harness.share_offsets import ShareGroup
+from harness.clients import load
+from harness.clusters import servers
+from harness.commands import browser
+from harness.mirroring.push_back import read
+from harness.protocol.share_offsets import ShareGroup
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.mirroring
@@ -358,7 +360,7 @@ def test_forced_failover_is_undone_by_the_failback_that_the_page_shows(source, u
 
         # This leaves the state of a failback that was interrupted in its second step.
         assert produce(standby, topic, *[{"value": "copied"}] * 3) == []
-        mirrors.must("--push-back", "--mirror=main", f"--mirror-config={login}")
+        mirrors.fail_back("main", login, "--until", "copied")
         assert produce(standby, topic, *[{"value": "left"}] * 2) == []
         expect_verdict_on_every_view(page, "FAILING BACK")
         failback = card(page, "Failback")

@@ -11,7 +11,8 @@ import urllib.parse
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from harness import eventually, servers
+from harness import eventually
+from harness.clusters import servers
 
 pytestmark = pytest.mark.mirroring
 

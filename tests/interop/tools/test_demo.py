@@ -7,7 +7,7 @@ import subprocess
 
 import harness
 import pytest
-from harness.terminal import Terminal, too_wide
+from harness.commands.terminal import Terminal, too_wide
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

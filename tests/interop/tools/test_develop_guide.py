@@ -4,7 +4,7 @@ import contextlib
 import re
 
 import pytest
-from harness.guides import Shell, blocks, page
+from harness.commands.guides import Shell, blocks, page
 
 pytestmark = pytest.mark.mirroring
 

@@ -1,4 +1,4 @@
-"""`heliograph drill` against a standby with TLS and ACLs, as a user who may only read."""
+"""`heliograph standby drill` against a standby with TLS and ACLs, as a user who may only read."""
 
 import contextlib
 import json
@@ -9,10 +9,12 @@ from types import SimpleNamespace
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import browser, guides, load, servers
-from harness.mirror_sync import consume
-from harness.share_offsets import ShareGroup
-from harness.topics import create_topic, produce
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.topics import create_topic, produce
+from harness.commands import browser, guides
+from harness.mirroring.mirror_sync import consume
+from harness.protocol.share_offsets import ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -66,8 +68,9 @@ def administer(standby, line):
 
 
 def command(standby, directory, *arguments):
-    return [harness.heliograph_binary(), "drill", *connection(standby, "auditor"),
-            "--temp-dir", directory, "--mirror", "main", *arguments]
+    users = standby.ready.get("users")
+    return standby.mirrors().standby_command("drill", "main", "--temp-dir", directory, *arguments,
+                                             on=users and users["auditor"]["java"])
 
 
 def drill(standby, directory, *arguments, code=0):
@@ -94,7 +97,7 @@ def running(standby, directory, until, *arguments):
 def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby, tmp_path):
     (block,) = guides.blocks("sh", guides.page("kafka-mirrors").split("## Drills")[1])
     lines = block.replace("\\\n", "").splitlines()
-    sized, whole = (shlex.split(line.split("--mirror main")[1]) for line in lines)
+    sized, whole = (shlex.split(line.split("--name main")[1]) for line in lines)
     assert "1 topic, about 5.0" in drill(standby, tmp_path, *sized).stdout
     assert not list(tmp_path.iterdir())
 
@@ -123,7 +126,7 @@ def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby,
 
 def test_cluster_that_holds_a_login_is_never_open(standby, tmp_path):
     assert "add --user" in drill(standby, tmp_path, "--keep", code=1).stderr
-    arguments = ["--keep", "--user", "shop:x", "--from", "latest"]
+    arguments = ["--keep", "--user", "shop:x", "--since", "latest"]
     with running(standby, tmp_path, "Ctrl-C deletes", *arguments) as process:
         assert process.interrupt() == 0
 
@@ -158,7 +161,7 @@ def test_unprotected_standby_fails_the_drill_with_a_dated_report(standby, tmp_pa
     assert "cannot write" in drill(standby, tmp_path, "--report", "no/d.html", code=1).stderr
     administer(standby, "mirrors --pause --mirror main --topics payments")
     try:
-        report = json.loads(drill(standby, tmp_path, "--json", "--from", "latest", code=2).stdout)
+        report = json.loads(drill(standby, tmp_path, "--json", "--since", "latest", code=2).stdout)
     finally:
         administer(standby, "mirrors --resume --mirror main --topics payments")
     assert [step["passed"] for step in report["steps"]] == [False] + [True] * 5

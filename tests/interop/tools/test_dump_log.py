@@ -7,9 +7,10 @@ import shutil
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer
-from harness import queues, segments
-from harness.dump_log import mirror_states, must, run
-from harness.topics import create_topic, produce
+from harness.clients import queues
+from harness.clusters import segments
+from harness.clusters.topics import create_topic, produce
+from harness.commands.dump_log import mirror_states, must, run
 
 pytestmark = pytest.mark.mirroring
 

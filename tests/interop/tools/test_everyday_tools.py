@@ -10,7 +10,7 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from harness import eventually
-from harness.tools import Tools
+from harness.commands.tools import Tools
 
 pytestmark = pytest.mark.timeout(300)
 

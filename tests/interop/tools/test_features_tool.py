@@ -7,7 +7,7 @@ import subprocess
 
 import harness
 import pytest
-from harness import wire
+from harness.protocol import wire
 
 pytestmark = pytest.mark.mirroring
 

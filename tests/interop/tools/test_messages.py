@@ -2,6 +2,7 @@
 
 A quote is a heading, or a line of a list item, that is all code. "…" stands for any text in it.
 Messages are found by reading the Rust files as text, and only where SOURCES says to look.
+Problems with a code have a generated page, which a test of the mirror crate keeps current.
 """
 
 import contextlib
@@ -9,26 +10,19 @@ import functools
 import re
 
 import harness
-from harness import guides
+from harness.commands import guides
 
 # What begins an error or a refusal. It reaches to its closing bracket, or to its semicolon.
 REFUSAL = (r"#\[error\(|\b(?:bail!|anyhow!|ensure!|Err|refuse|Halt::\w+)\("
            r"|\blet (?:reason|message|why) =")
-FINDING = r"\b(?:finding|blocker|fault)\(|\blet text ="
 
 # The code that speaks to operators, and where else than in a REFUSAL it keeps such messages.
 SOURCES = {
     "actors/api/admin/creation.rs": None,
     "actors/api/mirrors/**/*.rs": None,
-    "actors/api/mirrors/readiness.rs": FINDING + "|const ONLY_HERE",
     "actors/controller/*.rs": None,
     "actors/error.rs": None,
     "actors/host/directory/error.rs": None,
-    "actors/mirrors/error.rs": None,
-    "actors/mirrors/handle.rs": "fn problems",
-    "actors/mirrors/sync/comparison.rs": FINDING,
-    "actors/mirrors/sync/comparison/*.rs": FINDING + "|const MISSING_USERS",
-    "actors/mirrors/sync/write_rights.rs": "const NEEDS_WRITE",
     "actors/process/rebuild.rs": None,
     "config/error.rs": None,
     "raft/consensus/error.rs": None,
@@ -41,14 +35,12 @@ SOURCES = {
     "src/cli/server.rs": None,
     "src/cli/storage_tool.rs": None,
     "src/client/mirrors/**/*.rs": None,
-    "src/mirror/automatic_failover.rs": r"const [A-Z]|fn (?:observe|objection|doubt_of|decide)",
-    "src/mirror/machine/*.rs": None,
-    "src/mirror/protection.rs": "fn phrase",
-    "src/mirror/readiness.rs": FINDING + "|fn (?:of_copy|full_disks_phrase)|let age =",
-    "src/tools/mirrors/**/*.rs": r"fn (?:selection|refusal|staying|conflicts)_text",
+    "src/tools/mirrors/**/*.rs": r"fn selection_text",
     "src/tools/rebalance.rs": None,
     "src/tools/rebalance/*.rs": None,
-    "src/tools/standby/**/*.rs": r"fn (?:refusal_lines|refuse_if_unsafe|staying_text)|let text =",
+    "src/tools/standby/**/*.rs": r"fn (?:refusal_lines|failure_text)|let text =",
+    "src/tools/export.rs": None,
+    "src/wording/failback/errors.rs": r"fn (?:blocker|permission|cannot_mirror)_text",
     "src/wording/failover.rs": "const REFUSAL",
     "src/wording/outcome.rs": "fn error_lines",
 }
@@ -61,9 +53,7 @@ PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 WORDS_MIN = 3
 # Strings that begin like this are advice, good news, or parts of other messages.
 NOT_REFUSALS = (
-    "all partitions have caught up", "no SCRAM user is missing", "transactions are forwarded",
-    "hold an unclean election", "Correct that", "create --forward", "no reason is given",
-    "Write to the topics", "Alter the topics", "Read the groups", "… (…: … on the standby",
+    "Correct that", "create --forward", "no reason is given",
     "at the source: …", "the mirror fetcher", "check a mirror", "… did not answer",
 )
 SUMMARIES = {"Nothing was changed.", "Nothing was stopped."}
@@ -121,10 +111,19 @@ def quotes():
             for quote in found}
 
 
+def table_of_problems():
+    """The sentences of the problems with a code, in the singular and in the plural."""
+    table = (harness.ROOT / "src/mirror/problem/sentences.txt").read_text().replace("\n    ", " ")
+    table = "\n".join(re.findall(r"(?m)^  (?:text|advice): (.*)", table)).replace("{hint}", "")
+    table = table.replace("{source}", "the source").replace("{destination}", "this cluster")
+    return "\n".join(re.sub(r"\{\w+\|(.*?)\|(.*?)\}", form, table) for form in (r"\1", r"\2"))
+
+
 def test_each_quoted_message_is_in_the_code():
     files = [file for root in ("actors", "config", "raft", "src")
              for file in rust_files(f"{root}/**/*.rs")]
     said = "\n".join(text for file in files for text in parse(file)[1].values()).lower()
+    said += table_of_problems().lower()
     stale = [quote for quote, pattern in quotes().items() if not pattern.search(said)]
     assert not stale, "correct or remove these quotes:\n" + "\n".join(stale)
 

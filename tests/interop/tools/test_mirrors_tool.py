@@ -9,10 +9,10 @@ import time
 
 import harness
 import pytest
-from harness.configs_tool import must as configs
-from harness.dump_log import mirror_states
-from harness.terminal import Terminal
-from harness.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce
+from harness.commands.configs_tool import must as configs
+from harness.commands.dump_log import mirror_states
+from harness.commands.terminal import Terminal
 
 pytestmark = pytest.mark.mirroring
 
@@ -400,7 +400,7 @@ def test_a_cluster_without_mirroring_is_recognised(source):
     done = run_as(harness.heliograph_binary(), "kafka-mirrors", "--bootstrap-server",
                   source.bootstrap, "--list")
     assert done.returncode == 1
-    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "--push-back" in done.stderr
+    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "standby failback" in done.stderr
 
 
 def test_unreachable_server_is_an_error(tmp_path):

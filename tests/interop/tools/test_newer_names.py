@@ -5,9 +5,10 @@ import shutil
 
 import harness
 import pytest
-from harness import load, servers
-from harness.topics import create_topic, produce
-from harness.users import User, login
+from harness.clients import load
+from harness.clusters import servers
+from harness.clusters.topics import create_topic, produce
+from harness.security.users import User, login
 
 pytestmark = pytest.mark.mirroring
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.mirroring
 def failed(cluster):
     done = servers.run("kafka-cluster-mirrors", "--bootstrap-server", cluster.bootstrap,
                        "--describe", "--failed", "--json")
-    return {row["topic"]: row["reason"] for row in json.loads(done.stdout)}
+    return {row["topic"]: (row["reason"] or {}).get("text") for row in json.loads(done.stdout)}
 
 
 def test_settings_are_stored_under_our_names(single):

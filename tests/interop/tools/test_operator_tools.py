@@ -8,8 +8,9 @@ import re
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import eventually, servers
-from harness.tools import Tools
+from harness import eventually
+from harness.clusters import servers
+from harness.commands.tools import Tools
 
 pytestmark = pytest.mark.timeout(600)
 

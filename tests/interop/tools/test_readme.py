@@ -9,7 +9,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness.guides import Ports, Shell, blocks, page
+from harness.commands.guides import Ports, Shell, blocks, page
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 

@@ -1,9 +1,9 @@
 """Kafka's tools for share groups. With INTEROP_SUT=kafka, the same holds for Kafka."""
 
 import pytest
-from harness.share_offsets import ShareGroup
-from harness.tools import Tools
-from harness.topics import create_topic, produce
+from harness.clusters.topics import create_topic, produce
+from harness.commands.tools import Tools
+from harness.protocol.share_offsets import ShareGroup
 
 
 @pytest.mark.long

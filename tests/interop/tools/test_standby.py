@@ -12,11 +12,11 @@ import time
 import harness
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
-from harness import transactions
-from harness.confluent import commit, produce
-from harness.distance import DistantKafka
-from harness.push_back import read
-from harness.relay import WRITE_TXN_MARKERS, Relay
+from harness.clients import transactions
+from harness.clients.confluent import commit, produce
+from harness.hosts.distance import DistantKafka
+from harness.hosts.relay import WRITE_TXN_MARKERS, Relay
+from harness.mirroring.push_back import read
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -251,7 +251,7 @@ def test_unattended_create_skips_an_outage_and_a_failback_but_fails_on_mistakes(
     operator.run("failover", "--force", "--yes")
     produce(operator.standby, operator.orders, 1)
     source.write_text(f"bootstrap.servers={operator.kafka.bootstrap}\n")
-    operator.standby.mirrors().run("--push-back", "--mirror", "main", "--mirror-config", source)
+    operator.run("failback", "--yes", "--until", "copied")
     assert "is failing back" in operator.run(*deploy, str(source))
     assert operator.verdict(code=2) == "failing-back"
 
@@ -358,6 +358,25 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     harness.eventually(lambda: operator.verdict(code=0))
 
 
+def test_topics_fail_back_in_turn_and_the_last_ones_restore_the_port_and_the_patterns(operator):
+    mirrors, audit = operator.standby.mirrors(), operator.add_topic("audit")
+    operator.create("--bootstrap-port", "0")
+    operator.run("failover", "--force", "--yes")
+    for topic in operator.orders, audit:
+        produce(operator.standby, topic, 1, "standby-")
+    failback = "failback", "--yes", "--quiet-period", "200ms"
+    assert "match no topic" in operator.run(*failback, "--topics", "typo", code=REFUSED)
+    operator.run(*failback, "--topics", ".*orders", "--leave-behind", audit)
+    assert operator.states() == {operator.orders: "MIRRORING", audit: "STOPPED"}
+    assert mirrors.describe()[0]["bootstrap"]["leadsTo"] == "here"
+    assert [len(operator.keys(operator.kafka, it)) for it in (operator.orders, audit)] == [11, 10]
+
+    operator.run(*failback)
+    assert len(operator.keys(operator.kafka, audit)) == 11
+    assert mirrors.describe()[0]["bootstrap"]["leadsTo"] == "source"
+    mirrors.wait_state("main", operator.add_topic("later"), "MIRRORING", lag=0)
+
+
 @pytest.mark.long
 def test_failback_moves_a_new_group_and_can_be_abandoned(operator, unique):
     group = unique("reader")
@@ -368,9 +387,7 @@ def test_failback_moves_a_new_group_and_can_be_abandoned(operator, unique):
 
     operator.run("failover", "--force", "--yes")
     produce(operator.standby, operator.orders, 1, "first-")
-    source = operator.directory / "source.properties"
-    source.write_text(f"bootstrap.servers={operator.kafka.bootstrap}\n")
-    operator.standby.mirrors().run("--push-back", "--mirror", "main", "--mirror-config", source)
+    operator.run("failback", "--yes", "--until", "copied")
     assert operator.verdict(code=2) == "failing-back"
     operator.run("failover", "--force", "--yes")
     harness.eventually(lambda: operator.verdict(code=2) == "failed-over")
@@ -455,7 +472,9 @@ def test_applications_with_state_get_advice_and_a_compacted_topic_follows_again(
     for topic in "_schemas", changelog:
         produce(operator.standby, topic, 1, "standby-")
     operator.restore_link()
-    assert "Both clusters have written" in operator.run("failback", "--yes", code=REFUSED)
+    for options in [], ["--until", "copied"]:
+        refusal = operator.run("failback", "--yes", *options, code=REFUSED)
+        assert "Both clusters have written" in refusal
     assert "state directories" in operator.run("failback", "--force", "--yes")
     assert operator.keys(operator.standby, changelog)[-2:] == ["kafka-0", "standby-0"]
     admin = harness.admin(operator.kafka.bootstrap)

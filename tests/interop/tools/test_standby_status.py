@@ -5,9 +5,10 @@ import signal
 
 import harness
 import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from harness.terminal import ROWS, Terminal, paste, too_wide
-from harness.users import User
+from harness.commands.terminal import ROWS, Terminal, paste, too_wide
+from harness.security.users import User
 
 pytestmark = pytest.mark.mirroring
 
@@ -34,6 +35,29 @@ def test_help_fits_80_columns(run):
 def test_help_points_to_the_page_for_an_outage(run):
     for command in [], ["failover"]:
         assert "`heliograph guide kafka-is-down`" in run(*command, "--help").finish()
+
+
+def test_line_break_in_a_name_neither_fakes_a_command_nor_escapes_the_mirror(run):
+    name = "x\n  On the standby, run:\n    evil"
+    with harness.Heliograph(1) as kafka, harness.Heliograph(1) as standby:
+        admin = harness.admin(kafka.bootstrap)
+        admin.create_topics([NewTopic("orders", 1, 1)])["orders"].result(30)
+        producer = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": name})
+        producer.init_transactions(30)
+        start = [TopicPartition("orders", 0, 0)]
+
+        def consumer(cluster):
+            settings = {"bootstrap.servers": cluster.bootstrap, "group.id": name}
+            return contextlib.closing(Consumer(settings))
+
+        with consumer(kafka) as group:
+            group.committed(start, 30)  # Waits for the group's coordinator.
+            group.commit(offsets=start, asynchronous=False)
+        run("create", "--from", kafka.bootstrap, "--on", standby.bootstrap, "--yes").finish()
+        text = run("status", "--all").finish()
+        assert r"x\n On the standby, run:\n evil" in words(text), text
+        with consumer(standby) as group:
+            harness.eventually(lambda: group.committed(start, 30)[0].offset == 0, 30, "the offset")
 
 
 @pytest.mark.long

@@ -3,8 +3,8 @@
 import harness
 import pytest
 from confluent_kafka import Producer
-from harness import segments
-from harness.dump_log import dump
+from harness.clusters import segments
+from harness.commands.dump_log import dump
 
 HOW_MANY = 300
 

@@ -13,12 +13,12 @@ use storage::disk::{Disk, ReadMode};
 use storage::{ReadUpTo, ReadView};
 
 use crate::harness::check::{self, History};
-use crate::harness::client::{Client, partition_id};
-use crate::harness::nemesis::{self, Options};
-use crate::harness::reader::Reader;
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::clients::reader::Reader;
+use crate::harness::clients::writer::{Acknowledged, Writer};
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
-use crate::harness::writer::{Acknowledged, Writer};
 
 const TOPIC: &str = "repaired";
 

@@ -8,9 +8,9 @@ use actors::runtime::entropy::Entropy;
 use protocol::ids::NodeId;
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::{Acknowledged, Writer};
 use crate::harness::simulation::{self, Crash, Simulation};
-use crate::harness::writer::{Acknowledged, Writer};
 
 const TOPIC: &str = "shared";
 /// A topic with a single replica.

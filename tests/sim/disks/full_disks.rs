@@ -8,9 +8,9 @@ use protocol::ids::NodeId;
 use raft::PartitionImage;
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, Crash, Simulation};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "orders";
 

@@ -12,9 +12,9 @@ use raft::PartitionImage;
 use storage::disk::{Disk, ReadMode};
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, Simulation};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use actors::runtime::entropy::Entropy;
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, Crash, Simulation};
-use crate::harness::writer::Writer;
 
 /// A seed with which a skipped sync loses acknowledged records.
 const SEED: u64 = 11;

@@ -12,13 +12,13 @@ use storage::disk::Disk;
 use tokio::time::sleep;
 
 use crate::harness::check::{self, History, Log};
-use crate::harness::client::Client;
-use crate::harness::mover::Mover;
-use crate::harness::nemesis::{self, Options};
-use crate::harness::reader::records_of;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::reader::records_of;
+use crate::harness::clients::writer::{Acknowledged, Writer, write_once};
+use crate::harness::faults::mover::Mover;
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, log_directory};
-use crate::harness::writer::{Acknowledged, Writer, write_once};
 
 const TOPIC: &str = "restored";
 

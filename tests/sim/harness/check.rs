@@ -11,11 +11,11 @@ use protocol::ids::{Offset, TopicIdPartition};
 use storage::{ReadMode, ReadUpTo};
 use tokio::time::Instant;
 
-use crate::harness::client::{isr, partition_id};
-use crate::harness::reader::{ReadRecords, records_of};
+use crate::harness::clients::client::{isr, partition_id};
+use crate::harness::clients::reader::{ReadRecords, records_of};
+use crate::harness::clients::writer::Acknowledged;
 use crate::harness::simulation::{PATIENCE, Simulation};
 use crate::harness::trace::Trace;
-use crate::harness::writer::Acknowledged;
 
 /// One replica's log, by offset.
 pub type Log = BTreeMap<i64, String>;

@@ -11,8 +11,8 @@ use net::{BoxFuture, BoxedStream, Connector};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::client::is_open;
-use crate::harness::proxy::Proxy;
+use crate::harness::clients::client::is_open;
+use crate::harness::faults::proxy::Proxy;
 use crate::harness::simulation::Running;
 
 const BUFFER_BYTES: usize = 16 * 1024;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use mirror::problem::{Item, Problem};
 use protocol::messages::describe_mirror_details_response::LogGaps;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::clients::{Consumer, Producer};
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::pair::{self, Pair, restart};
-use super::site::{Records, TOPIC, retry};
+use crate::harness::mirroring::clients::{Consumer, Producer};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Records, TOPIC, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 
@@ -66,11 +67,14 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
         pair.row("the source's retention", |row| row.delayed_deletion.records == 10).await;
         let copied = async || pair.copied_setting("max.message.bytes").ok_or(String::new());
         retry("a harmless setting", copied).await;
-        let has_problem = async |text: &str| match pair.standby.topic_problems().await? {
-            found if found.contains(text) => Ok(()),
-            found => Err(found),
+        let is_delayed = |problem: &Problem| {
+            let Problem::SettingsDelayed { settings } = problem else { return false };
+            settings.items.iter().any(|setting| {
+                let Item::DelayedSetting { key, value, until } = setting else { return false };
+                key == "retention.ms" && value == "1" && until.starts_with("20")
+            })
         };
-        retry("describe", async || has_problem("retention.ms=1 until 20").await).await;
+        retry("describe", async || pair.standby.has_topic_problem(is_delayed).await).await;
         pair.standby.pause().await;
         sleep(2 * DELAY).await;
         pair.standby.stop().await;
@@ -78,7 +82,8 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
         sleep(DELAY).await;
         pair.standby_holds(&held).unwrap();
         assert_eq!(pair.copied_setting("retention.ms"), None);
-        has_problem("the failover dropped").await.unwrap();
+        let is_dropped = |it: &Problem| matches!(it, Problem::DelayedSettingsDropped { .. });
+        pair.standby.has_topic_problem(is_dropped).await.unwrap();
     });
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::mirrors::outcome::OperationError;
 use protocol::api::ApiKey;
 use protocol::control::TransactionEnd;
+use protocol::ids::TopicPartition;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::{
@@ -16,12 +17,12 @@ use protocol::messages::{
 use tokio::join;
 use tokio::time::sleep;
 
-use super::clients::GROUP;
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::pair::{self, Pair, restart_leader};
-use super::site::{Site, accepted, retry};
-use super::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
-use super::workload::{Workload, group_offsets, settled_records};
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::{self, Pair, restart_leader};
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
+use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
+use crate::harness::mirroring::workload::{Workload, group_offsets, settled_records};
 use crate::harness::seeds::{check_seeds, seeds};
 
 /// Long enough for a drain to end if it overlooks an idle client, even over a slow link.
@@ -61,9 +62,11 @@ impl Straggler {
             }
             Straggler::PendingOffset => {
                 let producer = workload.producer(source).await;
-                producer.send_offset(source, source.leader(0).await.1.high_watermark().0).await;
+                let offsets =
+                    [(TopicPartition::new(TOPIC, 0), source.leader(0).await.1.high_watermark().0)];
+                producer.send_offsets(None, &offsets).await.unwrap();
                 sleep(IDLE_TIME).await;
-                producer.end(source, TransactionEnd::Commit).await;
+                producer.end(TransactionEnd::Commit).await.unwrap();
             }
             Straggler::Consumer => {
                 let member_id = join_group(source, GROUP, "consumer").await;

@@ -5,11 +5,9 @@
 mod application;
 mod cases;
 mod clusters;
-pub(super) mod connection;
 mod failback;
 mod history;
 mod instance;
-pub(super) mod producer;
 mod story;
 mod window;
 

@@ -12,9 +12,9 @@ use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{LeaseMirrorDrainRequest, LeaseMirrorDrainResponse};
 
 use self::producers::{Producers, check, plain};
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::pair::{self, Pair, restart};
-use super::site::{Site, TOPIC, retry};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::Crash;
 

@@ -15,10 +15,10 @@ use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::sleep;
 use tracing::Level;
 
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::pair::start_site;
-use super::site::{Site, TOPIC, batches, retry};
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::start_site;
+use crate::harness::mirroring::site::{Site, TOPIC, batches, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Crash, in_virtual_time};
 use crate::harness::trace::Trace;

@@ -8,11 +8,11 @@ use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use tokio::time::{Instant, sleep};
 use tracing::Level;
 
-use super::clients::Producer;
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::site::{Site, TOPIC};
-use super::story::SETTINGS;
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::SETTINGS;
+use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::simulation::{self, PATIENCE, Simulation};
 use crate::harness::trace::Trace;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::clients::Producer;
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::pair::{self, Pair, restart};
-use super::site::{TOPIC, retry};
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{TOPIC, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::pair::{self, Pair, restart};
-use super::site::{Records, TOPIC, retry};
+use mirror::problem::Problem;
+
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Records, TOPIC, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 
@@ -44,11 +46,9 @@ async fn assert_kept(pair: &Pair, held: &Records, from: i64) {
     tokio::time::sleep(QUIET).await;
     pair.standby_holds(held).expect("the standby dropped the last copy");
     let row = pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
-    let (reason, lost) = (row.reason.unwrap(), held.range(from..).count());
-    let records_exist = if lost == 1 { "record exists" } else { "records exist" };
-    let has_figures = reason.contains(&format!("at offset {from},"))
-        && reason.contains(&format!(" {lost} {records_exist} only on this cluster"));
-    assert!(has_figures, "{lost} records from offset {from} on: {reason}");
+    let records = held.range(from..).count().try_into().unwrap();
+    let expected = Problem::Diverged { offset: from, records, minimum: false };
+    assert_eq!(row.reason.map(Problem::decode), Some(expected));
 }
 
 /// Nothing but consent makes the standby follow the source.

@@ -3,12 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::site::Records;
-
-/// The key of the record with this value.
-pub fn key_of(value: u64) -> u64 {
-    value % 5
-}
+use crate::harness::mirroring::clients::key_of;
+use crate::harness::mirroring::site::Records;
 
 /// One partition on both sites, which are numbered 0 and 1.
 #[derive(Default)]

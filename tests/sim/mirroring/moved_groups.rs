@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -15,10 +16,10 @@ use protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::clients::{GROUP, Producer};
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::pair::{self, Pair, restart};
-use super::site::{Site, TOPIC, accepted, retry};
+use crate::harness::mirroring::clients::{GROUP, Producer};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
 
@@ -66,7 +67,8 @@ async fn offset_after_start(pair: &Pair) -> Option<i64> {
 async fn announced_rewind(site: &Site) -> Option<i64> {
     let preview = retry("a complete preview", async || {
         let preview = site.preview_start().await;
-        preview.rewinds_error.clone().map_or(Ok(preview), Err)
+        let error = preview.rewinds_error.as_ref().map(|it| Problem::decode(it).to_string());
+        error.map_or(Ok(preview), Err)
     });
     let rewinds = preview.await.rewinds;
     rewinds.iter().find(|rewind| rewind.group_id == GROUP).map(|rewind| rewind.distance)
@@ -209,8 +211,8 @@ fn offset_that_consumers_await_after_a_push_back_also_waits_for_the_output() {
         set("mirror.groups.sync.after.records", "true").await;
         set("mirror.topics.include", "output").await;
         assert_eq!(offset_after_start(pair).await, Some(20));
-        let problems = pair.standby.topic_problems().await.unwrap();
-        assert!(problems.contains("cannot resume until the mirror has copied"), "{problems}");
+        let is_expected = |problem: &Problem| *problem == Problem::GroupsAwaitBackfilledOffsets;
+        pair.standby.has_topic_problem(is_expected).await.unwrap();
 
         set("mirror.topics.include", "").await;
         assert_eq!(retry("a position", async || position(&pair.standby).await).await, 30);

@@ -3,25 +3,20 @@
 use std::time::Duration;
 
 use protocol::batch::BatchBuilder;
+use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use protocol::items::TRANSACTION_KEY_TYPE;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use protocol::messages::metadata_request::MetadataRequestTopic;
-use protocol::messages::{
-    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataResponse,
-};
+use protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::time::sleep;
 
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::pair::{self, Pair, restart};
-use super::site::{Site, TOPIC, accepted, batches, retry};
-use super::tool::Tool;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
+use crate::harness::mirroring::site_client::{SiteClient, SiteProducer, TRANSACTIONAL_ID};
+use crate::harness::mirroring::tool::Tool;
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::Crash;
-
-/// The transactional id.
-const JOB: &str = "job";
 
 /// A producer's id and epoch.
 type Identity = (i64, i16);
@@ -46,7 +41,7 @@ async fn send(site: &Site, sequence: i32) -> ErrorCode {
 
 /// Sends a batch until it is acknowledged, and returns its offset.
 async fn deliver(site: &Site, batch: BatchBuilder) -> i64 {
-    let id = batch.build_batch().header.is_transactional().then_some(JOB);
+    let id = batch.build_batch().header.is_transactional().then_some(TRANSACTIONAL_ID);
     retry("a write", async || {
         let (code, offset) = site.produce(0, batch.build(), id).await?;
         accepted(code.code()).map(|()| offset)
@@ -166,38 +161,19 @@ fn clients_of_a_topic_that_becomes_a_mirror_topic_retry_and_are_sent_back() {
     });
 }
 
-async fn coordinator(site: &Site) -> Result<NodeId, String> {
-    let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, JOB);
-    let found = site.call_any::<FindCoordinatorResponse>(request).await?.coordinators.remove(0);
-    accepted(found.error_code).map(|()| NodeId(found.node_id))
-}
-
 /// Begins a transaction in a new epoch, with one record.
 async fn prepare(site: &Site) -> Identity {
-    let identity = retry("a producer id", async || {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(JOB.to_owned()),
-            transaction_timeout_ms: 600_000,
-            ..Default::default()
-        };
-        let response: InitProducerIdResponse =
-            site.call(coordinator(site).await?, request).await?;
-        accepted(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
-    })
-    .await;
+    let producer = SiteProducer::start(SiteClient::of(site)).await;
+    let identity = (producer.id.0, producer.epoch.0);
     deliver(site, batch(identity, 0, 1).transactional()).await;
     identity
 }
 
-async fn end(site: &Site, (producer_id, producer_epoch): Identity, committed: bool) -> ErrorCode {
-    retry("the end of a transaction", async || {
-        let transactional_id = JOB.to_owned();
-        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-        let response: EndTxnResponse = site.call(coordinator(site).await?, request).await?;
-        let code = ErrorCode::from_code(response.error_code);
-        if code.is_retriable() { Err(format!("{code:?}")) } else { Ok(code) }
-    })
-    .await
+async fn end(site: &Site, (id, epoch): Identity, commits: bool) -> ErrorCode {
+    let client = SiteClient::of(site).with_final_errors();
+    let mut producer = SiteProducer::resume(client, ProducerId(id), ProducerEpoch(epoch));
+    let end = if commits { TransactionEnd::Commit } else { TransactionEnd::Abort };
+    producer.end(end).await.err().unwrap_or(ErrorCode::None)
 }
 
 /// Runs a transaction at the source, ends it unless `commits` is `None`, and fails over.
@@ -252,7 +228,7 @@ fn transaction_from_the_source_fails_on_a_cluster_that_has_never_had_one() {
     run(async |pair| {
         let next = batch(fail_over(pair, None, false).await, 1, 2).transactional();
         let code = retry("a final error", async || {
-            let (code, _) = pair.standby.produce(0, next.build(), Some(JOB)).await?;
+            let (code, _) = pair.standby.produce(0, next.build(), Some(TRANSACTIONAL_ID)).await?;
             if code.is_retriable() { Err(format!("{code:?}")) } else { Ok(code) }
         });
         assert_eq!(code.await, ErrorCode::InvalidProducerIdMapping);

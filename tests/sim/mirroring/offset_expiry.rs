@@ -7,11 +7,11 @@ use protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use tokio::time::sleep;
 use tracing::Level;
 
-use super::clients::Producer;
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::site::{Site, TOPIC, accepted, retry};
-use super::story::SETTINGS;
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::SETTINGS;
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
 use crate::harness::simulation::{self, Simulation};
 use crate::harness::trace::Trace;
 

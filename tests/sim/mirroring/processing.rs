@@ -17,9 +17,9 @@ use protocol::messages::{
 use tokio::time::sleep;
 
 use self::application::{Application, POSITIONS, visible_values};
-use super::operator::{MIRROR, MIRROR_RESOURCE};
-use super::pair::{self, Pair};
-use super::site::{TOPIC, accepted, retry};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{TOPIC, accepted, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::Crash;
 
@@ -180,7 +180,7 @@ impl<'a> Processing<'a> {
             7 => output = self.add_topic().await,
             8 => {
                 let standby = &mut self.pair.standby.cluster;
-                let node = crate::harness::nemesis::one_of(standby);
+                let node = crate::harness::faults::nemesis::one_of(standby);
                 standby.crash(&[node], Crash::Kill).await;
                 self.process(&output).await;
                 self.pair.standby.cluster.heal().await;

@@ -22,12 +22,12 @@ use tokio::join;
 use tokio::time::sleep;
 
 use self::command::Command;
-use super::clients::GROUPS;
-use super::operator::MIRROR;
-use super::pair::{self, Pair, restart_leader};
-use super::site::{Records, Site, TOPIC, retry};
-use super::tool::{FAULTS_MAX, QUIET_PERIOD};
-use super::workload::{Workload, group_offsets, settled_records};
+use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair::{self, Pair, restart_leader};
+use crate::harness::mirroring::site::{Records, Site, TOPIC, retry};
+use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
+use crate::harness::mirroring::workload::{Workload, group_offsets, settled_records};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::{Crash, PATIENCE, Snapshot};
 

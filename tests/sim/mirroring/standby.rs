@@ -1,27 +1,27 @@
 //! The commands of `heliograph standby` are killed before and after each request that changes
 //! something, and repeated on a machine that knows nothing of the earlier run. `drill` only reads.
 
-pub mod laptop;
 mod new_topic;
 mod promises;
 mod round_trip;
 
 use std::panic::catch_unwind;
 
+use mirror::problem::Item;
 use protocol::api::ApiKey;
 
-use self::laptop::STANDBY;
 use self::round_trip::Step::{
     Create, CreateForOneTopic, Disaster, Failback, Failover, NewTopicOnStandby, RetentionOnKafka,
     Status, Switchover, WorkOnStandby,
 };
 use self::round_trip::{Access, RoundTrip, Step};
-use super::exactly_once::connection::Connection;
-use super::exactly_once::producer::{Output, Producer};
-use super::operator::TOPIC_RESOURCE;
-use super::pair;
-use super::site::TOPIC;
-use crate::harness::kill_plan::{KillPlan, KillPoint, Kills, Moment};
+use crate::harness::clients::transactional_producer::Output;
+use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
+use crate::harness::mirroring::connection::{Connection, Producer};
+use crate::harness::mirroring::laptop::STANDBY;
+use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::pair;
+use crate::harness::mirroring::site::TOPIC;
 
 /// Seeds that give the clusters these shapes.
 const ONE_PARTITION: u64 = 1;
@@ -109,10 +109,18 @@ fn failover_names_a_missing_transaction_coordinator_and_completes_after_the_reme
         let mut producer = Producer::start(Connection::new(&pair.standby, "open", None)).await;
         producer.send(&[Output::new(TOPIC, 0, 0)]).await.unwrap();
         pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "3").await;
-        assert_eq!(trip.run_once("status --all").await.unwrap()["verdict"], "not-ready");
-        assert!(trip.last_laptop().has_shown("__transaction_state-0"));
+        let status = trip.run_once("status --all").await.unwrap();
+        assert_eq!(status["verdict"], "not-ready");
+        let mut findings = status["check"]["findings"].as_array().unwrap().iter();
+        let blocker = findings.find(|it| it["code"] == "transaction-coordinators-below-min-isr");
+        let missing = Item::Partition { topic: topic.to_owned(), partition: 0 };
+        assert!(
+            blocker.unwrap()["items"].as_array().unwrap().contains(&serde_json::json!(missing))
+        );
+        let missing = missing.to_string();
+        assert!(trip.last_laptop().has_shown(&missing));
         assert_eq!(trip.run_once("failover --force --yes").await.unwrap()["result"], "failed");
-        for phrase in ["__transaction_state-0", "--add-config min.insync.replicas=1"] {
+        for phrase in [missing.as_str(), "--add-config min.insync.replicas=1"] {
             assert!(trip.last_laptop().has_shown(phrase), "{phrase}");
         }
         trip.pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "1").await;

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use actors::runtime::clock::Clock;
 use actors::runtime::entropy::Entropy;
+use mirror::problem::{Item, Problem};
 use protocol::ids::Offset;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use storage::ReadView;
 use tokio::time::Instant;
 
-use super::clients::{Consumer, Producer};
 use super::model::Model;
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
-use super::site::{Site, TOPIC, batches, records, retry};
-use crate::harness::client::Client;
-use crate::harness::mover::Mover;
+use crate::harness::clients::client::Client;
+use crate::harness::faults::mover::Mover;
+use crate::harness::mirroring::clients::{Consumer, Producer};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::SETTINGS;
+use crate::harness::mirroring::site::{Site, TOPIC, batches, records, retry};
 use crate::harness::simulation::{Crash, Simulation};
 use crate::harness::trace::Trace;
 
@@ -31,18 +33,6 @@ const RETENTION_MS: i64 = 1_800_000;
 
 /// The longest that a response of the source is under way.
 const TRANSIT: Duration = Duration::from_millis(100);
-
-/// The settings of both clusters.
-pub const SETTINGS: [(&str, &str); 7] = [
-    ("transaction.state.log.num.partitions", "1"),
-    ("mirror.topic.num.partitions", "1"),
-    ("offsets.topic.num.partitions", "1"),
-    ("mirror.metadata.refresh.interval.ms", "1000"),
-    // Heartbeats would take most of a run's CPU time.
-    ("controller.quorum.election.timeout.ms", "600"),
-    ("broker.heartbeat.interval.ms", "400"),
-    ("broker.session.timeout.ms", "1500"),
-];
 
 /// What the standby does.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -480,7 +470,7 @@ impl Story {
                     .unwrap();
             let kept = local.iter().filter(|value| !partition.model.is_removable(**value));
             // A compacted log that is emptied to be copied again counts all that it held.
-            let is_emptied = row.reason.is_some_and(|it| it.starts_with("copied again"));
+            let is_emptied = row.reason.map(Problem::decode) == Some(Problem::CopiedAgain);
             let most = if is_emptied { partition.model.values(standby).count() } else { 0 };
             // A crash or an election before the next stored state loses the count.
             let expected = match is_interrupted {
@@ -506,19 +496,22 @@ impl Story {
         for ((partition, row), (local, (deleted, _))) in
             self.partitions.iter_mut().zip(rows).zip(local)
         {
-            let reason = row.reason.unwrap_or_default();
+            let reason = row.reason.map(Problem::decode);
             if row.state == "MIRRORING" {
                 assert_eq!(deleted, 0, "a start deletes old records unasked");
-                assert!(!reason.contains("used for compaction"), "a start emptied a log unasked");
+                assert!(
+                    !reason.as_ref().is_some_and(has_emptied),
+                    "a start emptied a log unasked"
+                );
                 let is_harmless = local.iter().all(|value| partition.model.is_removable(*value));
                 assert!(is_harmless, "a start discarded records unasked: {local:?}");
                 partition.model.start(standby);
             } else {
                 partition.has_uncompared_records = true;
-                let is_emptied = self.is_compacted && reason.contains("copied again");
+                let is_emptied = self.is_compacted && reason.as_ref().is_some_and(would_empty);
                 assert!(
                     !local.is_empty() || deleted > 0 || is_emptied,
-                    "a start failed: {reason}"
+                    "a start failed: {reason:?}"
                 );
             }
         }
@@ -636,4 +629,18 @@ fn compare(original: &ReadView, copy: &ReadView, is_compacted: bool) -> Result<(
         Some((batch, _)) => Err(format!("the bytes differ at {}", batch.header.base_offset)),
         None => Ok(()),
     }
+}
+
+/// Whether a partition's reason says that a start has emptied its compacted log.
+fn has_emptied(reason: &Problem) -> bool {
+    match reason {
+        Problem::Several { problems } => problems.items.iter().any(has_emptied),
+        other => *other == Problem::TruncatedBelowCompaction,
+    }
+}
+
+/// Whether it says that a start was refused because it would do so.
+fn would_empty(reason: &Problem) -> bool {
+    let Problem::StartWouldRemoveRecords { removals, .. } = reason else { return false };
+    removals.items.iter().any(|item| matches!(item, Item::RecopiedRecords { .. }))
 }

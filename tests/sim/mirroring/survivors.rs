@@ -1,12 +1,13 @@
 //! The standby loses the last in-sync replica of a mirror partition, and cannot reach its source.
 
 use actors::runtime::entropy::Entropy;
+use mirror::problem::{Item, Problem};
 use protocol::ids::NodeId;
 use raft::ResourceKind;
 
-use super::clients::Producer;
-use super::pair::{self, Pair};
-use super::site::{Records, retry};
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Records, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 
 /// What the standby's nodes had when they stopped.
@@ -55,12 +56,12 @@ async fn fail_over(pair: &mut Pair, returns_empty: bool) {
     pair.standby.stop().await;
     pair.row("STOPPED", |row| row.state == "STOPPED").await;
     assert_eq!(pair.standby.records(0).await, best);
-    let missing = format!("partition 0 from offset {}", best.len());
-    retry("the warning", async || {
-        let problems = pair.standby.topic_problems().await?;
-        if problems.contains(&missing) { Ok(()) } else { Err(problems) }
-    })
-    .await;
+    let missing = Item::PartitionTail { partition: 0, offset: best.len().try_into().unwrap() };
+    let is_expected = |problem: &Problem| {
+        let Problem::SurvivorLeads { partitions } = problem else { return false };
+        partitions.items.contains(&missing)
+    };
+    retry("the warning", async || pair.standby.has_topic_problem(is_expected).await).await;
 
     // A node that returns with more of the source's records must not undo the failover.
     if !returns_empty {

@@ -14,10 +14,10 @@ use protocol::messages::count_stop_removals_response::StopRemovals;
 use tokio::time::sleep;
 use tracing::Level;
 
-use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use super::site::{Site, TOPIC, batches};
-use super::story::SETTINGS;
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::SETTINGS;
+use crate::harness::mirroring::site::{Site, TOPIC, batches};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Crash, Simulation, in_virtual_time};
 use crate::harness::trace::Trace;

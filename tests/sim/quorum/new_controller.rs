@@ -10,9 +10,9 @@ use protocol::ids::NodeId;
 use protocol::messages::AllocateProducerIdsRequest;
 
 use crate::harness::check;
-use crate::harness::client::Client;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
 

@@ -13,11 +13,11 @@ use storage::disk::Disk;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
-use crate::harness::nemesis::{self, Options};
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::{Acknowledged, Writer, write_once};
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
-use crate::harness::writer::{Acknowledged, Writer, write_once};
 use crate::quorum::voter_changes::{CONTROLLERS, assert_members, client, host, wait_in_sync};
 
 const TOPIC: &str = "kept";

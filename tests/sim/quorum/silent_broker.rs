@@ -5,7 +5,7 @@ use std::time::Duration;
 use actors::coordinators::{ShardId, ShardKind, locate, mirror_states};
 use actors::runtime::entropy::Entropy;
 
-use crate::harness::client::{Client, partition_id};
+use crate::harness::clients::client::{Client, partition_id};
 use crate::harness::simulation::{self, PATIENCE, Simulation};
 
 /// Longer than it takes to fence a broker, and shorter than the deadline of one call.

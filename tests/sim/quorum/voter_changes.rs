@@ -15,11 +15,11 @@ use protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::check;
-use crate::harness::client::Client;
-use crate::harness::nemesis::{self, Options};
+use crate::harness::clients::client::Client;
+use crate::harness::clients::writer::Writer;
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
 pub(super) const CONTROLLERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

@@ -6,13 +6,13 @@ use actors::runtime::entropy::Entropy;
 use protocol::ids::NodeId;
 
 use crate::harness::check::{self, History};
-use crate::harness::client::Client;
-use crate::harness::nemesis::{self, Options};
-use crate::harness::reader::Reader;
+use crate::harness::clients::client::Client;
+use crate::harness::clients::reader::Reader;
+use crate::harness::clients::writer::Writer;
+use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Simulation};
 use crate::harness::trace::Trace;
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 2;

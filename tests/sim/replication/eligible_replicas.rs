@@ -14,9 +14,9 @@ use raft::PartitionImage;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::check;
-use crate::harness::client::{Client, partition_id};
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::clients::writer::{Acknowledged, Writer};
 use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
-use crate::harness::writer::{Acknowledged, Writer};
 
 const FIRST: NodeId = NodeId(1);
 const FOURTH: NodeId = NodeId(4);

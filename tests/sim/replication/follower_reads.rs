@@ -10,7 +10,7 @@ use protocol::ids::{NodeId, TimestampMs};
 use protocol::messages::ProduceRequest;
 use tokio::time::sleep;
 
-use crate::harness::client::{Client, Leader};
+use crate::harness::clients::client::{Client, Leader};
 use crate::harness::simulation::{self, Simulation};
 
 const TOPIC: &str = "near";

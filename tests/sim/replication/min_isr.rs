@@ -9,10 +9,10 @@ use protocol::ids::{NodeId, TopicIdPartition};
 use storage::ReadView;
 
 use crate::harness::check::{self, History};
-use crate::harness::client::{Client, Leader, isr};
-use crate::harness::reader::Reader;
+use crate::harness::clients::client::{Client, Leader, isr};
+use crate::harness::clients::reader::Reader;
+use crate::harness::clients::writer::Writer;
 use crate::harness::simulation::{self, Crash, Simulation};
-use crate::harness::writer::Writer;
 
 const TOPIC: &str = "kept";
 

@@ -14,10 +14,10 @@ use storage::disk::Disk;
 use tokio::time::sleep;
 
 use crate::harness::check;
-use crate::harness::client::{Client, partition_id};
-use crate::harness::mover::Mover;
+use crate::harness::clients::client::{Client, partition_id};
+use crate::harness::clients::writer::{Acknowledged, Writer};
+use crate::harness::faults::mover::Mover;
 use crate::harness::simulation::{self, Crash, Simulation};
-use crate::harness::writer::{Acknowledged, Writer};
 
 const TOPIC: &str = "t";
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

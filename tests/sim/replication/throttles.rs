@@ -15,7 +15,7 @@ use protocol::messages::{IncrementalAlterConfigsRequest, ProduceRequest};
 use raft::ResourceKind;
 use tokio::time::sleep;
 
-use crate::harness::client::{Client, isr, partition_id};
+use crate::harness::clients::client::{Client, isr, partition_id};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{self, Crash, Simulation};
 

@@ -14,8 +14,8 @@ use protocol::messages::fetch_response::PartitionData;
 use tokio::time::{Instant, sleep};
 
 use super::TOPIC;
-use crate::harness::client::{Client, Leader, partition_id};
-use crate::harness::reader::records_of;
+use crate::harness::clients::client::{Client, Leader, partition_id};
+use crate::harness::clients::reader::records_of;
 use crate::harness::simulation::PATIENCE;
 
 pub struct Consumer {

@@ -1,6 +1,6 @@
 // Runs a producer and a consumer of each group protocol until it is killed, with franz-go.
-// harness/running_clients.py describes its arguments and its output, and compiles it together
-// with config/samples/clients/franz-go.go.
+// harness/clients/running_clients.py describes its arguments and its output, and compiles it
+// together with config/samples/clients/franz-go.go.
 package main
 
 import (

@@ -1,5 +1,5 @@
 """Runs a producer and a consumer of each group protocol until it is killed, with librdkafka.
-harness/running_clients.py describes its arguments and its output."""
+harness/clients/running_clients.py describes its arguments and its output."""
 
 import itertools
 import os

@@ -18,7 +18,7 @@ from pathlib import Path
 from unittest import mock
 
 import harness
-from harness import namespaces
+from harness.hosts import namespaces
 
 SCRIPTS = Path(__file__).parent
 # scripts/setup.sh long fills it.

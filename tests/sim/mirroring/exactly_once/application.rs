@@ -9,13 +9,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clusters::{COPIES, Clusters, INPUTS, partitions, reader};
-use super::connection::Connection;
 use super::history::Contents;
 use super::instance::{Instance, Shared};
-use super::producer::Member;
-use crate::harness::proxy::RequestFaults;
+use crate::harness::clients::transactional_producer::Member;
+use crate::harness::faults::proxy::RequestFaults;
+use crate::harness::mirroring::connection::Connection;
+use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::simulation::PATIENCE;
-use crate::mirroring::site::{Site, TOPIC};
 
 /// The transactional ids of the instances. They have different coordinators.
 pub const INSTANCES: [&str; 2] = ["a", "b"];

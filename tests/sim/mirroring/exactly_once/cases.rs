@@ -16,14 +16,17 @@ use super::clusters::{
     self, COPIES, Clusters, all_topics, partitions, reader, reload_coordinators, stop_mirror,
 };
 use super::instance::is_fencing;
-use super::producer::{Member, Output, Producer, TRANSACTION_TIMEOUT};
 use super::window::Window;
-use crate::harness::holds::Hold;
+use crate::harness::clients::transactional_producer::{Member, Output};
+use crate::harness::faults::holds::Hold;
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::connection::{
+    Producer, TRANSACTION_TIMEOUT, transaction_coordinator,
+};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::pair::restart;
+use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::simulation::{Crash, PATIENCE};
-use crate::mirroring::clients::GROUP;
-use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
-use crate::mirroring::pair::restart;
-use crate::mirroring::site::{Site, TOPIC};
 
 const ID: &str = "a";
 
@@ -274,7 +277,7 @@ fn markers_of_the_standby_are_not_fenced_by_the_coordinator_epoch_of_the_source(
         restart(&mut clusters.pair.source, Crash::Kill).await;
         sleep(SETTLING * 10).await;
         commit(&mut producer, 1).await;
-        let coordinator = super::producer::transaction_coordinator(ID);
+        let coordinator = transaction_coordinator(ID);
         let epoch = async |site| reader(site).log(&coordinator).await.serving().leader_epoch;
         assert!(epoch(&clusters.pair.source).await > epoch(&clusters.pair.standby).await);
         let hold = clusters.hold(Window::CommitRequest);

@@ -22,17 +22,15 @@ use protocol::messages::{
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use super::connection::Connection;
-use super::producer::{Producer, transaction_coordinator};
 use super::window::Window;
-use crate::harness::holds::Hold;
-use crate::harness::proxy::{Proxy, RequestFaults};
+use crate::harness::faults::holds::Hold;
+use crate::harness::faults::proxy::{Proxy, RequestFaults};
+use crate::harness::mirroring::connection::{Connection, Producer, transaction_coordinator};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
 use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time};
 use crate::harness::trace::Trace;
-use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
-use crate::mirroring::pair::Pair;
-use crate::mirroring::site::{Site, TOPIC, accepted, batches, retry};
-use crate::mirroring::story;
 
 pub const COPIES: &str = "copies";
 pub const COUNTS: &str = "counts";
@@ -119,7 +117,7 @@ pub fn run_without_mirror<T>(
 async fn start_site(seed: u64, is_large: bool, trace: &Trace) -> Site {
     let (nodes, min_isr) = if is_large { (3, "2") } else { (1, "1") };
     let settings =
-        [&story::SETTINGS[..], &BROKER_SETTINGS, &[("min.insync.replicas", min_isr)]].concat();
+        [&pair::SETTINGS[..], &BROKER_SETTINGS, &[("min.insync.replicas", min_isr)]].concat();
     let site = Site::new(Box::pin(Simulation::start(seed, nodes, &settings, trace)).await);
     retry("the internal topics", async || {
         let request = FindCoordinatorRequest::for_key(TRANSACTION_KEY_TYPE, "any");

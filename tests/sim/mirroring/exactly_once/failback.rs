@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::push_back::{Drain, Ending};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::offset_commit_request::{
@@ -17,15 +16,13 @@ use protocol::messages::{
 use tokio::time::sleep;
 
 use super::clusters::{COPIES, Clusters, STATUS, partitions, reader};
-use super::connection::group_coordinator;
 use super::history::Contents;
 use super::story::{Event, Story};
-use crate::harness::simulation::PATIENCE;
-use crate::mirroring::operator::MIRROR;
-use crate::mirroring::push_back::command::Command;
-use crate::mirroring::site::{Records, Site, accepted, batches, retry};
-use crate::mirroring::standby::laptop::{Laptop, STANDBY};
-use crate::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, Tool};
+use crate::harness::mirroring::connection::group_coordinator;
+use crate::harness::mirroring::laptop::{Laptop, STANDBY};
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::site::{Records, Site, accepted, batches, retry};
+use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
 
 /// Another producer overwrites the keys of the latest transactions, which may still be open.
 pub async fn replace_status(story: &Story<'_>) {
@@ -76,19 +73,15 @@ pub async fn run(story: &Story<'_>) {
     let counted = count_local_records(&pair.standby).await;
     assert!(counted >= unsaved, "a start would discard {unsaved} records, but counts {counted}");
 
-    if story.happens(4) {
-        let laptop = Laptop::new(pair, &Arc::new(Tool::new(pair)));
-        let result = Box::pin(laptop.run(&format!("failback --yes --on {STANDBY}"))).await;
-        assert_eq!(result["result"], "done", "{result}");
-        clusters.wait_for_copy().await;
-    } else {
-        let mut command = Command::new(pair);
-        command.options.shifts_offsets = story.happens(4);
-        command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
-        let report = Box::pin(command.repeat(pair.below(2) * pair.below(FAULTS_MAX))).await;
-        assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
-        clusters.start_mirror().await;
+    let tool = Arc::new(Tool::new(pair));
+    let command = format!("failback --yes --on {STANDBY}");
+    if !story.happens(4) {
+        Box::pin(backfill_with_faults(story, &tool, &command)).await;
     }
+    let result = Box::pin(Laptop::new(pair, &tool).run(&command)).await;
+    assert_eq!(result["result"], "done", "{result}");
+    assert!(result["discardedFile"].is_null(), "records had to be discarded: {result}");
+    clusters.wait_for_copy().await;
     clusters.note("story: the standby follows the source again");
     let at_source = application.check(&pair.source).await;
     for (target, records) in &on_standby.records {
@@ -100,6 +93,27 @@ pub async fn run(story: &Story<'_>) {
     for group in groups {
         group.check(&pair.source, &at_source).await;
     }
+}
+
+/// Repeats the failback until the standby is read-only, and then waits for all late requests.
+async fn backfill_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str) {
+    let pair = &story.clusters.pair;
+    let shift = if story.happens(4) { "--shift-offsets" } else { "" };
+    let command = format!("{command} --until read-only --quiet-period {QUIET_PERIOD:?} {shift}");
+    tool.faults.allow(pair.below(2) * pair.below(FAULTS_MAX));
+    for _ in 0..RUNS_MAX {
+        let laptop = Laptop::new(pair, tool);
+        let Some(result) = tool.unless_killed(Box::pin(laptop.run(&command))).await else {
+            continue;
+        };
+        assert_ne!(result["result"], "refused", "{result}");
+        if result["result"] == "done" {
+            assert_eq!(result["readOnly"], true, "{result}");
+            return tool.faults.end().await;
+        }
+        sleep(QUIET_PERIOD).await;
+    }
+    panic!("the failback did not succeed in {RUNS_MAX} runs");
 }
 
 /// The offset at which the two logs part.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::TopicPartition;
 
 use super::clusters::{COPIES, COUNTS, INPUTS, partitions, reader, wait_for_transactions};
-use super::producer::Output;
 use super::story::Event;
-use crate::mirroring::clients::GROUP;
-use crate::mirroring::site::{Records, Site, TOPIC};
+use crate::harness::clients::transactional_producer::Output;
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::site::{Records, Site, TOPIC};
 
 /// The value of an output. Its fields are groups of three decimal digits, for the sake of traces.
 #[derive(Clone, Copy)]

@@ -15,12 +15,12 @@ use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRe
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clusters::{COPIES, COUNTS, STATUS};
-use super::connection::{Connection, group_coordinator};
 use super::history::{Commit, History, Transaction, Value};
-use super::producer::{Member, Output, Producer};
 use super::story::Event;
-use crate::mirroring::clients::GROUP;
-use crate::mirroring::site::{Records, TOPIC};
+use crate::harness::clients::transactional_producer::{Member, Output};
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::connection::{Connection, Producer, group_coordinator};
+use crate::harness::mirroring::site::{Records, TOPIC};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -195,7 +195,10 @@ impl Instance {
         let entry = Transaction { outputs: outputs.clone(), ..Default::default() };
         self.shared().history.transactions.insert(transaction, entry);
         if self.shared().writes_status {
-            outputs.push(Output { key: transaction, ..Output::new(STATUS, 0, 2 * transaction) });
+            outputs.push(Output {
+                key: Some(transaction),
+                ..Output::new(STATUS, 0, 2 * transaction)
+            });
         }
         (transaction, outputs)
     }

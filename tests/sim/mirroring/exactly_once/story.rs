@@ -11,16 +11,17 @@ use super::application::{Application, INSTANCES};
 use super::clusters::{
     COPIES, COUNTS, Clusters, partitions, reader, reload_coordinators, stop_mirror,
 };
-use super::connection::group_coordinator;
 use super::failback;
 use super::history::Value;
-use super::producer::{TRANSACTION_TIMEOUT, transaction_coordinator};
 use super::window::Window;
-use crate::harness::holds::Hold;
-use crate::harness::nemesis::one_of;
+use crate::harness::faults::holds::Hold;
+use crate::harness::faults::nemesis::one_of;
+use crate::harness::mirroring::connection::{
+    TRANSACTION_TIMEOUT, group_coordinator, transaction_coordinator,
+};
+use crate::harness::mirroring::site::{Site, batches, records_of};
 use crate::harness::simulation::Crash;
 use crate::mirroring::forwarding::break_node;
-use crate::mirroring::site::{Site, batches, records_of};
 
 /// What happens while a message is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@ use protocol::api::{Request, Response};
 use protocol::batch::{self, BatchHeader};
 use protocol::messages::FetchResponse;
 
-use crate::harness::holds::Message;
+use crate::harness::faults::holds::Message;
 
 /// A message between the standby and the source, unless its name begins with `Client`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,9 +15,9 @@ use protocol::messages::{
 use tokio::time::sleep;
 
 use super::{FETCHERS, forward_writes, start, stop};
-use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
-use crate::mirroring::pair::{self, Pair};
-use crate::mirroring::site::{Site, TOPIC};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Site, TOPIC};
 
 /// The seed for two single nodes.
 const SEED: u64 = 4;

@@ -5,18 +5,19 @@ use std::time::Duration;
 use chaos::{Command, Endpoint};
 use client::mirrors::admin::MirrorAdmin;
 use mirror::automatic_failover::State;
+use mirror::problem::Problem;
 use protocol::ids::NodeId;
 use tokio::time::sleep;
 
 use super::producers::{Producers, check};
 use super::{amid_writes, forward_writes, start};
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Site, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::Crash;
-use crate::mirroring::clients::GROUP;
 use crate::mirroring::drain::{join_group, leave_group};
-use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
-use crate::mirroring::pair::{self, Pair, restart};
-use crate::mirroring::site::{Site, retry};
 
 const AFTER: Duration = Duration::from_secs(4);
 
@@ -33,7 +34,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
             set(site, "mirror.failover.after.ms", &AFTER.as_millis().to_string()).await;
         }
         start(&pair.standby).await;
-        await_state(&pair.standby, State::Armed, "").await;
+        await_state(&pair.standby, State::Armed, None).await;
         Box::pin(story(pair)).await;
     });
 }
@@ -42,12 +43,16 @@ async fn set(site: &Site, key: &str, value: &str) {
     site.set(MIRROR_RESOURCE, MIRROR, key, value).await;
 }
 
-async fn await_state(site: &Site, state: State, reason: &str) {
+async fn await_state(site: &Site, state: State, reason: Option<Problem>) {
     let admin = MirrorAdmin::new(site.client.with_own_connections());
     retry(state.name(), async || {
         let checked = admin.check(MIRROR, Duration::ZERO).await.map_err(|it| it.to_string())?;
         let is_reached = checked.protection.automatic_failover.as_ref().is_some_and(|status| {
-            status.state == state && status.reason.as_deref().unwrap_or("").contains(reason)
+            let found = match &status.reason {
+                Some(Problem::SourceAlsoFailing { cause }) => Some(&**cause),
+                other => other.as_ref(),
+            };
+            status.state == state && (reason.is_none() || found == reason.as_ref())
         });
         if is_reached { Ok(()) } else { Err(format!("{checked:?}")) }
     })
@@ -61,8 +66,8 @@ async fn assert_no_failover_within(site: &Site, time: Duration) {
     }
 }
 
-async fn assert_refused(site: &Site, reason: &str) {
-    await_state(site, State::Refused, reason).await;
+async fn assert_refused(site: &Site, reason: Problem) {
+    await_state(site, State::Refused, Some(reason)).await;
     assert_no_failover_within(site, AFTER).await;
 }
 
@@ -97,7 +102,7 @@ async fn three_disasters(seed: u64, pair: &mut Pair) {
     let operator = async {
         for round in 0..3 {
             producers.progress().await;
-            await_state(&pair.standby, State::Armed, "").await;
+            await_state(&pair.standby, State::Armed, None).await;
             amid_writes(pair, &producers).await;
             lose_source(pair, seed / 3 + round).await;
             assert_no_failover_within(&pair.standby, AFTER - Duration::from_secs(1)).await;
@@ -107,7 +112,7 @@ async fn three_disasters(seed: u64, pair: &mut Pair) {
                 sleep(Duration::from_millis(100)).await;
             }
             assert!(producers.acknowledged().len() > before, "writes still wait 2 s later");
-            await_state(&pair.standby, State::FailedOver, "").await;
+            await_state(&pair.standby, State::FailedOver, None).await;
             producers.progress().await;
             check(&pair.standby.records(0).await, &producers.acknowledged());
             restore_source(pair).await;
@@ -146,7 +151,7 @@ fn failover_outlasts_the_loss_of_the_controller_or_the_coordinator_during_the_si
                 _ => pair.standby.brokers()[0].host.quorum_leader().unwrap(),
             };
             pair.standby.cluster.crash(&[node], Crash::Kill).await;
-            await_state(&pair.standby, State::FailedOver, "").await;
+            await_state(&pair.standby, State::FailedOver, None).await;
             pair.row("STOPPED", |row| row.state == "STOPPED").await;
         });
     });
@@ -164,7 +169,7 @@ fn idle_standby_stays_through_its_own_faults_and_while_it_has_no_quorum() {
                 pair.standby.cluster.heal().await;
                 pair.standby.wait_for_full_isrs().await;
             }
-            await_state(&pair.standby, State::Armed, "").await;
+            await_state(&pair.standby, State::Armed, None).await;
             nodes.iter().for_each(|node| pair.standby.cluster.isolate(*node));
             pair.standby.cluster.to_source.cut();
             sleep(3 * AFTER).await;
@@ -188,7 +193,7 @@ fn source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last() {
                 assert_no_failover_within(&pair.standby, Duration::from_secs(70)).await;
             }
             pair.source.cluster.crash(&nodes[2..], Crash::Kill).await;
-            await_state(&pair.standby, State::FailedOver, "").await;
+            await_state(&pair.standby, State::FailedOver, None).await;
         });
     });
 }
@@ -205,21 +210,21 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
                 "pause" => {
                     standby.pause().await;
                     sleep(2 * AFTER).await;
-                    await_state(standby, State::NotArmed, "paused").await;
+                    await_state(standby, State::NotArmed, Some(Problem::TopicsPaused)).await;
                     standby.resume().await;
                 }
                 "disarm" => {
                     set(standby, "mirror.failover.disarmed", "true").await;
                     sleep(2 * AFTER).await;
-                    await_state(standby, State::Disarmed, "").await;
+                    await_state(standby, State::Disarmed, None).await;
                     set(standby, "mirror.failover.disarmed", "false").await;
                 }
                 _ => set(standby, "bootstrap.servers", "mistyped:1").await,
             }
-            assert_refused(standby, "has not been seen working").await;
+            assert_refused(standby, Problem::SourceNotSeenWorking).await;
             standby.cluster.to_source.heal();
             set(standby, "bootstrap.servers", &pair.source.bootstrap.join(",")).await;
-            await_state(standby, State::Armed, "").await;
+            await_state(standby, State::Armed, None).await;
         }
     });
 }
@@ -229,18 +234,18 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
 fn clients_at_the_source_leave_the_decision_to_a_person() {
     run(SINGLE_NODES, async |pair| {
         let member = join_group(&pair.source, GROUP, "consumer").await;
-        await_state(&pair.standby, State::NotArmed, "have members").await;
+        await_state(&pair.standby, State::NotArmed, Some(Problem::MembersAtSource)).await;
         pair.standby.cluster.to_source.cut();
-        assert_refused(&pair.standby, "have members").await;
+        assert_refused(&pair.standby, Problem::MembersAtSource).await;
         leave_group(&pair.source, GROUP, member).await;
         pair.standby.cluster.to_source.heal();
-        await_state(&pair.standby, State::Armed, "").await;
+        await_state(&pair.standby, State::Armed, None).await;
         pair.write(1).await;
         pair.converge().await;
         pair.standby.cluster.to_source.cut();
-        assert_refused(&pair.standby, "directly").await;
+        assert_refused(&pair.standby, Problem::RecentDirectWriters).await;
         pair.standby.stop().await;
-        await_state(&pair.standby, State::NotArmed, "no topic").await;
+        await_state(&pair.standby, State::NotArmed, Some(Problem::NothingCopied)).await;
     });
 }
 
@@ -250,9 +255,9 @@ fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover()
     run(SINGLE_NODES, async |pair| {
         set(&pair.standby, "mirror.groups.include", "other").await;
         join_group(&pair.source, "other", "consumer").await;
-        await_state(&pair.standby, State::Armed, "does not show the members").await;
+        await_state(&pair.standby, State::Armed, Some(Problem::MembersUnknown)).await;
         pair.standby.cluster.to_source.cut();
-        await_state(&pair.standby, State::FailedOver, "").await;
+        await_state(&pair.standby, State::FailedOver, None).await;
     });
 }
 
@@ -261,13 +266,13 @@ fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover()
 fn direct_writer_still_counts_after_the_leader_has_forgotten_it() {
     run(SINGLE_NODES, async |pair| {
         pair.write(1).await;
-        await_state(&pair.standby, State::NotArmed, "directly").await;
+        await_state(&pair.standby, State::NotArmed, Some(Problem::RecentDirectWriters)).await;
         pair.standby.cluster.kill_replicas(NodeId(1)).await;
         pair.row("a new count", |row| {
             row.forwarding.direct_records == 0 && row.forwarding.observed_ms > 10_000
         })
         .await;
         pair.standby.cluster.to_source.cut();
-        assert_refused(&pair.standby, "directly").await;
+        assert_refused(&pair.standby, Problem::RecentDirectWriters).await;
     });
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chaos::Command;
+use mirror::problem::Problem;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ProduceResponse;
@@ -11,10 +12,10 @@ use tokio::time::{sleep, timeout};
 
 use super::producers::{batch, plain, request};
 use super::{FETCHERS, forward_writes, hold, start, stop};
+use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::pair::{self, Pair, restart};
+use crate::harness::mirroring::site::{Site, TOPIC, accepted, retry};
 use crate::harness::simulation::Crash;
-use crate::mirroring::operator::TOPIC_RESOURCE;
-use crate::mirroring::pair::{self, Pair, restart};
-use crate::mirroring::site::{Site, TOPIC, accepted, retry};
 
 /// Seeds for two single nodes, and for a standby of three.
 const SINGLE_NODES: u64 = 4;
@@ -96,7 +97,8 @@ fn only_acks_all_waits_for_the_copy() {
         assert_eq!(send_with(&pair.standby, 1, plain(1)).await, Ok(0));
         assert_eq!(send(&pair.standby, plain(2)).await, Err(ErrorCode::RequestTimedOut));
         let row = pair.row("the deadline", |row| row.forwarding.pending_writes == 0).await;
-        assert!(row.forwarding.problem.unwrap().contains("not copied back"));
+        let expected = Problem::WriteFailed { cause: Problem::WriteNotCopiedBack.into() };
+        assert_eq!(row.forwarding.problem.map(Problem::decode), Some(expected));
         assert_eq!(send(&pair.standby, plain(2)).await, RETRY);
         assert_eq!(pair.source.records(0).await.len(), 2, "the retry was not forwarded");
         let resume = Command::Resume { actors: FETCHERS.to_owned() };

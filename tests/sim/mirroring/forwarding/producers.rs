@@ -18,9 +18,9 @@ use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::harness::mirroring::site::{Records, Site, TOPIC, retry};
 use crate::harness::network::Route;
 use crate::harness::simulation::Running;
-use crate::mirroring::site::{Records, Site, TOPIC, retry};
 
 /// The first producer is not idempotent. The last keeps beginning new epochs or taking new ids.
 const PRODUCERS: u64 = 3;

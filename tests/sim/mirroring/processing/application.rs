@@ -7,8 +7,9 @@ use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 
-use crate::mirroring::site::Site;
-use crate::mirroring::transactional_producer::TransactionalProducer;
+use crate::harness::clients::transactional_producer::Output;
+use crate::harness::mirroring::site::{Site, TOPIC};
+use crate::harness::mirroring::site_client::{SiteClient, SiteProducer};
 
 /// The topic in which the application keeps its position.
 pub const POSITIONS: &str = "positions";
@@ -19,20 +20,25 @@ pub struct Application {
     /// The offset of the next input.
     pub position: i64,
     /// `None` if the application uses no transactions.
-    producer: Option<TransactionalProducer>,
+    producer: Option<SiteProducer>,
 }
 
 impl Application {
     /// An application that commits its output and its offset in one transaction.
     pub async fn transactional(site: &Site) -> Application {
-        Application { position: 0, producer: Some(TransactionalProducer::start(site).await) }
+        Application {
+            position: 0,
+            producer: Some(SiteProducer::start(SiteClient::of(site)).await),
+        }
     }
 
     /// Writes the output of the next input, and commits nothing.
     pub async fn process(&mut self, site: &Site, output: &TopicPartition) {
         let value = self.position.cast_unsigned();
         match &mut self.producer {
-            Some(producer) => producer.write(site, output, value).await.unwrap(),
+            Some(producer) => {
+                producer.send(&[Output::without_key(output.clone(), value)]).await.unwrap()
+            }
             None => site.write(output, BatchBuilder::new(), &[value]).await.unwrap(),
         }
         self.position += 1;
@@ -42,8 +48,9 @@ impl Application {
     pub async fn commit(&mut self, site: &Site) {
         match &mut self.producer {
             Some(producer) => {
-                producer.send_offset(site, self.position).await;
-                producer.end(site, TransactionEnd::Commit).await;
+                let offsets = [(TopicPartition::new(TOPIC, 0), self.position)];
+                producer.send_offsets(None, &offsets).await.unwrap();
+                producer.end(TransactionEnd::Commit).await.unwrap();
             }
             None => site.commit(0, self.position).await,
         }

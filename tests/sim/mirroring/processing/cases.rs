@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mirror::problem::{List, Problem};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use protocol::messages::check_mirror_source_request::SourceCheck;
@@ -12,9 +13,9 @@ use tokio::time::sleep;
 
 use super::application::{POSITIONS, visible_values};
 use super::{INVOICES, Offsets, Processing};
-use crate::mirroring::operator::MIRROR;
-use crate::mirroring::pair;
-use crate::mirroring::site::{TOPIC, retry};
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair;
+use crate::harness::mirroring::site::{TOPIC, retry};
 
 /// Enough for several copies of offsets.
 const A_WHILE: Duration = Duration::from_secs(3);
@@ -36,7 +37,7 @@ impl Processing<'_> {
     }
 
     /// Requests the last copy of a drain of these topics, and returns what it still waits for.
-    async fn copy_offsets_for_drain(&self, topics: &[&str]) -> String {
+    async fn copy_offsets_for_drain(&self, topics: &[&str]) -> Vec<Problem> {
         let source_check = SourceCheck {
             timeout_ms: 10_000,
             topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),
@@ -51,7 +52,17 @@ impl Processing<'_> {
         };
         let response: CopyMirrorOffsetsResponse =
             self.pair.standby.call_any(request).await.unwrap();
-        response.error_message.unwrap_or_else(|| response.source.errors.concat())
+        assert_eq!(response.error_message, None);
+        response.source.errors.iter().map(Problem::decode).collect()
+    }
+}
+
+/// Whether the problem says that offsets wait for partition 1 of the invoices.
+fn names_the_delayed_partition(problem: &Problem) -> bool {
+    match problem {
+        Problem::Remarks { problems } => problems.items.iter().any(names_the_delayed_partition),
+        Problem::OffsetsWait { topic, partition: 1, .. } => topic == INVOICES,
+        _ => false,
     }
 }
 
@@ -86,13 +97,17 @@ fn describe_and_check_name_the_partition_that_holds_the_offsets_back() {
         sleep(3 * A_WHILE).await;
         let response = processing.describe().await.unwrap();
         let described = &response.mirrors[0];
-        let holdup = "newer offsets of groups wait for partition invoices-1";
-        assert!(format!("{:?}", described.syncs).contains(holdup), "{:?}", described.syncs);
+        let errors = described.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
+        let errors = Vec::from_iter(errors.map(Problem::decode));
+        assert!(errors.iter().any(names_the_delayed_partition), "{errors:?}");
         let request = CheckMirrorRequest { mirror_name: MIRROR.to_owned(), timeout_ms: 0 };
         let checked: CheckMirrorResponse =
             processing.pair.standby.call_any(request).await.unwrap();
-        let check = format!("{:?}", checked.findings);
-        assert!(check.contains(&format!(" s old: {holdup}")), "{check}");
+        let is_reported = checked.findings.iter().any(|finding| {
+            let Problem::OffsetsOld { cause, .. } = Problem::decode(finding) else { return false };
+            names_the_delayed_partition(&cause)
+        });
+        assert!(is_reported, "{checked:?}");
     });
 }
 
@@ -130,8 +145,8 @@ fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
         sleep(A_WHILE).await;
         processing.fail_over().await;
         assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(3));
-        let problems = processing.pair.standby.topic_problems().await.unwrap();
-        assert!(problems.contains("records that have not been copied: new"), "{problems}");
+        let expected = Problem::GroupsAtLogStart { groups: List::complete(["new".to_owned()]) };
+        processing.pair.standby.has_topic_problem(|found| *found == expected).await.unwrap();
     });
 }
 
@@ -140,11 +155,11 @@ fn drain_waits_only_for_the_records_of_its_own_topics() {
     run(Offsets::AfterRecords, async |processing| {
         processing.commit_with_delayed_output().await;
         let errors = processing.copy_offsets_for_drain(&[TOPIC, POSITIONS, INVOICES]).await;
-        assert!(errors.contains("wait for partition invoices-1"), "{errors}");
+        assert!(errors.iter().any(names_the_delayed_partition), "{errors:?}");
         assert_eq!(processing.positions().await, [Some(0); 2]);
-        assert_eq!(processing.copy_offsets_for_drain(&[TOPIC]).await, "");
+        assert_eq!(processing.copy_offsets_for_drain(&[TOPIC]).await, []);
         assert_eq!(processing.positions().await, [Some(1), Some(0)]);
-        assert_eq!(processing.copy_offsets_for_drain(&[POSITIONS]).await, "");
+        assert_eq!(processing.copy_offsets_for_drain(&[POSITIONS]).await, []);
         assert_eq!(processing.positions().await, [Some(1); 2]);
     });
 }

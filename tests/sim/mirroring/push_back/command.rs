@@ -8,17 +8,17 @@ use std::rc::Rc;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::export::sink::{Sink, SinkError};
 use client::mirrors::push_back::{
-    Cluster, Ending, Error, Event, Options, PushBack, Refusal, Report,
+    BacklogChoice, Cluster, Ending, Error, Options, PushBack, Refusal, Report,
 };
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use tokio::time::sleep;
 
-use crate::mirroring::operator::MIRROR;
-use crate::mirroring::pair::Pair;
-use crate::mirroring::tool::{QUIET_PERIOD, RUNS_MAX, Tool};
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair::Pair;
+use crate::harness::mirroring::tool::{QUIET_PERIOD, RUNS_MAX, Tool};
 
-/// `kafka-mirrors --push-back --export FILE`.
+/// The steps of a push-back alone, without the failback around them.
 pub struct Command {
     pub tool: Tool,
     pub options: Options,
@@ -37,13 +37,8 @@ impl Command {
         }
     }
 
-    pub async fn open<'a>(
-        &'a self,
-        admin: &'a MirrorAdmin,
-        on_event: &'a dyn Fn(Event<'_>),
-    ) -> Result<PushBack<'a>, Error> {
-        Box::pin(PushBack::open(admin, self.tool.source(), &self.options, self.now, on_event))
-            .await
+    pub async fn open<'a>(&'a self, admin: &'a MirrorAdmin) -> Result<PushBack<'a>, Error> {
+        Box::pin(PushBack::open(admin, self.tool.source(), &self.options, self.now, &|_| {})).await
     }
 
     /// Runs the command once, with new connections and no memory of earlier runs.
@@ -52,8 +47,20 @@ impl Command {
         let open_file = || -> Result<Box<dyn Sink>, SinkError> {
             Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
         };
-        let push_back = self.open(&admin, &|_| {}).await?;
-        Box::pin(push_back.run(Some(&open_file))).await
+        let mut push_back = self.open(&admin).await?;
+        let steps = async {
+            if push_back.is_finished() {
+                return Ok(());
+            }
+            push_back.begin(&open_file).await?;
+            push_back.copy(async |_| BacklogChoice::KeepOffsets).await?;
+            if let Some(drain) = self.options.drain {
+                push_back.drain(drain).await?;
+            }
+            push_back.hand_over().await
+        };
+        let result = Box::pin(steps).await;
+        Ok(push_back.into_report(result))
     }
 
     /// Repeats the command until it succeeds, and then waits for the late requests of all runs.

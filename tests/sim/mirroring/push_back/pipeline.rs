@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use client::mirrors::push_back::{BacklogChoice, Drain, Ending, Error, Event, Report, Shift};
+use client::mirrors::push_back::{BacklogChoice, Drain, Ending, Error, Report, Shift};
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -12,12 +12,12 @@ use tokio::join;
 use tokio::time::sleep;
 
 use super::Story;
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::TOPIC;
+use crate::harness::mirroring::tool::QUIET_PERIOD;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::PATIENCE;
-use crate::mirroring::operator::MIRROR;
-use crate::mirroring::pair::{self, Pair};
-use crate::mirroring::site::TOPIC;
-use crate::mirroring::tool::QUIET_PERIOD;
 
 const DRAIN: Drain = Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE };
 
@@ -106,17 +106,19 @@ async fn outrun_the_push(pair: &mut Pair, choice: BacklogChoice) {
     let questions_expected = if choice == BacklogChoice::KeepOffsets { 2 } else { 1 };
     let questions = Cell::new(0);
     let is_draining = Cell::new(false);
-    let on_event = |event: Event<'_>| {
-        if matches!(event, Event::Draining) {
-            is_draining.set(true);
-        }
-    };
     let admin = story.command.tool.standby();
-    let push_back = story.command.open(&admin, &on_event).await.unwrap();
-    let push_back = push_back.on_growing_backlog(|_| {
+    let mut push_back = story.command.open(&admin).await.unwrap();
+    let ask = async |_| {
         questions.set(questions.get() + 1);
-        std::future::ready(choice)
-    });
+        choice
+    };
+    let steps = async {
+        push_back.begin(&|| panic!("the source has no records of its own")).await?;
+        push_back.copy(ask).await?;
+        is_draining.set(true);
+        push_back.drain(DRAIN).await?;
+        push_back.hand_over().await
+    };
     let working = async {
         while !is_draining.get() && questions.get() < 2 {
             story.on_standby.begin_transaction(&story.pair.standby).await.unwrap();
@@ -124,8 +126,8 @@ async fn outrun_the_push(pair: &mut Pair, choice: BacklogChoice) {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    let (report, ()) = join!(Box::pin(push_back.run(None)), Box::pin(working));
-    let report = report.unwrap();
+    let (result, ()) = join!(Box::pin(steps), Box::pin(working));
+    let report = push_back.into_report(result);
     assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
     assert_eq!(questions.get(), questions_expected);
     let shift = (choice == BacklogChoice::ShiftOffsets).then_some(Shift::Requested);

@@ -6,9 +6,9 @@ use client::mirrors::push_back::{PartitionReport, Report};
 use protocol::api::ApiKey;
 
 use super::{Failover, Story};
-use crate::mirroring::clients::GROUPS;
-use crate::mirroring::site::{Records, TOPIC};
-use crate::mirroring::workload::settled_records;
+use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::site::{Records, TOPIC};
+use crate::harness::mirroring::workload::settled_records;
 
 /// One partition on both clusters, as consumers see it.
 #[derive(Debug)]

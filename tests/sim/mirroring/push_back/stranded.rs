@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chaos::Command as Chaos;
-use client::mirrors::push_back::{Drain, Group, Report};
+use client::mirrors::push_back::{Drain, Ending, Group, Report};
 use client::mirrors::request::TopicSelector;
 use client::mirrors::verify::Verifier;
 use client::topic::{Pipeline, Topic};
@@ -17,17 +17,16 @@ use tokio::time::sleep;
 
 use self::Write::{InTransaction, Plain};
 use super::command::Command;
-use crate::harness::kill_plan::{KillPlan, KillPoint, Kills, Moment};
+use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
+use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
+use crate::harness::mirroring::site_client::{SiteClient, SiteProducer, TRANSACTIONAL_ID};
+use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
+use crate::harness::mirroring::workload::settled_records;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::PATIENCE;
-use crate::mirroring::any_topic::TRANSACTIONAL_ID;
-use crate::mirroring::clients::GROUPS;
-use crate::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
-use crate::mirroring::pair::{self, Pair};
-use crate::mirroring::site::{Site, TOPIC, retry};
-use crate::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
-use crate::mirroring::transactional_producer::TransactionalProducer;
-use crate::mirroring::workload::settled_records;
 
 /// A record by its value, whose last digit is its key.
 #[derive(Clone, Copy)]
@@ -79,8 +78,8 @@ async fn start(copy: &Site, source: &Site, how: Start) {
     .await;
 }
 
-async fn begin(standby: &Site, writes: &[Write]) -> TransactionalProducer {
-    let mut producer = TransactionalProducer::start(standby).await;
+async fn begin(standby: &Site, writes: &[Write]) -> SiteProducer {
+    let mut producer = SiteProducer::start(SiteClient::of(standby)).await;
     for one in writes {
         match *one {
             Plain(value) => write(standby, BatchBuilder::new(), value).await,
@@ -90,24 +89,29 @@ async fn begin(standby: &Site, writes: &[Write]) -> TransactionalProducer {
     producer
 }
 
+/// Sends EndTxn for a forwarded transaction to one of its two coordinators.
+async fn end_at(site: &Site, producer: &SiteProducer, end: TransactionEnd) {
+    let mut resumed = SiteProducer::resume(SiteClient::of(site), producer.id, producer.epoch);
+    resumed.end(end).await.unwrap();
+}
+
 /// Leaves the transaction committed on the standby, and open at the source.
-async fn commit_during_failover(standby: &Site, producer: &TransactionalProducer) {
+async fn commit_during_failover(standby: &Site, producer: &SiteProducer) {
     standby.cluster.to_source.cut();
     let stop = async {
         sleep(Duration::from_secs(1)).await;
         standby.stop().await;
         standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
     };
-    let mut producer = producer.clone();
-    join!(Box::pin(producer.end(standby, TransactionEnd::Commit)), Box::pin(stop));
+    join!(Box::pin(end_at(standby, producer, TransactionEnd::Commit)), Box::pin(stop));
     standby.cluster.to_source.heal();
 }
 
 /// Leaves a transaction committed on the standby, and aborted at the source.
 async fn strand(pair: &Pair, writes: &[Write]) {
-    let mut producer = begin(&pair.standby, writes).await;
+    let producer = begin(&pair.standby, writes).await;
     commit_during_failover(&pair.standby, &producer).await;
-    producer.end(&pair.source, TransactionEnd::Abort).await;
+    end_at(&pair.source, &producer, TransactionEnd::Abort).await;
 }
 
 fn draining_command(pair: &Pair) -> Command {
@@ -118,7 +122,9 @@ fn draining_command(pair: &Pair) -> Command {
 
 async fn dry_run(command: &Command) -> Report {
     let admin = command.tool.standby();
-    Box::pin(command.open(&admin, &|_| {}).await.unwrap().dry_run(true)).await.unwrap()
+    let report = Box::pin(command.open(&admin).await.unwrap().dry_run()).await;
+    assert!(!matches!(report.ending, Ending::Failed(_)), "{:?}", report.ending);
+    report
 }
 
 /// Ends the active segment. Once the transaction has its marker, compaction reads its records, but
@@ -148,7 +154,7 @@ async fn two_round_trips(pair: &Pair, kills: Kills, faults_max: u64) {
     let mut expected = Vec::new();
     for base in [0, 10] {
         let writes = [InTransaction(base + 1), Plain(base + 2), InTransaction(base + 3)];
-        let mut producer = begin(standby, &writes).await;
+        let producer = begin(standby, &writes).await;
         commit_during_failover(standby, &producer).await;
         write(standby, BatchBuilder::new(), base + 4).await;
         let mut command = draining_command(pair);
@@ -157,7 +163,7 @@ async fn two_round_trips(pair: &Pair, kills: Kills, faults_max: u64) {
         *command.tool.faults.kill_plan() = KillPlan::new(kills);
         let time_out = async {
             sleep(Duration::from_secs(2)).await;
-            producer.end(source, TransactionEnd::Abort).await;
+            end_at(source, &producer, TransactionEnd::Abort).await;
         };
         join!(Box::pin(command.repeat(faults_max)), Box::pin(time_out));
         expected.extend([2, 1, 3, 4].map(|value| base + value));
@@ -188,9 +194,9 @@ fn many_seeds_of_interrupted_pushes_of_stranded_records() {
 fn transaction_that_both_clusters_committed_is_neither_pushed_nor_exported() {
     pair::run_with_kafka(2, async |pair| {
         forward_transactions(pair, "delete").await;
-        let mut producer = begin(&pair.standby, &INTERLEAVED).await;
+        let producer = begin(&pair.standby, &INTERLEAVED).await;
         commit_during_failover(&pair.standby, &producer).await;
-        producer.end(&pair.source, TransactionEnd::Commit).await;
+        end_at(&pair.source, &producer, TransactionEnd::Commit).await;
         write(&pair.source, BatchBuilder::new(), 5).await;
         write(&pair.standby, BatchBuilder::new(), 6).await;
         let mut command = draining_command(pair);
@@ -219,11 +225,11 @@ fn only_a_group_that_has_read_everything_resumes_behind_stranded_records() {
     pair::run_with_kafka(1, async |pair| {
         let Pair { source, standby, .. } = &*pair;
         forward_transactions(pair, "delete").await;
-        let mut producer = begin(standby, &INTERLEAVED).await;
+        let producer = begin(standby, &INTERLEAVED).await;
         // A group that has read the last record is still below the offset where the logs diverge.
         write_invisible_offset(pair).await;
         commit_during_failover(standby, &producer).await;
-        producer.end(source, TransactionEnd::Abort).await;
+        end_at(source, &producer, TransactionEnd::Abort).await;
         write(standby, BatchBuilder::new(), 5).await;
         let mut command = Command::new(pair);
         let cases: [(i64, &[u64], bool); 4] = [
@@ -262,9 +268,9 @@ fn group_that_deletes_what_it_has_read_resumes_at_its_next_record() {
         let Pair { source, standby, .. } = &*pair;
         forward_transactions(pair, "delete").await;
         for (base, at_source) in [(0, TransactionEnd::Abort), (10, TransactionEnd::Commit)] {
-            let mut producer = begin(standby, &[InTransaction(base + 1)]).await;
+            let producer = begin(standby, &[InTransaction(base + 1)]).await;
             commit_during_failover(standby, &producer).await;
-            producer.end(source, at_source).await;
+            end_at(source, &producer, at_source).await;
             write(standby, BatchBuilder::new(), base + 2).await;
             let position = standby.leader(0).await.1.log_end().0;
             write(standby, BatchBuilder::new(), base + 3).await;
@@ -338,10 +344,10 @@ fn discarding_a_stranded_record_brings_back_the_value_that_compaction_removed() 
     pair::run_with_kafka(2, async |pair| {
         let Pair { source, standby, .. } = &*pair;
         forward_transactions(pair, "compact").await;
-        let mut producer = begin(standby, &[Plain(11), Plain(12), InTransaction(21)]).await;
+        let producer = begin(standby, &[Plain(11), Plain(12), InTransaction(21)]).await;
         seal(standby).await;
         commit_during_failover(standby, &producer).await;
-        producer.end(source, TransactionEnd::Abort).await;
+        end_at(source, &producer, TransactionEnd::Abort).await;
         wait_until_compacted(standby, 11).await;
         assert!(standby.preview_start().await.records_copied_again > 0);
         start(standby, source, Start::Discard).await;
@@ -355,13 +361,13 @@ fn source_that_mirrors_back_takes_the_commit_in_place_of_its_abort() {
         pair::run_unstarted(1, async |pair| {
             let Pair { source, standby, .. } = &*pair;
             forward_transactions(pair, policy).await;
-            let mut producer = begin(standby, &INTERLEAVED).await;
+            let producer = begin(standby, &INTERLEAVED).await;
             commit_during_failover(standby, &producer).await;
             let is_compacted = policy == "compact";
             if is_compacted {
                 seal(source).await;
             }
-            producer.end(source, TransactionEnd::Abort).await;
+            end_at(source, &producer, TransactionEnd::Abort).await;
             assert_eq!(values(source).await, [1, 3]);
             if is_compacted {
                 wait_until_compacted(source, 2).await;

@@ -8,9 +8,9 @@ use protocol::messages::offset_commit_request::{
 };
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use crate::mirroring::operator::TOPIC_RESOURCE;
-use crate::mirroring::pair::Pair;
-use crate::mirroring::site::{Site, accepted, retry};
+use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::pair::Pair;
+use crate::harness::mirroring::site::{Site, accepted, retry};
 
 pub const NEW_TOPIC: &str = "refunds";
 const SETTING: &str = "max.message.bytes";

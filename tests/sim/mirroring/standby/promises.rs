@@ -10,9 +10,9 @@ use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 
 use super::round_trip::{Access, BOOTSTRAP_PORT, RoundTrip};
-use crate::mirroring::clients::GROUPS;
-use crate::mirroring::pair::Pair;
-use crate::mirroring::workload::{group_offsets, settled_records};
+use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::pair::Pair;
+use crate::harness::mirroring::workload::{group_offsets, settled_records};
 
 /// The name that `create` gives to the mirror.
 const MIRROR: &str = "main";
@@ -47,6 +47,7 @@ impl RoundTrip<'_> {
         let rows = self.rows().await;
         let mirrored = BTreeSet::from_iter(rows.iter().map(|row| row.topic.as_str()));
         assert_eq!(mirrored, topics.iter().copied().collect());
+        assert!(rows.iter().all(|row| row.mirror_status.stopped_patterns.is_empty()));
         self.check_rows(&rows, MirroringState::Mirroring, BootstrapTarget::Source);
     }
 
@@ -59,14 +60,14 @@ impl RoundTrip<'_> {
         self.check_copied_groups().await;
         let settings = self.stored_settings().await;
         assert_eq!(settings.get(INCLUDE), None, "no more topics are discovered");
-        assert_eq!(settings[config::STOPPED_PATTERNS], ".*");
+        assert_eq!(self.tool.standby().stopped_patterns(MIRROR).await.unwrap(), [".*"]);
     }
 
     fn check_rows(&self, rows: &[PartitionRow], state: MirroringState, port: BootstrapTarget) {
         let port = (self.access == Access::BootstrapPort).then_some(port);
         for row in rows {
-            assert_eq!(row.state, state.name(), "the state of {}", row.topic);
-            assert_eq!(row.bootstrap.as_ref().map(|found| found.leads_to), port);
+            assert_eq!(row.state, state.into(), "the state of {}", row.topic);
+            assert_eq!(row.mirror_status.bootstrap.as_ref().map(|found| found.leads_to), port);
         }
     }
 

@@ -10,15 +10,15 @@ use config::Properties;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::laptop::{Laptop, STANDBY};
 use super::new_topic::{NEW_TOPIC, NewTopic};
-use crate::harness::kill_plan::{KillPlan, Kills};
+use crate::harness::faults::kill_plan::{KillPlan, Kills};
+use crate::harness::mirroring::clients::GROUPS;
+use crate::harness::mirroring::laptop::{Laptop, STANDBY};
+use crate::harness::mirroring::pair::Pair;
+use crate::harness::mirroring::site::{Site, TOPIC};
+use crate::harness::mirroring::tool::Tool;
+use crate::harness::mirroring::workload::{Workload, settled_records};
 use crate::harness::simulation::PATIENCE;
-use crate::mirroring::clients::GROUPS;
-use crate::mirroring::pair::Pair;
-use crate::mirroring::site::{Site, TOPIC};
-use crate::mirroring::tool::Tool;
-use crate::mirroring::workload::{Workload, settled_records};
 
 /// A second topic. It makes the commands give advice about a schema registry.
 pub const SCHEMAS: &str = "_schemas";

@@ -1,0 +1,1 @@
+"""Real clients and applications that produce and consume during a test."""

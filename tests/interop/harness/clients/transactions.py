@@ -1,0 +1,70 @@
+"""Transactional producers of librdkafka."""
+
+from confluent_kafka import Producer
+
+import harness
+from harness.clients import load
+from harness.protocol import wire
+from harness.security.attacks import LIST_TRANSACTIONS
+
+
+def producer(cluster, name, timeout_ms=600_000):
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name,
+                       "transaction.timeout.ms": timeout_ms, "linger.ms": 0, "log_level": 0,
+                       "retry.backoff.ms": 10, "reconnect.backoff.ms": 10})
+    # Without known brokers, the client looks for its coordinator only every half second.
+    client.list_topics(timeout=20)
+    client.init_transactions(20)
+    return client
+
+
+def begin(client, key, *topics):
+    client.begin_transaction()
+    for topic in topics:
+        client.list_topics(topic, timeout=20)
+        client.produce(topic, key=key, value=key, partition=0)
+    assert client.flush(20) == 0
+    return client
+
+
+def committed(cluster, topic):
+    return [key for _, _, key, _ in load.read_all(cluster.bootstrap, topic, 1)]
+
+
+def wait_until_complete(kafka, name):
+    """Waits until a transaction has ended for its coordinator too. A source killed between the
+    markers and that would write them a second time when it starts again."""
+    Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": name,
+              "log_level": 0}).init_transactions(20)
+
+
+def count_ongoing(cluster):
+    """How many transactions are open at the cluster's coordinators."""
+    states = wire.compact_array([wire.compact_string("Ongoing")])
+    body, count = states + wire.compact_array([]) + wire.TAGS, 0
+    for address in cluster.bootstrap.split(","):
+        with wire.Connection(address) as connection:
+            response, _ = connection.call(LIST_TRANSACTIONS, 0, body)
+        response.int32()
+        assert response.int16() == 0
+        response.compact_array(response.compact_string)
+        count += response.varint() - 1
+    return count
+
+
+def transactions_tool(cluster, *arguments):
+    """The rows of the table that `kafka-transactions` prints, by column."""
+    text = harness.tool("TransactionsCommand", "--bootstrap-server", cluster.bootstrap, *arguments)
+    header, *rows = [[cell.strip() for cell in line.split("\t")]
+                     for line in text.splitlines() if "\t" in line] or [[]]
+    return [dict(zip(header, row)) for row in rows]
+
+
+def abort_hanging(kafka):
+    """Does what the troubleshooting guide says. Kafka 4.4 skips the markers of partitions that
+    have no leader, which can happen while it restarts after a crash."""
+    search = ["find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"]
+    for row in transactions_tool(kafka, *search):
+        print(f"aborting a hanging transaction in {row['Topic']}-{row['Partition']}")
+        transactions_tool(kafka, "abort", "--topic", row["Topic"], "--partition", row["Partition"],
+                          "--start-offset", row["StartOffset"])

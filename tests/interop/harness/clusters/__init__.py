@@ -1,0 +1,1 @@
+"""Clusters of servers, and what they hold: topics, segments, settings and metrics."""

@@ -1,0 +1,1 @@
+"""What an operator uses: command-line tools, the guides' commands, a terminal and a browser."""

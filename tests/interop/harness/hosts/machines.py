@@ -1,0 +1,88 @@
+"""The machines of the guide "Run in production", for running its commands. Each machine is a
+directory and a few ports. Shell functions stand in for systemd and for the management of users."""
+
+import contextlib
+import os
+import re
+import textwrap
+
+import harness
+from harness.commands import guides
+
+SETTINGS = "/etc/heliograph/server.properties"
+SYSTEM = r"""
+trap 'echo "command failed: $BASH_COMMAND"' ERR
+useradd() { :; }
+runuser() { "${@:4}"; }
+systemctl() {
+  if [[ $1 =~ stop|restart ]]; then kill $(<pid) && wait $(<pid) || return; fi
+  if [[ $1 != stop ]]; then
+    rm -f journal
+    $(sed -n 's,^ExecStart=/usr/local/bin/\(.*\) /,\1 ,p' etc/systemd/system/heliograph.service) \
+      --strict > journal 2>&1 &
+    echo $! > pid
+  fi
+}
+"""
+
+
+def block(page, phrase, language="sh"):
+    """The page's only block with this phrase."""
+    [found] = [text for text in guides.blocks(language, guides.page(page)) if phrase in text]
+    return textwrap.dedent(found)
+
+
+class Machines(contextlib.AbstractContextManager):
+    """standby-1 to standby-4, with Heliograph installed."""
+
+    def __init__(self, directory):
+        self.directory, self.ports = directory, harness.free_ports(16)
+        self.shell, self.cluster_id = guides.Shell(directory), ""
+        self.shell.run(SYSTEM)
+        for node in 1, 2, 3, 4:
+            self.path(node, "/etc/systemd/system").mkdir(parents=True)
+            self.run(block("production", "useradd"), node)
+        self.cluster_id = self.run(block("production", "random-uuid")).split()[0]
+
+    def __exit__(self, *_):
+        self.shell.close()
+
+    def path(self, node, path=""):
+        return self.directory / f"machine-{node}" / path.lstrip("/")
+
+    def address(self, node, port=9092):
+        return f"127.0.0.1:{self.ports[4 * (int(node) - 1) + int(port) - 9091]}"
+
+    def translate(self, text, node):
+        text = re.sub(r"(?:standby-(\d))?:(909\d)\b",
+                      lambda found: self.address(found[1] or node, found[2]), text)
+        text = re.sub(r"(?<=[ =])/(etc|var)/", rf"{self.path(node)}/\1/", text)
+        text = re.sub(r"(-o|chown) heliograph", rf"\1 {os.getuid()}", text)
+        return text.replace("CLUSTER_ID", self.cluster_id).replace("DNS:$host", "IP:127.0.0.1")
+
+    def run(self, commands, node=1):
+        output = self.shell.run(f"cd {self.path(node)}\n{self.translate(commands, node)}", 120)
+        assert "command failed" not in output, output
+        return output
+
+    def write(self, node, path, text):
+        self.path(node, path).write_text(self.translate(text, node))
+
+    def configure(self, node, settings):
+        """Takes the settings of the first machine."""
+        settings = settings.replace("node.id=1", f"node.id={node}")
+        self.write(node, SETTINGS, settings.replace("//standby-1", f"//standby-{node}"))
+
+    def create_cluster(self, page="production"):
+        for node in 1, 2, 3:
+            self.configure(node, block(page, "node.id", "properties"))
+            self.run(block(page, "kafka-storage format"), node)
+        self.wait_ready(1, 2, 3)
+
+    def wait_ready(self, *nodes):
+        def is_ready(node):
+            journal = self.path(node, "journal").read_text()
+            assert "Ready:" in journal, journal
+            return True
+        for node in nodes:
+            harness.eventually(lambda: is_ready(node), 90, f"node {node}")

@@ -1,0 +1,70 @@
+"""A standby that forwards to a real Kafka, operated only with `heliograph standby`."""
+
+import json
+import os
+
+import harness
+from harness.clients.transactions import abort_hanging
+
+PATIENCE_S = 180
+FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
+# For a Kafka that is killed. It can register again only once its session has expired.
+KAFKA_SETTINGS = {**FEW_PARTITIONS, "broker.session.timeout.ms": 6000,
+                  "broker.heartbeat.interval.ms": 500}
+
+
+class ForwardingStandby(harness.Heliograph):
+    """The commands run in the cluster's directory, and remember both clusters there."""
+
+    def __init__(self, nodes):
+        super().__init__(nodes, {**FEW_PARTITIONS, "mirror.topic.num.partitions": 2})
+
+    def _start_command(self, *arguments):
+        log = self.directory / "command.log"
+        log.unlink(missing_ok=True)
+        command = ["env", "-C", self.directory, self.binary.resolve(), "standby", *arguments]
+        environment = {**os.environ, "XDG_CONFIG_HOME": str(self.directory)}
+        return harness.Process(command, log, environment)
+
+    def run(self, *arguments, meanwhile=lambda _: None):
+        """Runs a command that must succeed, and returns its output."""
+        process = self._start_command(*arguments)
+        try:
+            meanwhile(process)
+            assert process.child.wait(PATIENCE_S) == 0, process.tail()
+        finally:
+            process.kill()
+            print(f"$ heliograph standby {' '.join(arguments)}\n{process.log.read_text()}")
+        return process.log.read_text()
+
+    def status(self):
+        process = self._start_command("status", "--json")
+        try:
+            process.child.wait(PATIENCE_S)
+        finally:
+            process.kill()
+        return json.loads(process.tail(1))
+
+    def create(self, kafka, *options):
+        self.run("create", "--from", kafka.bootstrap, "--on", self.bootstrap, "--forward", "--yes",
+                 *options)
+
+    def wait_armed(self):
+        def is_armed():
+            status = self.status()
+            assert status["automaticFailover"]["state"] == "armed", status
+            return True
+        harness.eventually(is_armed, PATIENCE_S, "an armed failover", interval=1)
+
+    def fail_back(self, kafka, stop_applications):
+        """Stops the applications only when the command asks for that. Returns its output."""
+        def asks_to_stop(process):
+            if "Still waiting for a transaction" in process.tail(1):
+                abort_hanging(kafka)
+            return "Stop your applications" in process.log.read_text() or not process.alive()
+
+        def obey(process):
+            harness.eventually(lambda: asks_to_stop(process), PATIENCE_S,
+                               "the request to stop the applications", interval=0.2)
+            stop_applications()
+        return self.run("failback", "--yes", meanwhile=obey)

@@ -1,0 +1,1 @@
+"""Builds and installs our packages for Java, Python and JavaScript."""

@@ -1,0 +1,44 @@
+"""Lets other processes use the Python and JavaScript packages without building them, and builds
+Go programs."""
+
+import os
+import shutil
+import subprocess
+
+import harness
+from harness.commands import guides
+
+PYTHON = harness.ROOT / "src" / "packages" / "python"
+JAVASCRIPT = harness.ROOT / "src" / "packages" / "javascript"
+GO = harness.ROOT / "src" / "packages" / "go"
+EXAMPLES = harness.ROOT / "tests" / "interop" / "examples"
+
+
+def environment():
+    return {**os.environ, "HELIOGRAPH_BIN": str(harness.heliograph_binary().resolve()),
+            "PYTHONPATH": str(PYTHON), "PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def install_command(tool):
+    """The line of the guide that installs a library from this clone."""
+    lines = guides.page("install").splitlines()
+    (line,) = [it for it in lines if it.startswith(tool) and "CLONE/src/packages" in it]
+    return [word.replace("CLONE", str(harness.ROOT)) for word in line.split()]
+
+
+def javascript_project(parent, files):
+    """Copies the files to a new directory, in which they can import heliograph and kafkajs."""
+    modules = parent / "project" / "node_modules"
+    modules.mkdir(parents=True)
+    (modules / "heliograph").symlink_to(JAVASCRIPT)
+    (modules / "kafkajs").symlink_to(EXAMPLES / "javascript" / "node_modules" / "kafkajs")
+    for file in files:
+        shutil.copy(file, modules.parent)
+    return modules.parent
+
+
+def build_go(program, *sources):
+    # With the module and the flags of the example, franz-go is in Go's caches.
+    subprocess.run(["go", "build", "-gcflags=all=-N -l", "-o", program, *sources], check=True,
+                   cwd=EXAMPLES / "go", env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
+    return program

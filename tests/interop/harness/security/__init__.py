@@ -1,0 +1,1 @@
+"""Certificates, users, secured clusters, identity services and hostile clients."""

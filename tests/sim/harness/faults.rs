@@ -1,0 +1,9 @@
+//! What disturbs a run: crashes and reassignments by the seed, and a proxy that loses or holds
+//! requests.
+
+pub mod firewall;
+pub mod holds;
+pub mod kill_plan;
+pub mod mover;
+pub mod nemesis;
+pub mod proxy;

@@ -1,0 +1,361 @@
+//! A proxy that understands requests. It can lose or delay single requests and responses, and make
+//! a simulated cluster look like Apache Kafka.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use actors::runtime::entropy::Entropy;
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use protocol::Reader;
+use protocol::api::{ApiKey, Request, RequestHeader, Response, SOFTWARE_NAME};
+use protocol::error_code::ErrorCode;
+use protocol::frame::{PREFIX_BYTES, read_response, request_frame, response_frame};
+use tokio::io::{
+    AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream,
+};
+use tokio::sync::{Notify, RwLock};
+use tokio::time::sleep;
+
+use crate::harness::faults::holds::{Holds, Message};
+use crate::harness::faults::kill_plan::{KillPlan, Moment};
+use crate::harness::trace::Trace;
+
+/// Longer than a push-back waits for the last requests of an earlier run.
+const DELAY_MAX_MS: u64 = 4_500;
+
+/// What happens to one request. A lost or late message also breaks the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    LostRequest,
+    /// The request reaches the broker this long after its client has seen the connection break.
+    /// So do the requests that were sent behind it.
+    LateRequest(Duration),
+    LostResponse,
+    SlowResponse(Duration),
+    /// The broker seems to have too few replicas.
+    Refusal,
+}
+
+/// The faults that a test has planned for writes, and what the proxy has seen of them.
+#[derive(Default)]
+struct Writes {
+    refused_keys: Vec<ApiKey>,
+    refused_numbers: Range<usize>,
+    next_number: usize,
+    marker_delay: Option<Duration>,
+    has_refused_in_pipeline: bool,
+    most_batches_in_flight: usize,
+}
+
+impl Writes {
+    fn planned_fault(&mut self, call: &Call, behind: &VecDeque<Call>) -> Option<Fault> {
+        let batches = behind.iter().chain([call]).filter(|call| call.key == ApiKey::Produce);
+        self.most_batches_in_flight = self.most_batches_in_flight.max(batches.count());
+        if self.refused_keys.contains(&call.key) {
+            let number = self.next_number;
+            self.next_number += 1;
+            if self.refused_numbers.contains(&number) {
+                self.has_refused_in_pipeline |= !behind.is_empty();
+                return Some(Fault::Refusal);
+            }
+        }
+        self.marker_delay.filter(|_| call.key == ApiKey::WriteTxnMarkers).map(Fault::SlowResponse)
+    }
+}
+
+/// Chooses the faults on all connections of one client, and the moments at which it is killed.
+pub struct RequestFaults {
+    pub holds: Holds,
+    random: Entropy,
+    trace: Trace,
+    remaining: Mutex<u64>,
+    writes: Mutex<Writes>,
+    late_apis: Mutex<Vec<ApiKey>>,
+    /// Each late request holds a read lock until it has been served.
+    late_requests: RwLock<()>,
+    kill: Notify,
+    kill_plan: Mutex<KillPlan>,
+}
+
+impl RequestFaults {
+    /// Causes no fault until [`RequestFaults::allow`] is called.
+    pub fn new(random: Entropy, trace: &Trace) -> RequestFaults {
+        RequestFaults {
+            holds: Holds::default(),
+            random,
+            trace: trace.clone(),
+            remaining: Mutex::default(),
+            writes: Mutex::default(),
+            late_apis: Mutex::default(),
+            late_requests: RwLock::default(),
+            kill: Notify::new(),
+            kill_plan: Mutex::default(),
+        }
+    }
+
+    /// Causes at most this many more faults.
+    pub fn allow(&self, count: u64) {
+        *self.remaining.lock().unwrap() = count;
+    }
+
+    /// Causes no more faults, and waits until all late requests have been served.
+    pub async fn end(&self) {
+        self.allow(0);
+        drop(self.late_requests.write().await);
+    }
+
+    /// Numbers the requests with these keys from 0, and refuses those with the given numbers.
+    pub fn refuse(&self, keys: &[ApiKey], numbers: Range<usize>) {
+        let mut writes = self.writes.lock().unwrap();
+        writes.refused_keys = keys.to_vec();
+        writes.refused_numbers = numbers;
+    }
+
+    /// Makes each request with markers take this much longer.
+    pub fn delay_markers(&self, delay: Duration) {
+        self.writes.lock().unwrap().marker_delay = Some(delay);
+    }
+
+    /// Whether a request was refused when another one had already been sent behind it.
+    pub fn has_refused_in_pipeline(&self) -> bool {
+        self.writes.lock().unwrap().has_refused_in_pipeline
+    }
+
+    /// The most Produce requests that one connection has had without a response.
+    pub fn most_batches_in_flight(&self) -> usize {
+        self.writes.lock().unwrap().most_batches_in_flight
+    }
+
+    /// Whether a request of this API has outlived its connection.
+    pub fn was_late(&self, key: ApiKey) -> bool {
+        self.late_apis.lock().unwrap().contains(&key)
+    }
+
+    /// Resolves when the client is to be killed.
+    pub async fn killed(&self) {
+        self.kill.notified().await;
+    }
+
+    /// The kills that are not left to chance.
+    pub fn kill_plan(&self) -> MutexGuard<'_, KillPlan> {
+        self.kill_plan.lock().unwrap()
+    }
+
+    fn choose(&self, key: ApiKey) -> Option<Fault> {
+        if let Some(moment) = self.kill_plan().on_request(key) {
+            self.trace.note(&format!("proxy: a kill {moment:?} {key:?}"));
+            self.kill.notify_waiters();
+            return Some(match moment {
+                Moment::Before => Fault::LostRequest,
+                // Unlike a lost response, this lets `end` wait until the request is served.
+                Moment::After => Fault::LateRequest(Duration::ZERO),
+            });
+        }
+        let below = |limit| self.random.next_u64() % limit;
+        // Most requests only read, so the few that change something need a higher chance.
+        let one_in = match key {
+            ApiKey::StopMirroring => 2,
+            ApiKey::Produce | ApiKey::WriteTxnMarkers | ApiKey::OffsetCommit => 6,
+            ApiKey::LeaseMirrorDrain => 8,
+            ApiKey::UpdatePushBack | ApiKey::CheckMirrorSource => 20,
+            _ => 200,
+        };
+        let mut remaining = self.remaining.lock().unwrap();
+        if *remaining == 0 || below(one_in) > 0 {
+            return None;
+        }
+        *remaining -= 1;
+        let delay = Duration::from_millis(below(DELAY_MAX_MS) >> below(3));
+        let fault = match below(6) {
+            0 => Fault::LostRequest,
+            1 | 2 => Fault::LateRequest(delay),
+            3 | 4 => Fault::LostResponse,
+            _ => Fault::SlowResponse(delay),
+        };
+        self.trace.note(&format!("proxy: {fault:?} for {key:?}"));
+        if below(2) == 0 {
+            self.kill.notify_waiters();
+        }
+        Some(fault)
+    }
+
+    fn fault_for(&self, call: &Call, behind: &VecDeque<Call>) -> Option<Fault> {
+        let planned = self.writes.lock().unwrap().planned_fault(call, behind);
+        planned.or_else(|| self.choose(call.key))
+    }
+
+    async fn deliver_late(
+        &self,
+        calls: VecDeque<Call>,
+        delay: Duration,
+        server: &mut DuplexStream,
+    ) {
+        let _under_way = self.late_requests.read().await;
+        self.late_apis.lock().unwrap().extend(calls.iter().map(|call| call.key));
+        sleep(delay).await;
+        for call in calls {
+            self.trace.note(&format!("proxy: the late {:?} arrives", call.key));
+            call.send(server).await;
+        }
+    }
+}
+
+/// What a route does to the requests on its connections.
+#[derive(Clone)]
+pub struct Proxy {
+    /// Whether it hides all features, API keys, versions and tags that Apache Kafka lacks.
+    pub poses_as_kafka: bool,
+    pub faults: Option<Arc<RequestFaults>>,
+}
+
+impl Proxy {
+    /// Relays one request at a time, as Kafka serves them, until the connection ends.
+    pub async fn relay(
+        self,
+        client: DuplexStream,
+        mut server: DuplexStream,
+        latency: Duration,
+    ) -> Option<()> {
+        let mut client = BufReader::new(client);
+        let mut calls = VecDeque::new();
+        loop {
+            while calls.is_empty() || has_input(&mut client) {
+                let mut call = Call::new(read_frame(&mut client).await?);
+                if self.poses_as_kafka {
+                    call.frame = call.as_kafka_reads_it()?;
+                }
+                calls.push_back(call);
+            }
+            let call = calls.pop_front()?;
+            let mut response_delay = latency;
+            match self.faults.as_ref().and_then(|faults| faults.fault_for(&call, &calls)) {
+                None => {}
+                Some(Fault::SlowResponse(delay)) => response_delay += delay,
+                Some(Fault::Refusal) => {
+                    client.write_all(&call.refusal()).await.ok()?;
+                    continue;
+                }
+                Some(Fault::LostRequest) => return None,
+                Some(Fault::LostResponse) => return call.send(&mut server).await.map(drop),
+                Some(Fault::LateRequest(delay)) => {
+                    drop(client);
+                    calls.push_front(call);
+                    self.faults?.deliver_late(calls, delay, &mut server).await;
+                    return None;
+                }
+            }
+            if let Some(holds) = self.active_holds()
+                && let Err(disconnect) = holds.pass(Message::Request(&call.request())).await
+            {
+                drop(client);
+                if disconnect.arrives_late().await {
+                    call.send(&mut server).await;
+                }
+                return None;
+            }
+            let mut response = call.send(&mut server).await?;
+            if let Some(holds) = self.active_holds() {
+                holds.pass(Message::Response(&call.decode_response(&response))).await.ok()?;
+            }
+            if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
+                response = versions_of_kafka(&response, call.header.api_version);
+            }
+            sleep(response_delay).await;
+            client.write_all(&response).await.ok()?;
+        }
+    }
+
+    fn active_holds(&self) -> Option<&Holds> {
+        self.faults.as_ref().map(|faults| &faults.holds).filter(|holds| holds.is_active())
+    }
+}
+
+/// One request on its way through the proxy.
+struct Call {
+    key: ApiKey,
+    header: RequestHeader,
+    frame: Bytes,
+}
+
+impl Call {
+    fn new(frame: Bytes) -> Call {
+        let header = RequestHeader::decode(&mut Reader::new(frame.slice(PREFIX_BYTES..))).unwrap();
+        Call { key: ApiKey::from_i16(header.api_key).unwrap(), header, frame }
+    }
+
+    async fn send(&self, server: &mut DuplexStream) -> Option<Bytes> {
+        server.write_all(&self.frame).await.ok()?;
+        read_frame(server).await
+    }
+
+    fn request(&self) -> Request {
+        let mut input = Reader::new(self.frame.slice(PREFIX_BYTES..));
+        RequestHeader::decode(&mut input).unwrap();
+        Request::decode(self.key, self.header.api_version, &mut input).unwrap()
+    }
+
+    fn decode_response(&self, frame: &Bytes) -> Response {
+        let body = frame.slice(PREFIX_BYTES..);
+        read_response(body, self.key, self.header.api_version, usize::MAX).unwrap().1
+    }
+
+    fn refusal(&self) -> Bytes {
+        let response = self.request().refused_whole(ErrorCode::NotEnoughReplicas.code(), "");
+        response_frame(&response, self.header.api_version, self.header.correlation_id).unwrap()
+    }
+
+    /// The frame without what Kafka would ignore, or `None` if Kafka would close the connection.
+    fn as_kafka_reads_it(&self) -> Option<Bytes> {
+        let version = self.header.api_version;
+        if version > last_version_in_kafka(self.key)? {
+            return None;
+        }
+        let mut request = self.request();
+        match &mut request {
+            Request::ApiVersions(body) => body.client_software_name = "any-client".to_owned(),
+            Request::OffsetFetch(body) => body.include_origins = false,
+            Request::DescribeShareGroupOffsets(body) => body.include_origins = false,
+            _ => return Some(self.frame.clone()),
+        }
+        let client_id = self.header.client_id.as_deref();
+        Some(request_frame(&request, version, self.header.correlation_id, client_id).unwrap())
+    }
+}
+
+/// `None` for an API that Kafka does not have.
+fn last_version_in_kafka(key: ApiKey) -> Option<i16> {
+    let exists = !key.is_mirroring() && !key.is_private();
+    exists.then(|| net::last_version_without_mirroring(key).unwrap_or(*key.versions().end()))
+}
+
+/// Removes from an ApiVersions response what Kafka does not have.
+fn versions_of_kafka(frame: &Bytes, version: i16) -> Bytes {
+    let decoded =
+        read_response(frame.slice(PREFIX_BYTES..), ApiKey::ApiVersions, version, usize::MAX);
+    let Ok((header, Response::ApiVersions(mut body))) = decoded else {
+        panic!("the response to ApiVersions cannot be decoded");
+    };
+    body.api_keys.retain_mut(|api| {
+        let last = ApiKey::from_i16(api.api_key).and_then(last_version_in_kafka);
+        last.inspect(|last| api.max_version = api.max_version.min(*last)).is_some()
+    });
+    body.supported_features.retain(|feature| !feature.name.starts_with(SOFTWARE_NAME));
+    body.finalized_features.retain(|feature| !feature.name.starts_with(SOFTWARE_NAME));
+    response_frame(&Response::ApiVersions(body), version, header.correlation_id).unwrap()
+}
+
+fn has_input(stream: &mut BufReader<DuplexStream>) -> bool {
+    matches!(stream.fill_buf().now_or_never(), Some(Ok([_, ..])))
+}
+
+/// Reads a frame together with its length prefix.
+async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Option<Bytes> {
+    let length = stream.read_u32().await.ok()?;
+    let mut frame = BytesMut::from(&length.to_be_bytes()[..]);
+    frame.resize(PREFIX_BYTES + usize::try_from(length).unwrap(), 0);
+    stream.read_exact(&mut frame[PREFIX_BYTES..]).await.ok()?;
+    Some(frame.freeze())
+}

@@ -1,0 +1,133 @@
+//! A machine that runs the commands of `heliograph standby`, from their arguments to their output.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use actors::runtime::clock::Clock;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use clap::Parser;
+use client::settings::ClientSettings;
+use net::Client;
+use protocol::ids::TimestampMs;
+use serde_json::Value;
+use tempfile::TempDir;
+use tools::interrupt::Interrupt;
+use tools::standby::machine::Machine;
+use tools::standby::{create, failback, failover, status, switchover};
+
+use super::pair::Pair;
+use super::tool::Tool;
+
+/// The value of `--on`. The nodes of both clusters advertise the same addresses, so the standby
+/// needs another name, and all other addresses lead to Kafka.
+pub const STANDBY: &str = "standby:1";
+
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+enum Command {
+    Create(create::Arguments),
+    Status(status::Arguments),
+    Failover(failover::Arguments),
+    Switchover(switchover::Arguments),
+    Failback(failback::Arguments),
+}
+
+/// It begins without files, and so knows nothing of earlier runs.
+pub struct Laptop {
+    tool: Arc<Tool>,
+    clock: Clock,
+    home: TempDir,
+    standard_output: Mutex<String>,
+    standard_error: Mutex<String>,
+}
+
+impl Laptop {
+    pub fn new(pair: &Pair, tool: &Arc<Tool>) -> Arc<Laptop> {
+        Arc::new(Laptop {
+            tool: Arc::clone(tool),
+            clock: pair.standby.brokers()[0].host.clock.clone(),
+            home: TempDir::new().unwrap(),
+            standard_output: Mutex::default(),
+            standard_error: Mutex::default(),
+        })
+    }
+
+    /// Runs a command with `--json`, and returns its result.
+    pub async fn run(self: &Arc<Self>, line: &str) -> Value {
+        self.tool.note(&format!("$ heliograph standby {line}"));
+        let machine = Arc::clone(self);
+        match Command::try_parse_from(line.split_whitespace().chain(["--json"])).unwrap() {
+            Command::Create(arguments) => create::run(machine, &arguments).await,
+            Command::Status(arguments) => status::run(machine, &arguments).await,
+            Command::Failover(arguments) => failover::run(machine, &arguments).await,
+            Command::Switchover(arguments) => switchover::run(machine, &arguments).await,
+            Command::Failback(arguments) => failback::run(machine, &arguments).await,
+        };
+        let output = std::mem::take(&mut *self.standard_output.lock().unwrap());
+        serde_json::from_str(&output).unwrap()
+    }
+
+    /// Whether a command has printed this phrase, wherever the lines were broken.
+    pub fn has_shown(&self, phrase: &str) -> bool {
+        let text = self.standard_error.lock().unwrap();
+        Vec::from_iter(text.split_whitespace()).join(" ").contains(phrase)
+    }
+
+    /// The file in which `create` remembers the two clusters.
+    pub fn connection_file(&self) -> PathBuf {
+        self.configuration_directory().unwrap().join("heliograph/standbys/main/connection.json")
+    }
+
+    /// The values in all complete export files.
+    pub fn exported(&self) -> BTreeSet<u64> {
+        let paths = self.home.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let mut values = BTreeSet::new();
+        for path in paths.filter(|path| path.extension() == Some("jsonl".as_ref())) {
+            for line in std::fs::read_to_string(path).unwrap().lines() {
+                let record: Value = serde_json::from_str(line).unwrap();
+                let value = BASE64_STANDARD.decode(record["value"].as_str().unwrap()).unwrap();
+                values.insert(u64::from_be_bytes(value.try_into().unwrap()));
+            }
+        }
+        values
+    }
+}
+
+impl Machine for Laptop {
+    fn client(&self, servers: &str, _: &ClientSettings) -> Client {
+        match servers {
+            STANDBY => self.tool.standby().client().clone(),
+            _ => self.tool.source().client().clone(),
+        }
+    }
+
+    fn now(&self) -> TimestampMs {
+        self.clock.wall_time()
+    }
+
+    fn listen_for_interrupt(&self) -> anyhow::Result<Interrupt> {
+        Ok(Interrupt::never())
+    }
+
+    fn print(&self, text: &str) {
+        self.standard_output.lock().unwrap().push_str(text);
+    }
+
+    fn eprint(&self, text: &str) {
+        self.tool.note(text.trim());
+        self.standard_error.lock().unwrap().push_str(text);
+    }
+
+    fn variable(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    fn configuration_directory(&self) -> Option<PathBuf> {
+        Some(self.home.path().join(".config"))
+    }
+
+    fn working_file(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+}
