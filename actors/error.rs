@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::forwarding::effects::RetryReason;
-use mirror::readiness::full_disks_phrase;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, NodeId, Offset};
 
@@ -77,9 +77,7 @@ pub enum Refusal {
     },
     /// Too few replicas have space for new records. Nothing was written.
     #[error(
-        "{}, so new records are refused: add disk space, or delete topics or records",
-        full_disks_phrase(.brokers)
-    )]
+        "{}", Problem::disks_full(.brokers))]
     DiskFull { brokers: BTreeSet<NodeId> },
     /// Replicas left the ISR while a write with acks=all was in progress. It may stay in the log.
     #[error("the record was written, but to fewer in-sync replicas than required")]

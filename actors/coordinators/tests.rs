@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::FutureExt;
+use mirror::problem::Problem;
 use mirror::states::MirroringState;
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
@@ -500,7 +501,7 @@ fn row(state: MirroringState, leader_epoch: i32, transition: i64) -> StoredState
         state,
         leader_epoch: LeaderEpoch(leader_epoch),
         transition,
-        reason: Some("because".to_owned()),
+        reason: Some(Problem::TopicDeleted),
         ..StoredState::unknown()
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick};
+use mirror::problem::Problem;
 use net::Client;
 use protocol::ids::{NodeId, TopicIdPartition};
 use protocol::messages::{
@@ -156,14 +157,14 @@ impl Runner {
     }
 
     /// A stop would wait for that coordinator, and hold all writes even if the source returned.
-    fn missing_coordinator(&self, image: &MetadataImage) -> Option<&'static str> {
+    fn missing_coordinator(&self, image: &MetadataImage) -> Option<Problem> {
         let topic = image.topics.by_name(raft::TRANSACTION_STATE)?;
         let is_missing = image.has_transactional_ids(&self.shared.name)
             && topic.partitions.iter().any(|(index, partition)| {
                 let id = TopicIdPartition { topic_id: topic.id, partition: *index };
                 partition.leader.is_none() || is_under_min_isr(&self.host, image, id)
             });
-        is_missing.then_some("transaction coordinators are missing on the standby")
+        is_missing.then_some(Problem::TransactionCoordinatorsMissing)
     }
 
     async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<Report> {
@@ -202,7 +203,7 @@ impl Runner {
     }
 
     fn log(&self, before: &Status, after: &Status) {
-        let (mirror, reason) = (&self.shared.name, after.reason.as_deref());
+        let (mirror, reason) = (&self.shared.name, after.reason.as_ref().map(ToString::to_string));
         if after.state == State::Refused {
             tracing::warn!(
                 %mirror, reason,

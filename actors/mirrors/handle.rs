@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::describe::Lag;
+use mirror::problem::Problem;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
@@ -32,9 +33,6 @@ const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a delay by the source's quota is still shown as a problem: another delay may follow.
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
-
-/// Begins each problem that keeps the whole source from being used.
-pub const THE_SOURCE: &str = "the source";
 
 /// A cheap handle to a running mirror.
 #[derive(Debug, Clone)]
@@ -170,8 +168,8 @@ impl MirrorHandle {
         let message = |reply| MirrorMsg::CopyOffsets { purpose, reply };
         match mailbox::call(&self.actor, Some(deadline), message).await {
             Ok(result) => result,
-            Err(NoReply::Gone) => Err(SyncError::Restarting),
-            Err(NoReply::Late) => Err(SyncError::OffsetCopyTimedOut),
+            Err(NoReply::Gone) => Err(Problem::Restarting.into()),
+            Err(NoReply::Late) => Err(Problem::OffsetCopyTimedOut.into()),
         }
     }
 
@@ -220,20 +218,22 @@ impl MirrorHandle {
     }
 
     /// Why a partition's leader at the source cannot be reached, although the source responds.
-    pub(crate) fn obstacle(&self, partition: TopicIdPartition) -> Option<Arc<str>> {
+    pub(crate) fn obstacle(&self, partition: TopicIdPartition) -> Option<Problem> {
         let is_down = self.shared.unreachable_since().is_some();
-        self.shared.offsets.obstacle(partition).filter(|_| !is_down)
+        let error = self.shared.offsets.obstacle(partition).filter(|_| !is_down)?;
+        Some(Problem::LeaderUnreachable { message: error.to_string() })
     }
 
-    /// Problems of the mirror as a whole, one message each.
-    pub fn problems(&self, image: &MetadataImage) -> Vec<String> {
+    /// Problems of the mirror as a whole.
+    pub fn problems(&self, image: &MetadataImage) -> Vec<Problem> {
         let mut problems = Vec::new();
         if let Some(since) = self.shared.unreachable_since() {
             let seconds = (self.shared.clock.now().0 - since.0).max(0) / 1_000;
-            problems.push(format!("{THE_SOURCE} has not answered for {seconds} s"));
+            problems.push(Problem::SourceDown { seconds });
         }
         if let Some(reason) = self.shared.refusal.load().as_ref() {
-            problems.push(format!("{THE_SOURCE} cannot be used: {reason}"));
+            let cause = Problem::NotAuthenticated { message: reason.to_string() }.into();
+            problems.push(Problem::SourceUnusable { cause });
         }
         if let Some(inventory) = self.shared.inventory.load().as_ref() {
             problems.extend(unmirrored::problems(inventory, image, &self.shared.name));

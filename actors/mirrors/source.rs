@@ -86,10 +86,9 @@ impl From<protocol::Error> for CallError {
     }
 }
 
-/// Reports that a broker cannot be reached at the address that the source advertises. The source
-/// itself responds at another one.
+/// The network's error as the message of a [`mirror::problem::Problem::LeaderUnreachable`].
 pub fn unreachable_leader(why: &str) -> String {
-    format!("{}; the source advertises this address", why.trim_end_matches('.'))
+    why.trim_end_matches('.').to_owned()
 }
 
 /// A client for the source in the settings of the mirror `mirror`. Does not connect yet.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TopicName, TopicPartition};
@@ -62,17 +63,17 @@ impl SourceAdmin {
         mirror: &str,
     ) -> Result<SourceAdmin, Error> {
         let running = mirrors.get(mirror).filter(|_| !host.image().is_mirror_held(mirror));
-        let handle = running.ok_or(Error::NotRunning)?;
+        let handle = running.ok_or(Problem::NotRunning)?;
         let shared = Arc::clone(handle.shared());
         if shared.unreachable_since().is_some() {
             handle.probe_soon();
-            return Err(Error::SourceUnreachable);
+            return Err(Problem::SourceUnreachable.into());
         }
         // Clients must not multiply the attempts of a login that the source refuses.
         if let Some(reason) = shared.refusal.load_full() {
             return Err(mirror::SourceError::Other { reason: reason.to_string() }.into());
         }
-        let client = handle.source_client(DEADLINE).await.ok_or(Error::Restarting)?;
+        let client = handle.source_client(DEADLINE).await.ok_or(Problem::Restarting)?;
         Ok(SourceAdmin { context: SyncContext { host: Arc::clone(host), shared, client } })
     }
 
@@ -80,7 +81,7 @@ impl SourceAdmin {
     pub(crate) async fn create(&self, request: Request) -> Result<Response, Error> {
         self.survey(metadata_request(Some(&[]))).await?;
         let client = &self.context.client;
-        let controller = client.view().controller_id.ok_or(Error::SourceUnreachable)?;
+        let controller = client.view().controller_id.ok_or(Problem::SourceUnreachable)?;
         Ok(client.call_on(controller, CREATION_LANE, request, DEADLINE).await?)
     }
 

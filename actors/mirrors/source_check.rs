@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::problem::{Item, List, Problem};
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -24,7 +25,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
-use super::error::{Error, abbreviate};
+use super::error::Error;
 use super::shared::MirrorShared;
 use super::source::survey::{Survey, TopicListing, metadata_request};
 use super::source::{check_cluster, loops};
@@ -69,7 +70,7 @@ impl SourceChecker<'_> {
     pub async fn run(&self, check: &SourceCheck) -> SourceStatus {
         let mut status = SourceStatus::default();
         if let Err(error) = self.fill(check, &mut status).await {
-            status.errors.push(error.to_string());
+            status.errors.push(error.problem().encode());
         }
         status.errors.sort_unstable();
         status.errors.dedup();
@@ -85,7 +86,7 @@ impl SourceChecker<'_> {
             .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
             .map(|topic| (topic.name.clone(), topic.id))
             .collect();
-        status.errors.extend(copy_errors(&self.uncopied, &topics));
+        status.errors.extend(copy_errors(&self.uncopied, &topics).iter().map(Problem::encode));
         // Without the source, its last listing is all there is.
         if let Some(inventory) = self.shared.inventory.load_full() {
             status.unmirrored_topics = self.unmirrored(&inventory, &patterns);
@@ -99,7 +100,7 @@ impl SourceChecker<'_> {
             let names = topics.keys().map(ToString::to_string).collect();
             let query = loops::mirrored_back(self.host, &self.client, &names);
             let back = timeout_at(self.until, query).await;
-            let back = back.map_err(|_| Error::MirrorsTimedOut)?;
+            let back = back.map_err(|_| Problem::MirrorsTimedOut)?;
             topics.retain(|name, _| !back.contains(&**name));
         }
         self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
@@ -193,7 +194,7 @@ impl SourceChecker<'_> {
         let queries: Vec<_> =
             by_leader.range_mut(0..).map(|(leader, led)| self.query_ends(*leader, led)).collect();
         let errors = join_all(queries).await.into_iter().filter_map(Result::err);
-        status.errors.extend(errors.map(|error| error.to_string()));
+        status.errors.extend(errors.map(|error| error.problem().encode()));
         status.partitions = by_leader.into_values().flatten().collect();
     }
 
@@ -252,23 +253,22 @@ impl SourceChecker<'_> {
 }
 
 /// Why offsets in these topics were not copied. The mirror's other topics do not matter.
-fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
+fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<Problem> {
     let names: BTreeMap<&TopicId, &TopicName> =
         topics.iter().map(|(name, id)| (id, name)).collect();
     let partitions = uncopied.partitions.iter();
-    let partitions =
-        partitions.filter_map(|id| Some(format!("{}-{}", names.get(&id.topic_id)?, id.partition)));
-    let partitions = abbreviate(partitions).map(|list| {
-        format!("partitions that get no offsets of groups until they are MIRRORING: {list}")
+    let partitions = partitions.filter_map(|id| {
+        let topic = names.get(&id.topic_id)?.to_string();
+        Some(Item::Partition { topic, partition: id.partition.0 })
     });
+    let partitions = List::abbreviated(partitions)
+        .non_empty()
+        .map(|partitions| Problem::OffsetsAwaitMirroring { partitions });
     let groups: BTreeSet<&String> =
         topics.values().filter_map(|id| uncopied.groups_in_use.get(id)).flatten().collect();
-    let groups = abbreviate(groups).map(|list| {
-        format!(
-            "groups whose offsets cannot be copied until their members on this cluster have left \
-             or timed out: {list}"
-        )
-    });
+    let groups = List::abbreviated(groups.into_iter().cloned())
+        .non_empty()
+        .map(|groups| Problem::OffsetsAwaitMembers { groups });
     partitions.into_iter().chain(groups).chain(uncopied.holdup.clone()).collect()
 }
 
@@ -301,7 +301,10 @@ mod tests {
             groups_in_use: [(in_use, ["billing".to_owned()].into())].into(),
             holdup: None,
         };
-        let errors = |id| copy_errors(&uncopied, &[(TopicName::from("t"), id)].into()).concat();
+        let errors = |id| {
+            let errors = copy_errors(&uncopied, &[(TopicName::from("t"), id)].into());
+            String::from_iter(errors.iter().map(Problem::to_string))
+        };
         assert!(errors(failed).ends_with("MIRRORING: t-0"));
         assert!(errors(in_use).ends_with("timed out: billing"));
         assert_eq!(errors(fine), "");

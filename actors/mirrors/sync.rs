@@ -37,6 +37,8 @@ use std::time::Duration;
 
 use config::{MirrorConfig, StartPosition};
 use mirror::patterns::TopicPatterns;
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 use net::Client;
 use protocol::api::Response;
 
@@ -45,7 +47,7 @@ use super::error::Error;
 use super::shared::MirrorShared;
 use super::source::survey::Survey;
 use super::source::{self, SurveyPlan, check_cluster};
-use super::sync_status::{CopyPurpose, Step, StepResult, UncopiedOffsets};
+use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
 use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
@@ -97,24 +99,24 @@ pub async fn run(context: SyncContext) {
             return context.shared.syncs.fail_all(&error);
         }
     };
-    record(Step::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
+    record(SyncStep::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
     Box::pin(acls::sync(&context, Ok(()))).await;
     Box::pin(quotas::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
     let survey = survey.with_local_ids(&context.host.image());
     Box::pin(topic_ids::record_first(&context, &survey, &copied.mirroring)).await;
     record(
-        Step::Partitions,
+        SyncStep::Partitions,
         partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
     );
     let result = settings::sync(&context, &config, &copied).await;
     let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
-    if !(context.is_draining() && context.shared.syncs.is_failing(Step::Settings)) {
-        record(Step::Settings, result);
+    if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
+        record(SyncStep::Settings, result);
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
-    record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
+    record(SyncStep::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
     Box::pin(write_rights::note(&context)).await;
     Box::pin(expiry::sync(&context, &config, &survey)).await;
 }
@@ -140,7 +142,7 @@ pub async fn before_stop(
     let _permit = context.shared.offset_copies.acquire().await;
     let result = Box::pin(group_settings::sync(context, result, Report::Differences)).await;
     let now = context.host.clock.wall_time();
-    context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
+    context.shared.syncs.record(context.mirror(), SyncStep::Settings, now, result);
     uncopied
 }
 
@@ -202,20 +204,18 @@ async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
 
 /// The error of one item of a response; `None` if it succeeded.
 fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
-    (code != 0).then(|| Error::ItemRefused {
-        name: name.to_owned(),
-        message: message.cloned().unwrap_or_else(|| format!("error {code}")),
+    (code != 0).then(|| {
+        Problem::ItemRefused {
+            name: name.to_owned(),
+            message: message.cloned().unwrap_or_else(|| format!("error {code}")),
+        }
+        .into()
     })
-}
-
-/// A number with the singular or the plural that goes with it.
-fn counted(count: usize, [one, many]: [&str; 2]) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
 }
 
 /// Combines the errors of single items into the result of their step.
 fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
-    if errors.is_empty() { Ok(()) } else { Err(Error::Several(errors)) }
+    Problem::several(errors.iter().map(Error::problem)).map_or(Ok(()), |all| Err(all.into()))
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
-//! The steps of a mirror's periodic sync, and their results so far.
+//! The results so far of each step of a mirror's periodic sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
@@ -15,51 +17,13 @@ use super::sync::expiry_state::Expiry;
 use super::sync::rounds::Round;
 use super::sync::share_groups::Floors;
 
-/// One kind of data that is kept in sync with the source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
-    /// Topics that match the mirror's patterns are started, and excluded ones stopped.
-    Topics,
-    /// Topics get as many partitions as at the source.
-    Partitions,
-    /// Topic settings are set and unset.
-    Settings,
-    /// Offsets that the source's groups committed are committed here.
-    Groups,
-    /// Leader epochs here stay above the source's.
-    Epochs,
-    /// ACLs are created and deleted, if the mirror is set to copy them.
-    Acls,
-    /// Likewise, quotas are set and removed.
-    Quotas,
-}
-
-impl Step {
-    /// The steps that every mirror has.
-    const ALL: [Step; 5] =
-        [Step::Topics, Step::Partitions, Step::Settings, Step::Groups, Step::Epochs];
-
-    /// Its name in descriptions.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Step::Topics => "topics",
-            Step::Partitions => "partitions",
-            Step::Settings => "settings",
-            Step::Groups => "group offsets",
-            Step::Epochs => "leader epochs",
-            Step::Acls => "ACLs",
-            Step::Quotas => "quotas",
-        }
-    }
-}
-
 /// The results of a step so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StepStatus {
     /// When it last succeeded.
     pub last_success: Option<TimestampMs>,
     /// The error of the last run, or what a success left out on purpose.
-    pub error: Option<String>,
+    pub error: Option<Problem>,
     /// How often it failed.
     pub errors: i64,
     /// Whether the last run failed.
@@ -67,7 +31,7 @@ pub struct StepStatus {
 }
 
 /// What a step left out on purpose, or why it failed.
-pub(super) type StepResult = Result<Option<String>, Error>;
+pub(super) type StepResult = Result<Option<Problem>, Error>;
 
 /// The results for one topic. They remain after its stop.
 #[derive(Debug, Clone, Default)]
@@ -87,7 +51,7 @@ pub struct TopicStatus {
     /// The groups that are at the log start here, because their offsets wait for records.
     pub groups_at_log_start: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
-    pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
+    pub uncopied_settings: Option<Result<ExplicitSettings, Problem>>,
     /// The source's settings that wait for the mirror's deletion delay.
     pub delayed_settings: DelayedSettings,
     /// Whether the source would refuse forwarded writes.
@@ -101,8 +65,8 @@ pub struct UncopiedOffsets {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// Groups with members here, for each topic in which their offsets were to change.
     pub groups_in_use: BTreeMap<TopicId, BTreeSet<String>>,
-    /// The records that the newest offsets still wait for, as a sentence.
-    pub holdup: Option<String>,
+    /// The records that the newest offsets still wait for.
+    pub holdup: Option<Problem>,
 }
 
 /// Why offsets are copied. It decides which records they wait for, and for how long.
@@ -130,7 +94,7 @@ impl CopyPurpose {
 /// The results of all steps that have run.
 #[derive(Debug, Default)]
 pub struct SyncStatus {
-    steps: Mutex<BTreeMap<Step, StepStatus>>,
+    steps: Mutex<BTreeMap<SyncStep, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
     pub(super) expiry: Mutex<Expiry>,
@@ -145,12 +109,12 @@ pub struct SyncStatus {
 
 impl SyncStatus {
     /// The results by step.
-    pub fn steps(&self) -> BTreeMap<Step, StepStatus> {
+    pub fn steps(&self) -> BTreeMap<SyncStep, StepStatus> {
         self.steps.lock().clone()
     }
 
     /// Whether the last run of a step failed.
-    pub(super) fn is_failing(&self, step: Step) -> bool {
+    pub(super) fn is_failing(&self, step: SyncStep) -> bool {
         self.steps.lock().get(&step).is_some_and(|status| status.is_failing)
     }
 
@@ -186,7 +150,7 @@ impl SyncStatus {
 
     /// The step has nothing to do, so it neither fails nor succeeds. What it last left out
     /// remains, for the summary of a stop.
-    pub(super) fn skip(&self, step: Step) {
+    pub(super) fn skip(&self, step: SyncStep) {
         let mut steps = self.steps.lock();
         let status = steps.entry(step).or_default();
         if std::mem::take(&mut status.is_failing) {
@@ -195,44 +159,58 @@ impl SyncStatus {
     }
 
     /// The step has not failed, but what it copies is no newer than at its last success.
-    pub(super) fn record_wait(&self, step: Step, left_out: Option<String>) {
+    pub(super) fn record_wait(&self, step: SyncStep, left_out: Option<Problem>) {
         let mut steps = self.steps.lock();
         let status = steps.entry(step).or_default();
         (status.error, status.is_failing) = (left_out, false);
     }
 
     /// The step is turned off.
-    pub(super) fn remove(&self, step: Step) {
+    pub(super) fn remove(&self, step: SyncStep) {
         self.steps.lock().remove(&step);
     }
 
     /// No step could run.
     pub(super) fn fail_all(&self, error: &Error) {
         let mut steps = self.steps.lock();
-        for step in Step::ALL {
+        for step in SyncStep::ALL {
             let status = steps.entry(step).or_default();
             status.errors += 1;
-            status.error = Some(error.to_string());
+            status.error = Some(error.problem());
             status.is_failing = true;
         }
     }
 
-    pub(super) fn record(&self, mirror: &str, step: Step, now: TimestampMs, result: StepResult) {
+    pub(super) fn record(
+        &self,
+        mirror: &str,
+        step: SyncStep,
+        now: TimestampMs,
+        result: StepResult,
+    ) {
         let mut steps = self.steps.lock();
         let status = steps.entry(step).or_default();
         status.is_failing = result.is_err();
         match result {
             Ok(left_out) => {
-                if left_out.is_some() && status.error != left_out {
+                if status.error != left_out
+                    && let Some(problem) = &left_out
+                {
+                    let left_out = problem.to_string();
                     tracing::info!(mirror, step = step.name(), left_out, "synced in part");
                 }
                 (status.last_success, status.error) = (Some(now), left_out);
             }
             Err(error) => {
-                let error = error.to_string();
+                let error = error.problem();
                 status.errors += 1;
                 if status.error.as_ref() != Some(&error) {
-                    tracing::warn!(mirror, step = step.name(), error, "the sync failed");
+                    tracing::warn!(
+                        mirror,
+                        step = step.name(),
+                        error = error.to_string(),
+                        "the sync failed"
+                    );
                 }
                 status.error = Some(error);
             }
@@ -255,13 +233,13 @@ mod tests {
     fn a_step_keeps_its_last_success_and_counts_its_errors() {
         let status = SyncStatus::default();
         let record = |at, result: StepResult| {
-            status.record("m", Step::Groups, TimestampMs(at), result);
-            status.steps()[&Step::Groups].clone()
+            status.record("m", SyncStep::Groups, TimestampMs(at), result);
+            status.steps()[&SyncStep::Groups].clone()
         };
-        record(1, Err(Error::SourceUnreachable));
+        record(1, Err(Problem::SourceUnreachable.into()));
         assert_eq!(record(2, Ok(None)).error, None);
-        let failed = record(3, Err(Error::SourceUnreachable));
-        let expected = (Some(TimestampMs(2)), Some("the source does not answer".to_owned()), 2);
+        let failed = record(3, Err(Problem::SourceUnreachable.into()));
+        let expected = (Some(TimestampMs(2)), Some(Problem::SourceUnreachable), 2);
         assert_eq!((failed.last_success, failed.error, failed.errors), expected);
     }
 }

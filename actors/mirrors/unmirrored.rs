@@ -3,6 +3,7 @@
 
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
+use mirror::problem::{Item, List, Problem};
 use protocol::ids::TopicName;
 use raft::{Listing, MetadataImage, MirrorName, ResourceKind};
 
@@ -60,46 +61,30 @@ pub fn is_forwarding(image: &MetadataImage, mirror: &str) -> bool {
         && (topics.peek().is_none() || topics.any(|topic| image.forwards_writes(topic.id)))
 }
 
-/// A message for topics that are not mirrored, and one for those that lack partitions.
-pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> Vec<String> {
+/// A problem for topics that are not mirrored, and one for those that lack partitions.
+pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> Vec<Problem> {
     let Ok(config) = image.mirror_config(mirror) else {
         return Vec::new();
     };
     let mut problems = Vec::new();
     if let Ok(patterns) = TopicPatterns::new(&config.topics_include, &config.topics_exclude) {
         let new = new_topics(source, image, mirror, &patterns);
-        let topics: Vec<String> = new.into_iter().map(|(name, _)| name.to_string()).collect();
-        if !topics.is_empty() {
-            let names = some_of(&topics);
-            problems.push(format!("new topics at the source are not mirrored yet: {names}"));
-        }
+        let names = new.into_iter().map(|(name, _)| name.to_string());
+        problems.extend(some_of(names).map(|topics| Problem::NewTopics { topics }));
     }
     let (ordinary, mirrored) = taken(source, image, mirror, &config);
-    if !mirrored.is_empty() {
-        let names = some_of(&mirrored);
-        problems.push(format!(
-            "topics at the source are not mirrored, because other mirrors have topics with their \
-             names: {names}"
-        ));
-    }
-    if !ordinary.is_empty() {
-        let names = some_of(&ordinary);
-        problems.push(format!(
-            "new topics at the source are not mirrored, because the standby has other topics \
-             with their names; exclude them, or delete the standby's topics, which loses their \
-             records: {names}"
-        ));
-    }
+    problems.extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
+    problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
     let lacking = image.active_topics(mirror).filter_map(|topic| {
-        let (listed, count) = (source.topics.get(&topic.name)?, topic.partition_count());
-        (count < listed.partitions)
-            .then(|| format!("{} ({count} of {})", topic.name, listed.partitions))
+        let total = source.topics.get(&topic.name)?.partitions;
+        let mirrored = topic.partition_count();
+        (mirrored < total).then(|| Item::PartitionCount {
+            topic: topic.name.to_string(),
+            mirrored,
+            total,
+        })
     });
-    let partitions: Vec<String> = lacking.collect();
-    if !partitions.is_empty() {
-        let names = some_of(&partitions);
-        problems.push(format!("partitions added at the source are not mirrored yet: {names}"));
-    }
+    problems.extend(some_of(lacking).map(|topics| Problem::NewPartitions { topics }));
     problems
 }
 
@@ -110,7 +95,7 @@ fn taken(
     image: &MetadataImage,
     mirror: &str,
     config: &MirrorConfig,
-) -> (Vec<String>, Vec<String>) {
+) -> (Vec<String>, Vec<Item>) {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok();
     let (mut ordinary, mut mirrored) = (Vec::new(), Vec::new());
     for (name, listed) in &source.topics {
@@ -125,7 +110,10 @@ fn taken(
                 ordinary.push(name.to_string());
             }
             Some(held) if *held.mirror != *mirror => {
-                mirrored.push(format!("{name} ({})", held.mirror));
+                mirrored.push(Item::TopicInMirror {
+                    topic: name.to_string(),
+                    mirror: held.mirror.to_string(),
+                });
             }
             None | Some(_) => {}
         }
@@ -133,12 +121,8 @@ fn taken(
     (ordinary, mirrored)
 }
 
-fn some_of(names: &[String]) -> String {
-    let mut text = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
-    if names.len() > NAMES_MAX {
-        text.push_str(&format!(" and {} more", names.len() - NAMES_MAX));
-    }
-    text
+fn some_of<T>(names: impl IntoIterator<Item = T>) -> Option<List<T>> {
+    List::first(NAMES_MAX, names).non_empty()
 }
 
 #[cfg(test)]
@@ -225,11 +209,11 @@ mod tests {
     fn only_topics_and_partitions_selected_by_the_mirror_are_reported() {
         let image = image();
         let same = listing(&[("orders", 2), ("payments", 9), ("orders-deleted-here", 1)]);
-        assert_eq!(problems(&same, &image, "dr"), [""; 0]);
-        assert_eq!(problems(&same, &image, "no-such-mirror"), [""; 0]);
+        assert_eq!(problems(&same, &image, "dr"), []);
+        assert_eq!(problems(&same, &image, "no-such-mirror"), []);
         let more = problems(&listing(&[("orders", 5), ("orders-eu", 1)]), &image, "dr");
-        assert!(more[0].ends_with("not mirrored yet: orders-eu"), "{more:?}");
-        assert!(more[1].ends_with("not mirrored yet: orders (2 of 5)"), "{more:?}");
+        assert!(more[0].to_string().ends_with("not mirrored yet: orders-eu"), "{more:?}");
+        assert!(more[1].to_string().ends_with("not mirrored yet: orders (2 of 5)"), "{more:?}");
     }
 
     #[test]
@@ -272,13 +256,17 @@ mod tests {
         let source = listing(&[("orders-local", 1), ("orders-of-another-mirror", 1)]);
         let found = problems(&source, &image, "dr");
         let [mirrored, ordinary] = &found[..] else { panic!("{found:?}") };
-        assert!(mirrored.ends_with("names: orders-of-another-mirror (other)"), "{found:?}");
-        assert!(ordinary.ends_with("loses their records: orders-local"), "{found:?}");
+        assert!(
+            mirrored.to_string().ends_with("names: orders-of-another-mirror (other)"),
+            "{found:?}"
+        );
+        assert!(ordinary.to_string().ends_with("loses their records: orders-local"), "{found:?}");
     }
 
     #[test]
     fn long_name_list_is_abbreviated_with_a_count() {
         let names: Vec<String> = (0..13).map(|index| format!("t{index}")).collect();
-        assert!(some_of(&names).ends_with("t9 and 3 more"));
+        let problem = Problem::NewTopics { topics: some_of(names).unwrap() };
+        assert!(problem.to_string().ends_with("t9 and 3 more"));
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use mirror::protection::Protection;
 use mirror::push_back::PushPhase;
-use mirror::readiness::Readiness;
+use mirror::verdict::Readiness;
 use protocol::api::{Request, Response};
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::{

@@ -14,6 +14,7 @@ use mirror::forwarding::events::{
 };
 use mirror::forwarding::outcome::SourceAppend;
 use mirror::forwarding::{Context, Forwarding};
+use mirror::problem::Problem;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::Offset;
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
@@ -130,7 +131,8 @@ impl PartitionState {
         let Some(mut status) = status else { return ForwardingStatus::default() };
         status.is_held = self.host.drains.holds_writes(self.shared.topic_id);
         if let Err(error) = self.check_acks(Acks::All) {
-            status.problem = Some(format!("forwarded writes fail: {error}"));
+            let cause = Problem::other(error).into();
+            status.problem = Some(Problem::WritesRefused { cause }.encode());
         }
         status
     }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use coordinator::transactions::Producer;
 use mirror::forwarding::events::CopyEvent;
+use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
 use mirror::push_back::PushPhase;
 use mirror::retry::FailureRetries;
@@ -151,7 +152,7 @@ pub struct MirrorReport {
     /// Where the oldest open transaction begins, or else the high watermark.
     pub last_stable_offset: Offset,
     /// Why copying failed permanently. The leader remembers it beyond a stop.
-    pub failure: Option<String>,
+    pub failure: Option<Problem>,
     /// What the source has deleted, and the mirror's deletion delay keeps.
     pub delayed_deletion: DelayedDeletion,
     /// What the log spanned when this leader last stopped copying it.
@@ -200,7 +201,7 @@ pub struct MirrorRunner {
     /// When this leader began to stop mirroring.
     stopping_since: Option<TimestampMs>,
     /// See [`MirrorReport::failure`].
-    failure: Option<String>,
+    failure: Option<Problem>,
     /// See [`MirrorReport::offsets_at_stop`].
     offsets_at_stop: Option<Range<Offset>>,
     /// The task that starts fetching as soon as the mirror's actor runs.

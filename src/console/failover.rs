@@ -10,12 +10,14 @@ use axum::Json;
 use axum::extract::State;
 use chaos::Error;
 use client::mirrors::count::Count;
+use client::mirrors::description::OffsetsCopy;
 use client::mirrors::stop::report::Report;
 use client::mirrors::{bootstrap, stop};
 use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::paragraph::{Paragraph, paragraphs};
 use crate::query::{Named, Parameters};
 use crate::survey::{Survey, abridged, check_mirror_exists};
 use crate::{Console, Reply};
@@ -27,7 +29,7 @@ const TOPICS_MAX: usize = 100;
 pub struct FinishedFailover {
     /// Of the topics that are stopped.
     report: LossReport,
-    warnings: Vec<String>,
+    warnings: Vec<Paragraph>,
     /// The addresses of `mirror.bootstrap.port`, if it is set.
     bootstrap_port: Option<String>,
     listeners: Vec<ClientListener>,
@@ -96,9 +98,9 @@ pub async fn describe(
     let report = report?;
     Ok(Json(FinishedFailover {
         report: LossReport::from(&report),
-        warnings: abridged(
+        warnings: abridged(paragraphs(
             [wording::report::warnings(&report), wording::report::loss_warnings(&report)].concat(),
-        ),
+        )),
         bootstrap_port: port.flatten().map(|port| port.servers),
         listeners: client_listeners(&survey.broker),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
@@ -148,17 +150,17 @@ impl From<&Report> for LossReport {
             partitions: losses.len(),
             missing: missing.into(),
         });
-        let rows = || report.losses.iter().map(|loss| &loss.row);
-        // A time of -1 means unknown. A lower one marks a topic without groups, which is skipped.
-        let copy_times = rows().map(|row| row.offsets_copied_ms).filter(|time| *time >= -1);
-        let oldest_contact_ms = rows().map(|row| row.source_heard_ms).min();
+        // An unknown time sorts first, so it makes the oldest time unknown.
+        let copies = report.losses.iter().map(|loss| loss.offsets_copy());
+        let oldest_copy = copies.filter(|copy| *copy != OffsetsCopy::NoGroups).min();
+        let oldest_contact_ms = report.losses.iter().map(|loss| loss.source_heard_ms).min();
         let missing: Count = topics.iter().map(|(_, missing, _)| *missing).sum();
         LossReport {
             total: topics.len(),
             topics: listed.collect(),
             missing: missing.into(),
-            source_heard_ms: oldest_contact_ms.filter(|time| *time >= 0),
-            offsets_copied_ms: copy_times.min().filter(|time| *time >= 0),
+            source_heard_ms: oldest_contact_ms.flatten(),
+            offsets_copied_ms: oldest_copy.and_then(OffsetsCopy::time_ms),
             details: abridged(wording::report::details(report)),
         }
     }

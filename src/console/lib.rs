@@ -7,6 +7,7 @@ mod failback;
 mod failover;
 mod groups;
 mod mirrors;
+mod paragraph;
 mod protection;
 mod query;
 mod records;

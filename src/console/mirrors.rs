@@ -8,7 +8,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use chaos::{Error, ErrorKind};
-use client::mirrors::admin::{Description, MirrorAdmin};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::description::{Description, MirrorStatus};
 use client::mirrors::request::TopicSelector;
 use client::mirrors::rows::{ListRow, PartitionRow};
 use client::mirrors::{check, pause, resume};
@@ -110,7 +111,7 @@ pub struct MirrorChange {
     topics: String,
 }
 
-/// `--check`, `--pause` and `--resume` of `kafka-mirrors`.
+/// `standby status`, and `--pause` and `--resume` of `kafka-mirrors`.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MirrorAction {
@@ -180,12 +181,12 @@ pub async fn describe(
     let partitions = page.into_iter().map(|row| MirroredPartition {
         topic: row.topic,
         partition: row.partition,
-        state: row.state,
-        source_offset: known(row.source_offset),
-        destination_offset: known(row.destination_offset),
-        lag: known(row.lag),
-        lag_ms: known(row.lag_ms),
-        reason: row.reason,
+        state: row.state.to_string(),
+        source_offset: row.source.end_offset,
+        destination_offset: row.destination.end_offset,
+        lag: row.lag,
+        lag_ms: row.lag_ms,
+        reason: row.reason.as_ref().map(ToString::to_string),
     });
     Ok(Json(MirrorDetails { name, total, partitions: partitions.collect() }))
 }
@@ -269,9 +270,7 @@ async fn perform(
 fn take_mirror(all: &mut Description, mirror: &str) -> Description {
     Description {
         rows: all.rows.extract_if(.., |row| row.mirror == mirror).collect(),
-        problems: all.problems.remove_entry(mirror).into_iter().collect(),
-        ports: all.ports.remove_entry(mirror).into_iter().collect(),
-        syncs: all.syncs.remove_entry(mirror).into_iter().collect(),
+        mirrors: all.mirrors.remove_entry(mirror).into_iter().collect(),
     }
 }
 
@@ -285,16 +284,17 @@ fn summary(
     let image = &survey.image;
     let mut states: BTreeMap<String, usize> = BTreeMap::new();
     for row in &description.rows {
-        *states.entry(row.state.clone()).or_default() += 1;
+        *states.entry(row.state.to_string()).or_default() += 1;
     }
     let active: Vec<&PartitionRow> =
         description.rows.iter().filter(|row| !row.has_left_source()).collect();
-    let lags: Vec<i64> = active.iter().filter_map(|row| known(row.lag)).collect();
-    let syncs = description.syncs.values().flatten().map(|sync| ListedSync {
-        name: sync.name.clone(),
-        last_success_ms: known(sync.last_success_ms),
-        last_error: sync.last_error.clone(),
-    });
+    let lags: Vec<i64> = active.iter().filter_map(|row| row.lag).collect();
+    let syncs =
+        description.mirrors.values().flat_map(|status| &status.syncs).map(|sync| ListedSync {
+            name: sync.name.clone(),
+            last_success_ms: sync.last_success_ms,
+            last_error: sync.last_error.as_ref().map(ToString::to_string),
+        });
     // From the metadata, which is there even if the description is not.
     let topics: BTreeMap<_, _> = image
         .mirror_topics(&listed.mirror)
@@ -304,7 +304,7 @@ fn summary(
         source: listed.source_bootstrap,
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
         protection,
-        port_leads_to: description.ports.get(&listed.mirror).map(|port| port.leads_to.name()),
+        port_leads_to: description.port(&listed.mirror).map(|port| port.leads_to.name()),
         command_options: format!(
             "--on {} --name {}",
             shell_word(&standby_endpoint(&survey.broker)),
@@ -315,12 +315,12 @@ fn summary(
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,
-        lag_ms: active.iter().filter_map(|row| known(row.lag_ms)).max(),
+        lag_ms: active.iter().filter_map(|row| row.lag_ms).max(),
         lag_unknown: active.len() - lags.len(),
         lag: lags.into_iter().reduce(i64::saturating_add),
         offset_sum: active
             .iter()
-            .try_fold(0, |sum, row| known(row.destination_offset)?.checked_add(sum)),
+            .try_fold(0, |sum, row| row.destination.end_offset?.checked_add(sum)),
         syncs: syncs.collect(),
         problems: abridged(current_problems(description)),
         name: listed.mirror,
@@ -332,12 +332,10 @@ fn current_problems(mut description: Description) -> Vec<String> {
     let is_stopped = |row: &mut PartitionRow| row.is(MirroringState::Stopped);
     let stopped = Vec::from_iter(description.rows.extract_if(.., is_stopped));
     if description.rows.is_empty() && !stopped.is_empty() {
-        description = Description { ports: description.ports, ..Description::default() };
+        for status in description.mirrors.values_mut() {
+            let bootstrap = status.bootstrap.clone();
+            *status = MirrorStatus { bootstrap, ..MirrorStatus::default() }.into();
+        }
     }
-    [problems::all(&description), problems::of_stopped(&stopped)].concat()
-}
-
-/// Brokers send a negative number for an unknown one.
-fn known(number: i64) -> Option<i64> {
-    (number >= 0).then_some(number)
+    [problems::all(&description), wording::line::texts(&problems::of_stopped(&stopped))].concat()
 }

@@ -1,4 +1,4 @@
-//! Converts a mirror's state and the findings of `kafka-mirrors --check` to the JSON of the HTTP
+//! Converts a mirror's state and the findings of `standby status` to the JSON of the HTTP
 //! API. The brokers compute both.
 
 use std::time::Duration;
@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use chaos::Error;
 use client::mirrors::check::{Cause, Protection, Readiness, Severity, Verdict};
+use mirror::problem::{Clusters, Subject};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -53,7 +54,13 @@ pub struct MirrorCheck {
 
 #[derive(Clone, Serialize, ToSchema)]
 struct CheckFinding {
-    subject: String,
+    /// A stable name, as in `heliograph guide problems`.
+    code: String,
+    /// What it is about, such as `copy` or `logins`.
+    #[schema(value_type = String)]
+    subject: Subject,
+    /// The subject as a heading.
+    title: String,
     /// `blocker`, `unknown`, `warning` or `ok`.
     #[schema(value_type = String)]
     severity: Severity,
@@ -92,7 +99,7 @@ impl From<Protection> for MirrorProtection {
         MirrorProtection {
             state,
             cause,
-            reason,
+            reason: reason.map(|reason| reason.to_string()),
             headline,
             since_ms,
             behind_ms,
@@ -106,19 +113,21 @@ impl From<Readiness> for MirrorCheck {
     fn from(readiness: Readiness) -> MirrorCheck {
         let verdict = wording::check::verdict(&readiness);
         let findings = readiness.findings.into_iter().map(|finding| CheckFinding {
-            subject: finding.subject.title().to_owned(),
+            code: finding.problem.code().to_owned(),
+            subject: finding.subject,
+            title: finding.subject.title().to_owned(),
             severity: finding.severity,
-            text: finding.text,
-            names: finding.names,
+            text: finding.problem.to_string(),
+            names: finding.items.iter().map(ToString::to_string).collect(),
             count: finding.count,
-            advice: finding.advice,
+            advice: finding.problem.advice(Clusters::MIRROR),
         });
         MirrorCheck {
             ready: readiness.verdict == Verdict::Ready,
             verdict,
             protection: readiness.protection.into(),
             checked_ms: readiness.checked_ms,
-            source_error: readiness.source_error,
+            source_error: readiness.source_error.map(|error| error.to_string()),
             findings: findings.collect(),
         }
     }

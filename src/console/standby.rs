@@ -18,6 +18,7 @@ use wording::notes::Mode;
 
 use crate::failover::{LossReport, client_listeners};
 use crate::mirrors::{admin_for_change, within_deadline};
+use crate::paragraph::{Paragraph, paragraphs};
 use crate::protection::MirrorCheck;
 use crate::survey::{abridged, best_broker};
 use crate::switchover::{self, Switchovers};
@@ -60,14 +61,14 @@ pub struct StandbyOutcome {
     needs_force: bool,
     /// The most important fact.
     headline: String,
-    /// The rest of the text. The items of a list begin with `- `, and warnings with `Warning: `.
-    lines: Vec<String>,
+    /// The rest of the text.
+    lines: Vec<Paragraph>,
     /// What the operator has to confirm; only for a dry run or a refusal.
     question: Option<String>,
     /// What a failover has left behind, or would.
     report: Option<LossReport>,
     /// Remarks on the report.
-    notes: Vec<String>,
+    notes: Vec<Paragraph>,
     /// The check that has decided whether a switchover may begin.
     check: Option<MirrorCheck>,
     /// Identifies the switchover that has begun, or was running already.
@@ -80,6 +81,7 @@ impl StandbyOutcome {
     }
 
     pub fn failure(headline: &str, lines: Vec<String>) -> StandbyOutcome {
+        let lines = lines.into_iter().map(Paragraph::from).collect();
         StandbyOutcome { headline: headline.to_owned(), lines, ..StandbyOutcome::default() }
     }
 }
@@ -174,7 +176,7 @@ impl Takeover {
             ok: is_allowed,
             needs_force: !is_allowed,
             headline: headline.to_owned(),
-            lines: wording::failover::forecast(&self.standby, assessment),
+            lines: paragraphs(wording::failover::forecast(&self.standby, assessment)),
             question: Some(wording::failover::question(&self.standby, &self.servers)),
             report: assessment.report().map(LossReport::from),
             ..StandbyOutcome::default()
@@ -211,7 +213,7 @@ impl Takeover {
             ok: is_allowed,
             needs_force: !is_allowed && allows_switchover(readiness.verdict, true),
             headline: headline.to_owned(),
-            lines: vec![wording::switchover::plan(switchover::TIMEOUT)],
+            lines: vec![wording::switchover::plan(switchover::TIMEOUT).into()],
             question: Some(wording::failover::question(&self.standby, &self.servers)),
             check: Some(readiness.into()),
             ..StandbyOutcome::default()
@@ -236,7 +238,7 @@ impl Takeover {
             abridged(wording::outcome::failure_lines(&stopped.outcome, &standby.mirror));
         let outcome = match &stopped.report {
             Some(report) if failures.is_empty() => StandbyOutcome {
-                lines: wording::failover::precautions(standby, report),
+                lines: paragraphs(wording::failover::precautions(standby, report)),
                 ..StandbyOutcome::success(&wording::failover::next_step(standby, report, servers))
             },
             None if stopped.is_drain_abandoned() => {
@@ -249,7 +251,7 @@ impl Takeover {
         };
         StandbyOutcome {
             report: stopped.report.as_ref().map(LossReport::from),
-            notes: abridged(wording::stop::notes(stopped, Mode::Real)),
+            notes: abridged(paragraphs(wording::stop::notes(stopped, Mode::Real))),
             ..outcome
         }
     }

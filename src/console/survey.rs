@@ -149,10 +149,10 @@ pub fn check_mirror_exists(image: &MetadataImage, mirror: &str) -> Result<(), Er
 }
 
 /// The first problems, and a sentence on the rest.
-pub fn abridged(problems: Vec<String>) -> Vec<String> {
+pub fn abridged<T: From<String>>(problems: Vec<T>) -> Vec<T> {
     let more = problems.len().saturating_sub(PROBLEMS_MAX);
     let more = (more > 0).then(|| format!("And {}.", plural(more, "more problem")));
-    problems.into_iter().take(PROBLEMS_MAX).chain(more).collect()
+    problems.into_iter().take(PROBLEMS_MAX).chain(more.map(T::from)).collect()
 }
 
 /// The broker that the console works through.

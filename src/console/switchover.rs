@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 use crate::now_ms;
+use crate::paragraph::{Paragraph, paragraphs};
 use crate::standby::{STOP_DEADLINE, StandbyOutcome, Takeover};
 
 /// How long a switchover waits for the applications, as `heliograph standby switchover` does.
@@ -37,7 +38,7 @@ pub struct SwitchoverProgress {
     /// What the operator must do now.
     headline: String,
     /// What it is waiting for.
-    lines: Vec<String>,
+    lines: Vec<Paragraph>,
     /// Null until it has ended.
     outcome: Option<StandbyOutcome>,
 }
@@ -100,7 +101,7 @@ impl SwitchoverProgress {
                 self.headline = format!("{} {}", instruction(), wording::switchover::FORWARDING);
             }
             DrainProgress::WaitingFor(active) => {
-                self.lines = wording::switchover::waiting_for(&active);
+                self.lines = paragraphs(wording::switchover::waiting_for(&active));
             }
         }
     }

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::{NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::protection::Protection;
-use crate::readiness::Verdict;
+use crate::problem::Problem;
+use crate::protection::{Protection, Verdict};
 use crate::recovery_point::RECENT_MS;
 
 /// How long before the source began to fail a failover must have been seen to be safe.
@@ -38,11 +38,6 @@ const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
 
 /// How long the status from a coordinator is shown.
 const STATUS_VALID_MS: i64 = 10_000;
-
-const DIRECT_WRITERS: &str = "producers have written to Kafka directly in the last ten minutes";
-const FAILING: &str = "Kafka is not fully available now";
-const UNCHECKED: &str =
-    "Kafka has not been seen working since the standby was started, resumed or changed";
 
 /// Whether a mirror would fail over by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +77,7 @@ pub struct Status {
     pub after_ms: i64,
     /// Why it is not armed, was refused, or is armed only by an earlier check. It names no topic
     /// or group, because not every caller may see those.
-    pub reason: Option<String>,
+    pub reason: Option<Problem>,
 }
 
 /// What a query of the source's groups has found.
@@ -111,7 +106,7 @@ pub struct Evidence {
     pub(crate) writer_seen_ms: Option<i64>,
     pub(crate) is_source_failing: bool,
     /// The latest reason against a failover, other than the source's failure itself.
-    pub(crate) problem: Option<String>,
+    pub(crate) problem: Option<Problem>,
 }
 
 impl Evidence {
@@ -130,55 +125,51 @@ impl Evidence {
             return;
         }
         let doubt = match members {
-            Members::Present => return self.revoke("mirrored groups have members on Kafka"),
+            Members::Present => return self.revoke(Problem::MembersAtSource),
             Members::SourceFailing => return,
-            Members::Hidden => {
-                Some("the mirror's user needs Describe on Kafka's cluster to see all groups")
-            }
-            Members::Unknown => {
-                doubt_of(protection).or(Some("Kafka does not show the members of its groups"))
-            }
+            Members::Hidden => Some(Problem::MembersHidden),
+            Members::Unknown => doubt_of(protection).or(Some(Problem::MembersUnknown)),
             Members::Absent => doubt_of(protection),
         };
         match doubt {
-            Some(doubt) => self.problem = Some(doubt.to_owned()),
+            Some(doubt) => self.problem = Some(doubt),
             None => *self = Evidence { age_ms: Some(0), ..Evidence::default() },
         }
     }
 
     fn on_direct_writer(&mut self) {
         self.writer_seen_ms = Some(0);
-        self.revoke(DIRECT_WRITERS);
+        self.revoke(Problem::RecentDirectWriters);
     }
 
-    fn revoke(&mut self, problem: &str) {
+    fn revoke(&mut self, problem: Problem) {
         self.age_ms = None;
-        self.problem = Some(problem.to_owned());
+        self.problem = Some(problem);
     }
 
     /// Why it does not allow a failover, if it does not.
-    fn objection(&self, after_ms: i64) -> Option<&str> {
+    fn objection(&self, after_ms: i64) -> Option<Problem> {
         match self.age_ms {
-            None => self.problem.as_deref().or(Some(UNCHECKED)),
+            None => self.problem.clone().or(Some(Problem::SourceNotSeenWorking)),
             Some(_) if self.doubt_ms > LOOK_BACK_MS => {
-                self.problem.as_deref().or(Some("the last check of the standby is too old"))
+                self.problem.clone().or(Some(Problem::EvidenceStale))
             }
-            Some(age_ms) => (age_ms - after_ms > DECLINE_MAX_MS)
-                .then_some("Kafka has been failing for more than an hour"),
+            Some(age_ms) => {
+                (age_ms - after_ms > DECLINE_MAX_MS).then_some(Problem::SourceFailingTooLong)
+            }
         }
     }
 }
 
 /// Why a mirror without known direct writers is still not known to be safe.
-fn doubt_of(protection: &Protection) -> Option<&'static str> {
+fn doubt_of(protection: &Protection) -> Option<Problem> {
     let current = protection.forwarding.as_ref().filter(|seen| seen.zero_recovery_point);
     match current {
-        _ if protection.state != Verdict::Ready => {
-            Some("the standby was NOT READY at its last check")
+        _ if protection.state != Verdict::Ready => Some(Problem::WasNotReady),
+        None => Some(Problem::WritersHiddenByLag),
+        Some(seen) => {
+            (seen.observed_ms < WRITERS_WATCHED_MIN_MS).then_some(Problem::WritersNotWatchedYet)
         }
-        None => Some("the copy is too far behind to show who writes to Kafka"),
-        Some(seen) => (seen.observed_ms < WRITERS_WATCHED_MIN_MS)
-            .then_some("the standby needs a few seconds to see who writes to Kafka"),
     }
 }
 
@@ -276,7 +267,7 @@ impl Monitor {
     pub fn decide(
         &mut self,
         reports: &BTreeMap<NodeId, Option<Report>>,
-        obstacle: Option<&str>,
+        obstacle: Option<Problem>,
         after_ms: i64,
     ) -> Decision {
         if reports.values().flatten().any(|report| report.has_direct_writers) {
@@ -285,17 +276,20 @@ impl Monitor {
         let silent_ms = reports.values().flatten().map(|report| report.silent_ms).min();
         let silent_ms = silent_ms.unwrap_or(0);
         let is_catching_up = reports.values().flatten().any(|report| report.is_catching_up);
-        let obstacle = obstacle.or(is_catching_up.then_some("some topics are only partly copied"));
-        let missing = reports.iter().find(|(_, report)| report.is_none()).map(|(broker, _)| {
-            format!("broker {broker} of the standby cannot be asked whether it reaches Kafka")
-        });
-        let reason = self.evidence.objection(after_ms).or(obstacle).map(str::to_owned).or(missing);
+        let obstacle = obstacle.or(is_catching_up.then_some(Problem::FirstCopyIncomplete));
+        let missing = reports
+            .iter()
+            .find(|(_, report)| report.is_none())
+            .map(|(broker, _)| Problem::BrokerNotPolled { broker: broker.0 });
+        let reason = self.evidence.objection(after_ms).or(obstacle).or(missing);
         let (state, reason) = match reason {
-            None if self.evidence.is_source_failing => (State::Armed, Some(FAILING.to_owned())),
+            None if self.evidence.is_source_failing => {
+                (State::Armed, Some(Problem::SourceFailing))
+            }
             None => (State::Armed, self.evidence.problem.clone()),
             Some(reason) if silent_ms >= after_ms => (State::Refused, Some(reason)),
             Some(reason) if self.evidence.is_source_failing => {
-                (State::NotArmed, Some(format!("{reason}, and {FAILING}")))
+                (State::NotArmed, Some(Problem::SourceAlsoFailing { cause: reason.into() }))
             }
             Some(reason) => (State::NotArmed, Some(reason)),
         };
@@ -314,10 +308,10 @@ impl Monitor {
             Some((status, at)) if now.0 - at.0 < STATUS_VALID_MS => {
                 return Status { after_ms, ..status.clone() };
             }
-            Some(_) => "no broker of the standby coordinates the mirror",
-            None => "the standby is still checking whether a failover would be safe",
+            Some(_) => Problem::PollsMissing,
+            None => Problem::FirstPollPending,
         };
-        Status { state: State::NotArmed, after_ms, reason: Some(reason.to_owned()) }
+        Status { state: State::NotArmed, after_ms, reason: Some(reason) }
     }
 }
 

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::{self, ErrorKind};
-use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::translate::TranslatorBuilder;
 use regex_syntax::hir::{Hir, Look};
 
 use crate::{java_regex, names};
@@ -227,7 +227,9 @@ fn parse(pattern: &str, class_cost: &mut usize) -> Result<Hir, Error> {
         let reason = "the character classes exceed the size limit".to_owned();
         return Err(Error::TooComplex { reason });
     }
-    Translator::new().translate(&text, &ast).map_err(|error| invalid(error.kind().to_string()))
+    // Unlike in Java, `.*` also matches a name with a line break, which a group may have.
+    let mut translator = TranslatorBuilder::new().dot_matches_new_line(true).build();
+    translator.translate(&text, &ast).map_err(|error| invalid(error.kind().to_string()))
 }
 
 #[cfg(test)]
@@ -241,6 +243,14 @@ mod tests {
         assert!(!set.matches("orders-2"));
         assert!(!set.matches("old-orders"));
         assert!(set.matches("payments"));
+    }
+
+    #[test]
+    fn dot_matches_line_breaks() {
+        for pattern in [".*", "*", "a.*"] {
+            assert!(PatternSet::new(&[pattern]).unwrap().matches("a\r\nb\n"), "{pattern}");
+        }
+        assert!(!PatternSet::new(&["a"]).unwrap().matches("a\nb"));
     }
 
     #[test]

@@ -3,10 +3,11 @@
 //! bypass this cluster and write to the source.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use serde::{Deserialize, Serialize};
+
+use crate::problem::Item;
 
 /// How long a producer counts as a direct writer after its last write.
 pub(crate) const RECENT_MS: i64 = 600_000;
@@ -80,15 +81,12 @@ impl Forwarding {
     }
 }
 
-impl fmt::Display for DirectWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl DirectWriter {
+    pub(crate) fn item(&self) -> Item {
+        let (records, seconds) = (self.records, self.age_ms / 1_000);
         match self.producer_id {
-            ..0 => f.write_str("producers without an id")?,
-            id => write!(f, "producer id {id}")?,
-        }
-        match (self.records, self.age_ms / 1_000) {
-            (1, age) => write!(f, " (1 record, {age} s ago)"),
-            (records, age) => write!(f, " ({records} records, the last {age} s ago)"),
+            ..0 => Item::ProducersWithoutId { records, seconds },
+            id => Item::Producer { id, records, seconds },
         }
     }
 }
@@ -125,7 +123,10 @@ mod tests {
             "producer id 7 (4 records, the last 0 s ago)",
             "producers without an id (2 records, the last 5 s ago)",
         ];
-        assert_eq!(Vec::from_iter(found.direct_writers.iter().map(ToString::to_string)), expected);
+        assert_eq!(
+            Vec::from_iter(found.direct_writers.iter().map(|it| it.item().to_string())),
+            expected
+        );
         assert_eq!(found.direct_records, 6);
     }
 }

@@ -1,15 +1,12 @@
 //! What a start removes from a partition, and which transactions a stop tears apart. Only judges
 //! what others have counted and found in the logs.
 
-use std::fmt;
 use std::ops::Range;
 
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerEpoch, TimestampMs};
 
-/// Part of the reason of a partition that has failed because its start would remove records.
-pub const START_REFUSED_ADVICE: &str = "run --stop to make the topic writable again, or --start \
-    with --discard-local-records to remove these records";
+use crate::problem::{Item, List};
 
 /// A number of clients' records: control records never count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,14 +33,6 @@ impl RecordCount {
         let (first, last) = (header.base_timestamp, header.max_timestamp);
         let (oldest, newest) = self.times.unwrap_or((first, last));
         self.times = Some((oldest.min(first), newest.max(last)));
-    }
-}
-
-impl fmt::Display for RecordCount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at_least = if self.is_minimum { "at least " } else { "" };
-        let noun = if self.count == 1 { "record" } else { "records" };
-        write!(f, "{at_least}{} {noun}", self.count)
     }
 }
 
@@ -81,19 +70,17 @@ pub struct StartRemoval {
 }
 
 impl StartRemoval {
-    /// A phrase for each kind of record that is removed; none if the start needs no consent.
-    #[must_use]
-    pub fn phrases(&self) -> Vec<String> {
-        let kinds = [
-            (self.local, "that the source does not have would be truncated"),
-            (
-                self.deleted_at_source,
-                "that the source has deleted would be deleted on this cluster too",
-            ),
-            (self.copied_again, "would be removed and copied again"),
+    /// An item for each kind of record that is removed; none if the start needs no consent.
+    pub(crate) fn items(&self) -> List<Item> {
+        let item = |records: RecordCount, kind: fn(i64, bool) -> Item| {
+            (records.count > 0).then(|| kind(records.count, records.is_minimum))
+        };
+        let items = [
+            item(self.local, |count, minimum| Item::LocalRecords { count, minimum }),
+            item(self.deleted_at_source, |count, minimum| Item::DeletedRecords { count, minimum }),
+            item(self.copied_again, |count, minimum| Item::RecopiedRecords { count, minimum }),
         ];
-        let kinds = kinds.into_iter().filter(|(records, _)| records.count > 0);
-        kinds.map(|(records, what)| format!("{records} {what}")).collect()
+        List::complete(items.into_iter().flatten())
     }
 }
 

@@ -4,6 +4,7 @@ use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId};
 use protocol::messages::read_mirror_states_response::ReadMirrorStatePartitionResult;
 use protocol::messages::write_mirror_states_request::WriteMirrorStatePartition;
 
+use crate::problem::Problem;
 use crate::states::MirroringState;
 
 /// The attempt number of a failure that is not retried automatically.
@@ -28,7 +29,7 @@ pub struct StoredState {
     /// Consecutive failures; [`NOT_RETRIED`] or [`TOPIC_MISSING`] if there are no more retries.
     pub attempt: i16,
     /// Explains the state: the failure, what STOPPING waits for, or a reported gap.
-    pub reason: Option<String>,
+    pub reason: Option<Problem>,
     /// The leader epoch of the writer; it fences older leaders.
     pub leader_epoch: LeaderEpoch,
     /// The row's number, increasing per partition; 0 before the first row.
@@ -116,7 +117,7 @@ impl StoredState {
             state: self.state.as_i8(),
             previous_state: self.previous.as_i8(),
             attempt: self.attempt,
-            reason: self.reason.clone(),
+            reason: self.reason.as_ref().map(Problem::encode),
             leader_epoch: self.leader_epoch.0,
             transition: self.transition,
             last_mirrored_offset: self.last_mirrored_offset.0,
@@ -137,7 +138,7 @@ impl StoredState {
             previous: MirroringState::from_i8(row.previous_state)
                 .unwrap_or(MirroringState::Unknown),
             attempt: row.attempt,
-            reason: row.reason.clone(),
+            reason: row.reason.as_ref().map(Problem::decode),
             leader_epoch: LeaderEpoch(row.leader_epoch),
             transition: row.transition,
             last_mirror_epoch: LeaderEpoch(row.last_mirror_epoch),

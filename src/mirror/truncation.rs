@@ -35,10 +35,6 @@ impl LogFacts {
     }
 }
 
-/// Why a truncation has emptied the log.
-pub(crate) const STARTS_OVER: &str = "the truncated records had already been used for \
-    compaction, so the whole partition is copied again";
-
 /// Where a cluster's copy of a partition ended. Stops are ordered by their leader epochs, also
 /// across clusters: a copy raises its epoch above its source's before it changes its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,12 +6,10 @@
 //! on, stopping the mirror cannot abort any of that output.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use protocol::ids::{Offset, PartitionIndex, TopicName};
 
-/// The start of the status message of a sync whose offsets are waiting for records.
-pub const OFFSETS_WAIT: &str = "newer offsets of groups wait for";
+use crate::problem::Problem;
 
 /// Identifies a partition by its topic's name, because the topic may not exist locally yet.
 pub type PartitionName = (TopicName, PartitionIndex);
@@ -48,20 +46,6 @@ pub enum CopyProgress {
     },
 }
 
-/// A partition that keeps the groups' offsets from being copied, and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holdup {
-    partition: PartitionName,
-    reason: &'static str,
-}
-
-impl fmt::Display for Holdup {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Holdup { partition: (topic, index), reason } = self;
-        write!(out, "{OFFSETS_WAIT} partition {topic}-{index}, {reason}")
-    }
-}
-
 /// The source's watermarks for all partitions that may hold an application's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watermarks(pub BTreeMap<PartitionName, Watermark>);
@@ -72,11 +56,12 @@ impl Watermarks {
         &self,
         is_selected: impl Fn(&TopicName) -> bool,
         progress: impl Fn(&PartitionName) -> CopyProgress,
-    ) -> Option<Holdup> {
+    ) -> Option<Problem> {
         let mut selected = self.0.iter().filter(|((topic, _), _)| is_selected(topic));
         selected.find_map(|(partition, mark)| {
-            let reason = why_not_reached(*mark, progress(partition))?;
-            Some(Holdup { partition: partition.clone(), reason })
+            let cause = why_not_reached(*mark, progress(partition))?.into();
+            let (topic, index) = partition;
+            Some(Problem::OffsetsWait { topic: topic.to_string(), partition: index.0, cause })
         })
     }
 
@@ -99,29 +84,23 @@ impl Watermarks {
     }
 }
 
-/// The reason for a [`Holdup`], worded as the end of its message. Returns `None` if the partition
-/// does not have to be waited for.
-fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<&'static str> {
+/// Why a partition has to be waited for, if it has to.
+fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<Problem> {
     match (mark, progress) {
         // The mirror has given up on a topic that was deleted at the source.
         (Watermark::Unlisted, CopyProgress::NoCopy) => None,
-        (Watermark::Unlisted, _) => Some("which the source does not list"),
-        (_, CopyProgress::Absent) => {
-            Some("which is not mirrored yet; if it should not be, add it to mirror.topics.exclude")
-        }
-        (_, CopyProgress::NameTaken) => Some(
-            "which is never mirrored, because a topic with its name exists on the standby; start \
-             that topic, or add it to mirror.topics.exclude",
-        ),
-        (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some("which is not MIRRORING"),
-        (Watermark::Unknown, _) => Some("whose end the source does not report"),
+        (Watermark::Unlisted, _) => Some(Problem::AwaitedUnlisted),
+        (_, CopyProgress::Absent) => Some(Problem::AwaitedNotMirrored),
+        (_, CopyProgress::NameTaken) => Some(Problem::AwaitedNameTaken),
+        (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some(Problem::AwaitedNotMirroring),
+        (Watermark::Unknown, _) => Some(Problem::AwaitedEndUnknown),
         (Watermark::At(end), CopyProgress::Mirroring { last_stable, high_watermark }) => {
             if last_stable >= end {
                 None
             } else if high_watermark >= end {
-                Some("which has an open transaction")
+                Some(Problem::AwaitedInTransaction)
             } else {
-                Some("whose copy has not caught up")
+                Some(Problem::AwaitedBehind)
             }
         }
     }

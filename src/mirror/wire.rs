@@ -1,17 +1,16 @@
 //! Converts a mirror's state and the result of a check to their messages, and back.
 
 use protocol::messages::CheckMirrorResponse;
-use protocol::messages::check_mirror_response::CheckFinding;
 use protocol::messages::describe_mirror_details_response::{
     AutomaticFailover, DirectProducer, MirrorProtection, RecoveryPoint,
 };
 use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
 use crate::automatic_failover::{Evidence, State, Status};
-use crate::protection::{Cause, Protection};
-use crate::readiness::{Finding, Readiness, Severity, Subject, Verdict};
+use crate::problem::Problem;
+use crate::protection::{Cause, Protection, Verdict};
 use crate::recovery_point::{DirectWriter, Forwarding};
-use crate::remedy::Remedy;
+use crate::verdict::Readiness;
 
 /// Gives each variant its number on the wire. The numbers never change, whereas the order of the
 /// variants may, because it ranks them.
@@ -64,53 +63,6 @@ codes!(Cause {
     DiskFull = 11,
 });
 
-codes!(Subject {
-    Copy = 0,
-    Writes = 1,
-    Topics = 2,
-    Groups = 3,
-    Settings = 4,
-    Logins = 5,
-    Acls = 6,
-    Quotas = 7,
-    Transactions = 8,
-    Standby = 9,
-    Disks = 10,
-});
-
-codes!(Severity {
-    Blocker = 0,
-    Unknown = 1,
-    Warning = 2,
-    Ok = 3,
-});
-
-codes!(Remedy {
-    ResumeTopics = 0,
-    RecoverTopics = 1,
-    StartTopics = 2,
-    ExcludeTopics = 3,
-    AlterTopics = 4,
-    CreateUsers = 5,
-    CopyAcls = 6,
-    CopyQuotas = 7,
-    AllowReading = 8,
-    AllowReadingAndRecover = 9,
-    AllowWriting = 10,
-    AllowGroups = 11,
-    AllowAllGroups = 12,
-    AllowGroupSettings = 13,
-    AllowCluster = 14,
-    AllowClusterSettings = 15,
-    AllowTransactions = 16,
-    AllowCreating = 17,
-    AllowAddingPartitions = 18,
-    AllowDeletingRecords = 19,
-    AllowForwardingTransactions = 20,
-    ElectCoordinators = 21,
-    LowerCoordinatorMinIsr = 22,
-});
-
 impl Protection {
     /// Its form in a response.
     #[must_use]
@@ -118,7 +70,7 @@ impl Protection {
         MirrorProtection {
             state: self.state.code(),
             cause: self.cause.map_or(-1, Cause::code),
-            reason: self.reason,
+            reason: self.reason.as_ref().map(Problem::encode),
             since_ms: self.since_ms.unwrap_or(-1),
             behind_ms: self.behind_ms.unwrap_or(-1),
             lag: self.lag.unwrap_or(-1),
@@ -134,7 +86,7 @@ impl Protection {
         Some(Protection {
             state: Verdict::from_code(wire.state)?,
             cause: Cause::from_code(wire.cause),
-            reason: wire.reason,
+            reason: wire.reason.map(Problem::decode),
             since_ms: if_known(wire.since_ms),
             behind_ms: if_known(wire.behind_ms),
             lag: if_known(wire.lag),
@@ -152,7 +104,7 @@ impl Status {
         AutomaticFailover {
             state: self.state.code(),
             after_ms: self.after_ms,
-            reason: self.reason,
+            reason: self.reason.as_ref().map(Problem::encode),
         }
     }
 
@@ -160,7 +112,11 @@ impl Status {
     #[must_use]
     pub fn from_wire(wire: AutomaticFailover) -> Option<Status> {
         let AutomaticFailover { state, after_ms, reason } = wire;
-        Some(Status { state: State::from_code(state)?, after_ms, reason })
+        Some(Status {
+            state: State::from_code(state)?,
+            after_ms,
+            reason: reason.map(Problem::decode),
+        })
     }
 }
 
@@ -174,7 +130,7 @@ impl Evidence {
             writer_seen_ms: writer_seen_ms.unwrap_or(-1),
             doubt_ms,
             is_source_failing,
-            problem,
+            problem: problem.as_ref().map(Problem::encode),
         }
     }
 
@@ -188,7 +144,7 @@ impl Evidence {
             writer_seen_ms: if_known(writer_seen_ms),
             doubt_ms,
             is_source_failing,
-            problem,
+            problem: problem.map(Problem::decode),
         }
     }
 }
@@ -234,15 +190,14 @@ impl Readiness {
             protection: self.protection.into_wire(),
             checked_ms: self.checked_ms.unwrap_or(-1),
             age_ms: self.age_ms.unwrap_or(-1),
-            last_error: self.source_error,
+            last_error: self.source_error.as_ref().map(Problem::encode),
             source_can_mirror: self.source_can_mirror.unwrap_or(false),
-            findings: self.findings.into_iter().map(Finding::into_wire).collect(),
+            findings: self.findings.iter().map(|it| it.to_json().to_string().into()).collect(),
             ..CheckMirrorResponse::default()
         }
     }
 
-    /// `None` if the response is an error, or has a state or a kind of finding that this version
-    /// does not know.
+    /// `None` if the response is an error, is malformed, or has an unknown verdict.
     #[must_use]
     pub fn from_wire(wire: CheckMirrorResponse) -> Option<Readiness> {
         if wire.error_code != 0 {
@@ -250,53 +205,15 @@ impl Readiness {
         }
         let checked_ms = if_known(wire.checked_ms);
         let protection = Protection::from_wire(wire.protection)?;
+        let findings = wire.findings.iter().map(|json| serde_json::from_slice(json).ok());
         Some(Readiness {
             verdict: protection.state,
             protection,
             checked_ms,
             age_ms: if_known(wire.age_ms),
-            source_error: wire.last_error,
+            source_error: wire.last_error.map(Problem::decode),
             source_can_mirror: checked_ms.is_some().then_some(wire.source_can_mirror),
-            findings: wire.findings.into_iter().map(Finding::from_wire).collect::<Option<_>>()?,
-        })
-    }
-}
-
-impl Finding {
-    /// The field Advice has up to three lines: the sentence, the remedy's code, and its argument.
-    fn into_wire(self) -> CheckFinding {
-        let advice = match self.remedy {
-            Some(remedy) => {
-                let sentence = self.advice.unwrap_or_default();
-                let argument = self.remedy_argument.map(|argument| format!("\n{argument}"));
-                Some(format!("{sentence}\n{}{}", remedy.code(), argument.unwrap_or_default()))
-            }
-            None => self.advice,
-        };
-        CheckFinding {
-            subject: self.subject.code(),
-            severity: self.severity.code(),
-            text: self.text,
-            names: self.names,
-            count: self.count.try_into().unwrap_or(i32::MAX),
-            advice,
-        }
-    }
-
-    fn from_wire(wire: CheckFinding) -> Option<Finding> {
-        let mut lines = wire.advice.as_deref().unwrap_or_default().splitn(3, '\n');
-        let advice = lines.next().filter(|sentence| !sentence.is_empty()).map(str::to_owned);
-        let remedy = lines.next().and_then(|code| Remedy::from_code(code.parse().ok()?));
-        let remedy_argument = lines.next().map(str::to_owned);
-        Some(Finding {
-            subject: Subject::from_code(wire.subject)?,
-            severity: Severity::from_code(wire.severity)?,
-            text: wire.text,
-            names: wire.names,
-            count: wire.count.try_into().unwrap_or(0),
-            advice,
-            remedy,
-            remedy_argument,
+            findings: findings.collect::<Option<_>>()?,
         })
     }
 }
@@ -310,7 +227,7 @@ mod tests {
     use protocol::Message;
 
     use super::*;
-    use crate::readiness::Comparison;
+    use crate::verdict::finding::Finding;
 
     #[test]
     fn result_of_a_check_survives_encoding_with_and_without_a_comparison() {
@@ -324,7 +241,7 @@ mod tests {
         let protection = Protection {
             state: Verdict::NotReady,
             cause: Some(Cause::PartlyStopped),
-            reason: Some("some topics are stopped".to_owned()),
+            reason: Some(Problem::PartlyStopped),
             since_ms: Some(6),
             behind_ms: Some(0),
             lag: None,
@@ -333,20 +250,25 @@ mod tests {
             automatic_failover: Some(Status {
                 state: State::Refused,
                 after_ms: 9,
-                reason: Some("why".to_owned()),
+                reason: Some(Problem::BrokerNotPolled { broker: 1 }),
             }),
         };
-        let plain = Subject::Topics.finding(Severity::Blocker, "text");
-        let with_remedy = plain.clone().with_remedy(Remedy::AllowReading);
+        let with_remedy = Finding::about_topics(Problem::TopicNamesTaken, ["t"]).unwrap();
         let findings = vec![
-            plain.advise("Advice."),
+            Problem::NoController.into(),
             with_remedy.clone(),
-            Finding { remedy_argument: Some("a\nb".to_owned()), ..with_remedy.advise("Advice.") },
+            Finding { remedy_argument: Some("a\nb".to_owned()), ..with_remedy },
         ];
-        let compared = Comparison { time_ms: 8, source_can_mirror: false, findings };
-        for comparison in [None, Some(compared)] {
-            let error = Some("no response".to_owned());
-            let sent = Readiness::new(protection.clone(), Vec::new(), comparison, error, 20);
+        for checked_ms in [None, Some(8)] {
+            let sent = Readiness {
+                verdict: protection.state,
+                protection: protection.clone(),
+                checked_ms,
+                age_ms: checked_ms.map(|_| 12),
+                source_error: Some(Problem::SourceTimedOut),
+                source_can_mirror: checked_ms.map(|_| false),
+                findings: findings.clone(),
+            };
             let bytes = sent.clone().into_wire().to_bytes(0).unwrap();
             let received = CheckMirrorResponse::from_bytes(bytes, 0).unwrap();
             assert_eq!(Readiness::from_wire(received), Some(sent));

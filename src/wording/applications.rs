@@ -2,6 +2,7 @@
 
 use client::standby::applications::{Application, among};
 
+use crate::line::{Line, texts};
 use crate::text::some_of;
 
 /// The advice for one application, at each step of the round trip.
@@ -52,17 +53,18 @@ fn advice(application: Application) -> Advice {
 fn lines<'a>(
     topics: impl IntoIterator<Item = &'a str>,
     text: fn(&Advice) -> &'static str,
-) -> Vec<String> {
+) -> Vec<Line> {
     let found = among(topics).into_iter().map(|(application, topics)| {
         let advice = advice(application);
-        format!("- {} ({}): {}", advice.name, some_of(&Vec::from_iter(topics)), text(&advice))
+        let topics = some_of(&Vec::from_iter(topics));
+        Line::Item(format!("{} ({topics}): {}", advice.name, text(&advice)))
     });
     found.collect()
 }
 
 /// The warning of `create` for a standby that does not forward writes.
 pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let mut risks = lines(topics, |advice| advice.risk);
+    let mut risks = texts(&lines(topics, |advice| advice.risk));
     if !risks.is_empty() {
         risks.insert(
             0,
@@ -80,11 +82,11 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
 }
 
 /// What to do after a failover that may have lost records.
-pub fn before_start_on_standby<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+pub fn before_start_on_standby<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<Line> {
     lines(topics, |advice| advice.before_start_on_standby)
 }
 
 /// What to do after a failback that has shifted the offsets of these topics.
 pub fn after_shift<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    lines(topics, |advice| advice.after_shift)
+    texts(&lines(topics, |advice| advice.after_shift))
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use mirror::automatic_failover::{State, Status};
+use mirror::problem::Clusters;
 
 /// The status as whole sentences.
 pub fn status(status: &Status) -> String {
     let after = humantime::format_duration(Duration::from_millis(status.after_ms.unsigned_abs()));
-    let reason = status.reason.as_deref().unwrap_or_default();
+    let reason = status.reason.as_ref().map(|it| it.text(Clusters::STANDBY)).unwrap_or_default();
     match status.state {
         State::Armed if status.reason.is_some() => format!(
             "Automatic failover is still armed: the standby takes over if Kafka is silent for \

@@ -1,17 +1,17 @@
 //! Says where a mirror's bootstrap port leads, and which clients a stop or a start leaves behind.
 
-use client::mirrors::admin::Description;
 use client::mirrors::bootstrap::PortNote;
-use client::mirrors::rows::BootstrapPort;
+use client::mirrors::description::{BootstrapPort, Description};
 use mirror::bootstrap::BootstrapTarget;
 
+use crate::line::Line;
 use crate::text::some_of;
 
-const LIVE_SOURCE: &str = "Warning: the source is alive. Clients that are connected to the source \
+const LIVE_SOURCE: &str = "the source is alive. Clients that are connected to the source \
                            stay there, and their writes are not copied to this cluster. Restart \
                            those clients, or shut the source down.";
 
-const UNCHECKED: &str = "Warning: the mirror's bootstrap port could not be checked. Run \
+const UNCHECKED: &str = "the mirror's bootstrap port could not be checked. Run \
     --describe to see to which cluster that port sends clients.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster (the mirror's \
@@ -29,11 +29,26 @@ pub fn lines(description: &Description) -> Vec<String> {
         let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };
         format!("Mirror {mirror}: the bootstrap port ({servers}) {state}")
     };
-    description.ports.iter().map(line).collect()
+    description.ports().map(line).collect()
 }
 
 /// The sentence for one note on the port.
 pub fn note(note: &PortNote) -> String {
+    if is_warning(note) { Line::Warning(text(note)).to_string() } else { text(note) }
+}
+
+pub(crate) fn is_warning(note: &PortNote) -> bool {
+    matches!(
+        note,
+        PortNote::SourceKeepsClients
+            | PortNote::Unchecked
+            | PortNote::Unusable(_)
+            | PortNote::ReadOnlyTopics(_)
+            | PortNote::WritableInBothClusters(_)
+    )
+}
+
+pub(crate) fn text(note: &PortNote) -> String {
     match note {
         PortNote::LeadsHere => "Clients that connect to the mirror's bootstrap port are sent to \
             this cluster."
@@ -59,16 +74,15 @@ pub fn note(note: &PortNote) -> String {
         PortNote::ClientsNeedRestart => WITHOUT_FAILBACK.into(),
         PortNote::Unchecked => UNCHECKED.into(),
         PortNote::Unusable(problem) => {
-            format!("Warning: the bootstrap port is unusable on {problem}")
+            format!("the bootstrap port is unusable on {problem}")
         }
         PortNote::ReadOnlyTopics(topics) => format!(
-            "Warning: redirected clients cannot write to topics that are still mirrored: {}",
+            "redirected clients cannot write to topics that are still mirrored: {}",
             some_of(topics)
         ),
-        PortNote::WritableInBothClusters(topics) => format!(
-            "Warning: clients can write to these topics in both clusters: {}",
-            some_of(topics)
-        ),
+        PortNote::WritableInBothClusters(topics) => {
+            format!("clients can write to these topics in both clusters: {}", some_of(topics))
+        }
     }
 }
 

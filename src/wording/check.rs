@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use client::mirrors::check::{Cause, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
+use mirror::problem::Problem;
 
+use crate::line::Line;
 use crate::timestamp::utc;
 
 /// The sentence that must come before all others, if there is one: that Kafka is down and how
@@ -31,16 +33,17 @@ pub fn headline(protection: &Protection) -> Option<String> {
 
 /// Whether Kafka responds, but refuses the mirror's login or is another cluster.
 pub fn is_refused_by_kafka(protection: &Protection) -> bool {
-    let reason = protection.reason.as_deref().unwrap_or_default();
-    protection.cause == Some(Cause::SourceDown) && reason.contains("cannot be used")
+    matches!(protection.reason, Some(Problem::SourceUnusable { .. }))
 }
 
 /// The verdict with its reason, as a phrase.
 pub fn state(protection: &Protection) -> String {
     let verdict = protection.state;
     let reason = |separator: &str| {
-        let reason = protection.reason.as_deref().map(|reason| reason.trim_end_matches('.'));
-        reason.map(|reason| format!("{separator} {reason}")).unwrap_or_default()
+        let reason = protection.reason.as_ref().map(Problem::to_string);
+        reason
+            .map(|reason| format!("{separator} {}", reason.trim_end_matches('.')))
+            .unwrap_or_default()
     };
     if let Some(recovery_point) = recovery_point(protection) {
         return format!("{verdict}{}; {recovery_point}", reason(":"));
@@ -135,7 +138,7 @@ pub fn age_line(readiness: &Readiness) -> Option<String> {
 
 /// The findings that the preview of a stop shows. The preview's own report already covers the
 /// copy, and also topics and settings while the source is alive.
-pub fn preview_notes(readiness: &Readiness) -> Vec<String> {
+pub fn preview_notes(readiness: &Readiness) -> Vec<Line> {
     let is_old = readiness.source_error.is_some();
     let findings = readiness.findings.iter().filter(|finding| match finding.subject {
         _ if finding.severity == Severity::Ok => false,
@@ -150,10 +153,10 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<String> {
         | Subject::Transactions => true,
     });
     let lines = findings.map(|finding| match finding.severity {
-        Severity::Blocker => format!("Not ready: {finding}"),
-        Severity::Unknown | Severity::Warning | Severity::Ok => format!("Warning: {finding}"),
+        Severity::Blocker => Line::Plain(format!("Not ready: {finding}")),
+        Severity::Unknown | Severity::Warning | Severity::Ok => Line::Warning(finding.to_string()),
     });
-    age_line(readiness).filter(|_| is_old).into_iter().chain(lines).collect()
+    age_line(readiness).filter(|_| is_old).map(Line::Plain).into_iter().chain(lines).collect()
 }
 
 /// A duration, rounded up.

@@ -6,14 +6,15 @@ use client::mirrors::stop::activity::{Activity, GroupActivity, PartitionActivity
 
 use crate::text::{partition_list, some_of};
 
-const EXCLUDE: &str = "add them to the mirror's mirror.groups.exclude until the drain is over";
+const HOW_TO_EXCLUDE: &str =
+    "add them to the mirror's mirror.groups.exclude until the drain is over";
 
 /// Completes "Waiting for".
 pub fn activity(activity: &Activity) -> String {
     match activity {
         Activity::FirstResponse => "the source's first response".to_owned(),
         Activity::SourceError(error) => format!("the source: {error}"),
-        Activity::StepFailed(error) => error.clone(),
+        Activity::StepFailed(error) => error.to_string(),
         Activity::Partitions(why, partitions) => {
             format!("partitions {}: {}", partition_clause(why), partition_list(partitions))
         }
@@ -77,11 +78,11 @@ fn groups(activity: GroupActivity, names: &str) -> String {
         GroupActivity::ConnectWorkers => format!(
             "workers of Kafka Connect, in the groups: {names}. Shut the workers down. The source \
              does not reveal which topics they use. If these groups use none of the topics that \
-             you are moving, {EXCLUDE}."
+             you are moving, {HOW_TO_EXCLUDE}."
         ),
         GroupActivity::MembersWithoutOffsets => format!(
             "groups with members, but without offsets in these topics: {names}. If they read \
-             other topics, {EXCLUDE}."
+             other topics, {HOW_TO_EXCLUDE}."
         ),
     }
 }
@@ -90,6 +91,7 @@ fn groups(activity: GroupActivity, names: &str) -> String {
 mod tests {
     use std::time::Duration;
 
+    use mirror::problem::Problem;
     use protocol::ids::TopicPartition;
 
     use super::*;
@@ -99,7 +101,7 @@ mod tests {
     }
 
     fn not_mirroring(state: &str, reason: Option<&str>) -> Activity {
-        let reason = reason.map(str::to_owned);
+        let reason = reason.map(Problem::other);
         partition(0, PartitionActivity::NotMirroring { state: state.to_owned(), reason })
     }
 
@@ -127,7 +129,7 @@ mod tests {
                 not_mirroring("FAILED", Some("deleted")),
                 "FAILED instead of MIRRORING (deleted): a 0",
             ),
-            (Activity::SourceError("down".into()), "the source: down"),
+            (Activity::SourceError(Problem::other("down")), "the source: down"),
             (partition(0, PartitionActivity::SourceEndUnknown), "did not report: a 0"),
             (partition(0, PartitionActivity::OpenTransaction), "open transactions: a 0"),
             (partition(1, PartitionActivity::OnlyAtSource), "next sync will add: a 1"),

@@ -1,14 +1,15 @@
 //! What `heliograph standby failover` and the console say before and after a failover.
 
 use client::mirrors::count::Count;
-use client::mirrors::rows::BootstrapPort;
+use client::mirrors::description::BootstrapPort;
 use client::mirrors::stop::report::Report;
 use client::standby::failover::{Assessment, Standby};
 use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
-use mirror::protection::SURVIVOR_LEADS;
+use mirror::problem::Problem;
 
 use crate::applications;
+use crate::line::Line;
 use crate::text::partition_list;
 use crate::timestamp::utc;
 
@@ -34,29 +35,31 @@ pub fn headline(assessment: &Assessment) -> &'static str {
 }
 
 /// The lines below the [`headline`]: what does not work, the warnings, and what would be lost.
-pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<String> {
+pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
     let Assessment { working, unavailable, preview } = assessment;
     let mut lines = Vec::new();
     if working.is_empty() {
         let error = preview.report.as_ref().and_then(|report| report.source.status.errors.first());
-        lines.extend(error.map(|error| format!("The error is: {}.", error.trim_end_matches('.'))));
+        if let Some(error) = error.map(|error| Problem::decode(error).to_string()) {
+            lines.push(Line::Plain(format!("The error is: {}.", error.trim_end_matches('.'))));
+        }
     } else if !unavailable.is_empty() {
-        lines.push(format!("- Working: {}", partition_list(working)));
-        lines.push(format!("- Not working: {}", partition_list(unavailable)));
+        lines.push(Line::Item(format!("Working: {}", partition_list(working))));
+        lines.push(Line::Item(format!("Not working: {}", partition_list(unavailable))));
     }
     if standby.has_handed_back() {
-        lines.push(
-            "Warning: a failback has moved the applications to Kafka. The standby lacks \
+        lines.push(Line::Warning(
+            "a failback has moved the applications to Kafka. The standby lacks \
              everything that the applications have written to Kafka since that failback. If you \
              fail over, consumer groups go back to the offsets that they had at the failback."
                 .to_owned(),
-        );
+        ));
     }
     if let Some(error) = &preview.check_error {
-        lines.push(format!("It is not known what the standby lacks: {error}"));
+        lines.push(Line::Plain(format!("It is not known what the standby lacks: {error}")));
     }
     if let Some(report) = assessment.report() {
-        let mut copy = vec!["This is what the standby has:".to_owned()];
+        let mut copy = vec![Line::Plain("This is what the standby has:".to_owned())];
         copy.extend(losses(report));
         // While Kafka works, the warning that it is still written to matters more than the losses.
         let sections = match working.is_empty() {
@@ -82,7 +85,13 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
             "Applications that are already connected to the standby keep running. Point all \
              others at {servers}."
         )
-    } else if report.description.rows.iter().flat_map(|row| &row.bootstrap).any(leads_here) {
+    } else if report
+        .description
+        .rows
+        .iter()
+        .flat_map(|row| &row.mirror_status.bootstrap)
+        .any(leads_here)
+    {
         format!(
             "Clients that connect to the standby's bootstrap port are now sent to the standby, \
              not to Kafka. Restart those that are still connected to Kafka. If an application \
@@ -97,35 +106,37 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
 }
 
 /// What some applications need before they start, if records may have been lost.
-pub fn precautions(standby: &Standby, report: &Report) -> Vec<String> {
+pub fn precautions(standby: &Standby, report: &Report) -> Vec<Line> {
     if report.is_complete() {
         return Vec::new();
     }
     // The election may have happened after the forecast.
-    let mut elections = crate::problems::of_topics(&report.description.rows);
-    elections.retain(|problem| problem.contains(SURVIVOR_LEADS));
+    let is_election = |problem: &Problem| matches!(problem, Problem::SurvivorLeads { .. });
+    let elections = crate::problems::selected_of_topics(&report.description.rows, is_election);
     let shown = elections.iter().take(WARNINGS_MAX);
-    let mut lines = Vec::from_iter(shown.map(|problem| format!("Warning: {problem}.")));
+    let mut lines = Vec::from_iter(shown.map(|problem| Line::Warning(format!("{problem}."))));
     if elections.len() > WARNINGS_MAX {
-        lines.push(
+        lines.push(Line::Plain(
             "The warning above also applies to other topics. See `heliograph standby status \
              --report`."
                 .to_owned(),
-        );
+        ));
     }
     let advice = applications::before_start_on_standby(standby.topics());
     // A partition that has already failed over no longer shows whether it forwarded writes.
     let may_have_forwarded =
         standby.rows.iter().all(|row| row.forwarding.is_some() || row.has_left_source());
     if !advice.is_empty() && may_have_forwarded {
-        lines.push("Only for applications that were connected to Kafka directly:".to_owned());
+        lines.push(Line::Plain(
+            "Only for applications that were connected to Kafka directly:".to_owned(),
+        ));
     }
     lines.extend(advice);
     lines
 }
 
 /// Three lines on what the standby lacks: records, progress of groups, and transactions.
-fn losses(report: &Report) -> [String; 3] {
+fn losses(report: &Report) -> [Line; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     let records = if rows.iter().all(|row| row.forwarding.is_some()) {
@@ -154,12 +165,13 @@ fn losses(report: &Report) -> [String; 3] {
             0 => String::new(),
             count => format!(", and at least {count} earlier ones"),
         };
-        let heard = crate::problems::last_heard(&rows);
+        let heard = crate::problems::last_heard(rows.iter().map(|row| row.source.heard_ms));
         format!(
             "Records: Kafka last responded {heard}. The standby lacks any later records{earlier}."
         )
     };
-    let groups = match rows.iter().map(|row| row.offsets_copied_ms).filter(|ms| *ms >= 0).min() {
+    let copy_times = rows.iter().filter_map(|row| row.topic_status.offsets_copy.time_ms());
+    let groups = match copy_times.min() {
         Some(copied_ms) => {
             format!(
                 "Groups: offsets were last copied at {}, so consumers repeat any later work.",
@@ -183,27 +195,27 @@ fn losses(report: &Report) -> [String; 3] {
             )
         }
     };
-    [records, groups, transactions].map(|line| format!("- {line}"))
+    [records, groups, transactions].map(Line::Item)
 }
 
 /// The first few warnings, and the number of the others.
-fn warnings(report: &Report) -> Vec<String> {
-    let incomplete = report.description.rows.iter().filter(|row| row.copy_incomplete);
+fn warnings(report: &Report) -> Vec<Line> {
+    let incomplete = report.description.rows.iter().filter(|row| row.destination.copy_incomplete);
     let incomplete = Vec::from_iter(incomplete);
     let mut warnings = Vec::from_iter((!incomplete.is_empty()).then(|| {
         let places = crate::text::places_of(&incomplete);
-        format!(
-            "Warning: the standby has not finished its first copy of these partitions, so it \
+        Line::Warning(format!(
+            "the standby has not finished its first copy of these partitions, so it \
              lacks some of their records: {places}."
-        )
+        ))
     }));
     warnings.extend(crate::report::warnings(report));
     if warnings.len() > WARNINGS_MAX {
         let more = plural(warnings.len() - WARNINGS_MAX, "more warning");
         warnings.truncate(WARNINGS_MAX);
-        warnings.push(format!(
+        warnings.push(Line::Plain(format!(
             "After the failover, run `heliograph standby status --report` to see {more}."
-        ));
+        )));
     }
     warnings
 }

@@ -5,7 +5,9 @@ pub mod applications;
 pub mod automatic_failover;
 pub mod bootstrap;
 pub mod check;
+pub mod difference;
 pub mod drain;
+pub mod failback;
 pub mod failover;
 pub mod notes;
 pub mod outcome;
@@ -19,6 +21,7 @@ pub mod syncs;
 pub mod unmatched;
 pub mod wait;
 
+pub mod line;
 pub mod table;
 pub mod text;
 pub mod timestamp;

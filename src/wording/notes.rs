@@ -7,6 +7,7 @@ use client::mirrors::stop::INCLUDE;
 use client::text::plural;
 use mirror::patterns::is_everything;
 
+use crate::line::Line;
 use crate::text::{partition_list, some_of};
 use crate::{bootstrap, drain, outcome, start};
 
@@ -19,10 +20,17 @@ pub enum Mode {
 
 /// A line for each note.
 pub fn lines(notes: &[Note], mode: Mode) -> Vec<String> {
-    notes.iter().map(|note| line(note, mode)).collect()
+    notes.iter().map(|note| line(note, mode).to_string()).collect()
 }
 
-fn line(note: &Note, mode: Mode) -> String {
+pub(crate) fn line(note: &Note, mode: Mode) -> Line {
+    let is_warning =
+        matches!(note, Note::GroupsRewound(_) | Note::RewindsUnknown(_) | Note::RareWrites(_))
+            || matches!(note, Note::Port(note) if bootstrap::is_warning(note));
+    if is_warning { Line::Warning(text(note, mode)) } else { Line::Plain(text(note, mode)) }
+}
+
+fn text(note: &Note, mode: Mode) -> String {
     let are = if mode == Mode::Preview { "would be" } else { "are" };
     let sets = if mode == Mode::Preview { "would set" } else { "sets" };
     match note {
@@ -31,15 +39,15 @@ fn line(note: &Note, mode: Mode) -> String {
             format!("{noun} {}: {text}", some_of(topics))
         }
         Note::GroupsRewound(distances) => format!(
-            "Warning: some groups have read further on this cluster than at the source. \
+            "some groups have read further on this cluster than at the source. \
              Mirroring {sets} their offsets on this cluster back to the source's offsets. That \
              makes these groups read records again: {}.",
             rewound_groups(distances)
         ),
         Note::RewindsUnknown(errors) => {
-            let errors = some_of(&Vec::from_iter(errors.iter().map(String::as_str)));
+            let errors = some_of(&Vec::from_iter(errors.iter().map(ToString::to_string)));
             format!(
-                "Warning: some groups may read records again. If a group has read further on \
+                "some groups may read records again. If a group has read further on \
                  this cluster than at the source, mirroring {sets} the group's offsets back to \
                  the source's offsets. The check for such groups has failed: {errors}."
             )
@@ -84,11 +92,11 @@ fn line(note: &Note, mode: Mode) -> String {
                 .to_owned()
         }
         Note::RareWrites(partitions) => format!(
-            "Warning: writes to {} are so rare that --drain may have missed a running producer. \
+            "writes to {} are so rare that --drain may have missed a running producer. \
              Make sure that no producer still writes to the source.",
             partition_list(partitions)
         ),
-        Note::Port(note) => bootstrap::note(note),
+        Note::Port(note) => bootstrap::text(note),
     }
 }
 
@@ -143,8 +151,14 @@ mod tests {
     }
 
     #[test]
+    fn line_break_in_a_group_is_escaped() {
+        let note = Note::GroupsRewound([("a\nb".to_owned(), 1)].into());
+        assert!(lines(&[note], Mode::Real)[0].contains(r"a\nb (by 1 offset)"));
+    }
+
+    #[test]
     fn rare_writes_name_their_partitions() {
         let note = Note::RareWrites(vec![TopicPartition::new("a", 0)]);
-        assert!(line(&note, Mode::Real).contains("writes to a 0 are so rare"));
+        assert!(text(&note, Mode::Real).contains("writes to a 0 are so rare"));
     }
 }

@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::mirrors::admin::{Description, MirrorProblems, STATE_TOPIC};
-use client::mirrors::rows::PartitionRow;
+use client::mirrors::admin::STATE_TOPIC;
+use client::mirrors::description::{Description, MirrorProblems};
+use client::mirrors::rows::{MinIsr, PartitionRow, Retries};
 use client::text::plural;
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
-use mirror::readiness::of_direct_writers;
+use mirror::verdict::direct_writers;
 
+use crate::line::Line;
 use crate::text::{places_of, some_of};
 use crate::timestamp::utc;
 use crate::{gaps, min_isr, syncs};
@@ -19,13 +22,13 @@ const STATE_REPLICAS_MIN: usize = 3;
 
 /// One sentence per problem of the mirrors, their syncs and their partitions.
 pub fn all(description: &Description) -> Vec<String> {
-    let mut problems = description.problems.clone();
-    for (mirror, syncs) in &description.syncs {
-        problems.entry(mirror.clone()).or_default().extend(syncs::problems(syncs));
+    let mut problems = description.problems();
+    for (mirror, status) in &description.mirrors {
+        problems.entry(mirror.clone()).or_default().extend(syncs::problems(&status.syncs));
     }
-    for (mirror, port) in &description.ports {
+    for (mirror, port) in description.ports() {
         let of_port =
-            port.problems.iter().map(|problem| format!("the bootstrap port on {problem}"));
+            port.problems.iter().map(|it| Problem::PortAffected { cause: it.clone().into() });
         problems.entry(mirror.clone()).or_default().extend(of_port);
     }
     let mut lines = lines(&description.rows, &problems);
@@ -36,13 +39,17 @@ pub fn all(description: &Description) -> Vec<String> {
         lines.extend(gaps::lines(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        let direct = rows[0].protection.as_ref().and_then(of_direct_writers);
+        let direct = rows[0]
+            .mirror_status
+            .protection
+            .as_ref()
+            .and_then(|it| direct_writers(it.forwarding.as_ref()?));
         lines.extend(direct.map(|finding| format!("Mirror {mirror}: {finding}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
         if !stale.is_empty() {
             let places = places_of(&stale);
-            let when = last_heard(&stale);
+            let when = last_heard(stale.iter().map(|row| row.source.heard_ms));
             lines.push(format!("Mirror {mirror}, {places}: the source last responded {when}"));
         }
     }
@@ -59,12 +66,13 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
     for row in rows.iter().filter(|row| is_silent(row)) {
         let age = silent.entry(&row.mirror).or_insert(i64::MAX);
-        *age = (*age).min(row.source_offset_age_ms / 1_000);
+        *age = (*age).min(row.source.age_ms.unwrap_or(0) / 1_000);
     }
     let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
         if let Some(problem) = row.forwarding.as_ref().and_then(|status| status.problem.as_ref()) {
-            affected.entry((row.mirror.as_str(), problem.clone())).or_default().push(row);
+            let text = Problem::decode(problem).to_string();
+            affected.entry((row.mirror.as_str(), text)).or_default().push(row);
         }
         let text = match &row.reason {
             Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
@@ -74,8 +82,8 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
                     silent[&*row.mirror]
                 )
             }
-            None if row.source_below_min_isr => min_isr::PROBLEM.to_owned(),
-            None if row.source_min_isr_unknown => min_isr::UNKNOWN.to_owned(),
+            None if row.source.min_isr == MinIsr::Below => min_isr::PROBLEM.to_owned(),
+            None if row.source.min_isr == MinIsr::Unknown => min_isr::UNKNOWN.to_owned(),
             None => continue,
         };
         affected.entry((row.mirror.as_str(), text)).or_default().push(row);
@@ -88,8 +96,9 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
 
 /// A sentence on the records of one mirror that wait for their deletion.
 fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
-    let rows = Vec::from_iter(rows.iter().filter(|row| row.delayed_deletion.is_some()));
-    let deletions = || rows.iter().filter_map(|row| row.delayed_deletion);
+    let rows =
+        Vec::from_iter(rows.iter().filter(|row| row.destination.delayed_deletion.is_some()));
+    let deletions = || rows.iter().filter_map(|row| row.destination.delayed_deletion);
     let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
     let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
     let when = match first == last {
@@ -108,8 +117,8 @@ fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
 
 /// A sentence on the stopped partitions of one mirror that have grown at the source.
 fn source_growth(rows: &[PartitionRow]) -> Option<String> {
-    let grown = Vec::from_iter(rows.iter().filter(|row| row.source_growth.is_some()));
-    let records = grown.iter().filter_map(|row| row.source_growth).reduce(i64::saturating_add)?;
+    let grown = Vec::from_iter(rows.iter().filter(|row| row.source.growth.is_some()));
+    let records = grown.iter().filter_map(|row| row.source.growth).reduce(i64::saturating_add)?;
     Some(format!(
         "{}: the source has grown by {} beyond what was known at the failover, and those records \
          are not copied. If its producers should write to this cluster, restart them or shut the \
@@ -122,11 +131,11 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
 /// A line for each phase of a push-back that some partitions are in.
 fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
     let texts = [
-        (PushPhase::Writable, "a push-back has begun; --push-back --drain completes it"),
-        (PushPhase::Abandoned, "a push-back was abandoned; --push-back --drain completes it"),
+        (PushPhase::Writable, "a push-back has begun; `standby failback` completes it"),
+        (PushPhase::Abandoned, "a push-back was abandoned; `standby failback` completes it"),
         (
             PushPhase::ReadOnly,
-            "read-only for a push-back that is not complete; --push-back --drain completes it, \
+            "read-only for a push-back that is not complete; `standby failback` completes it, \
              and --stop makes the topics writable again",
         ),
         (
@@ -142,49 +151,56 @@ fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
 
 /// Whether a failure is retried without `--start`.
 fn retry(row: &PartitionRow) -> &'static str {
-    match row.attempt {
+    match row.retries {
         _ if !row.is(MirroringState::Failed) => "",
-        ..0 => " (not retried automatically)",
-        0.. => " (retried automatically)",
+        Retries::Never => " (not retried automatically)",
+        Retries::Automatic { .. } => " (retried automatically)",
     }
 }
 
 /// A warning for each problem of a STOPPED topic, such as too few replicas for acks=all. Unlike
 /// [`lines`], it names every topic.
-pub fn of_stopped(rows: &[PartitionRow]) -> Vec<String> {
-    let mut affected: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+pub fn of_stopped(rows: &[PartitionRow]) -> Vec<Line> {
+    let mut affected: BTreeMap<&Problem, BTreeSet<&str>> = BTreeMap::new();
     for row in rows.iter().filter(|row| row.is(MirroringState::Stopped)) {
         if let Some(reason) = &row.reason {
             affected.entry(reason).or_default().insert(&row.topic);
         }
     }
-    let warning = |(reason, topics): (&str, BTreeSet<&str>)| {
-        format!("Warning: {}: {reason}.", Vec::from_iter(topics).join(", "))
+    let warning = |(reason, topics): (&Problem, BTreeSet<&str>)| {
+        Line::Warning(format!("{}: {reason}.", Vec::from_iter(topics).join(", ")))
     };
     affected.into_iter().map(warning).collect()
 }
 
 /// One sentence per problem of whole topics, such as a setting that differs from the source's.
 pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
-    let mut affected: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    selected_of_topics(rows, |_| true)
+}
+
+/// Like [`of_topics`], for only some problems.
+pub(crate) fn selected_of_topics(
+    rows: &[PartitionRow],
+    is_selected: fn(&Problem) -> bool,
+) -> Vec<String> {
+    let mut affected: BTreeMap<&Problem, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
-        for problem in &row.topic_problems {
+        for problem in row.topic_status.problems.iter().filter(|problem| is_selected(problem)) {
             affected.entry(problem).or_default().insert(&row.topic);
         }
     }
-    let line = |(problem, topics): (&str, BTreeSet<&str>)| {
+    let line = |(problem, topics): (&Problem, BTreeSet<&str>)| {
         format!("{}: {problem}", some_of(&Vec::from_iter(topics)))
     };
     affected.into_iter().map(line).collect()
 }
 
 /// Completes "the source last responded". Brokers forget that time when they restart.
-pub fn last_heard(rows: &[&PartitionRow]) -> String {
-    let times = || rows.iter().map(|row| row.source_heard_ms);
-    match (times().min(), times().max()) {
-        (Some(first @ 0..), Some(last)) if utc(first) == utc(last) => format!("at {}", utc(last)),
-        (Some(first @ 0..), Some(last)) => format!("between {} and {}", utc(first), utc(last)),
-        (_, Some(last @ 0..)) => format!("at {}, for some at an unknown time", utc(last)),
+pub fn last_heard(times_ms: impl Iterator<Item = Option<i64>> + Clone) -> String {
+    match (times_ms.clone().min().flatten(), times_ms.max().flatten()) {
+        (Some(first), Some(last)) if utc(first) == utc(last) => format!("at {}", utc(last)),
+        (Some(first), Some(last)) => format!("between {} and {}", utc(first), utc(last)),
+        (_, Some(last)) => format!("at {}, for some at an unknown time", utc(last)),
         _ => "at an unknown time".to_owned(),
     }
 }
@@ -210,34 +226,37 @@ mod tests {
 
     #[test]
     fn unknown_minimum_isr_is_a_problem() {
-        let rows = [PartitionRow { source_min_isr_unknown: true, ..row("a", 0, 7) }];
+        let rows = [row("a", 0, 7).with(|row| row.source.min_isr = MinIsr::Unknown)];
         assert!(lines(&rows, &BTreeMap::new()).concat().ends_with(min_isr::UNKNOWN));
     }
 
     #[test]
     fn stop_names_every_stopped_topic_with_a_problem() {
         let short = |topic, state: &str| PartitionRow {
-            state: state.to_owned(),
-            reason: Some("too few replicas".to_owned()),
+            state: state.into(),
+            reason: Some(Problem::other("too few replicas")),
             ..row(topic, 0, 0)
         };
         let mut rows = ["a", "a", "b", "c", "d", "e", "f"].map(|t| short(t, "STOPPED")).to_vec();
         rows.push(short("late", "STOPPING"));
         rows.push(PartitionRow { reason: None, ..short("fine", "STOPPED") });
-        assert_eq!(of_stopped(&rows), ["Warning: a, b, c, d, e, f: too few replicas."]);
+        assert_eq!(
+            crate::line::texts(&of_stopped(&rows)),
+            ["Warning: a, b, c, d, e, f: too few replicas."]
+        );
     }
 
     #[test]
     fn partitions_with_the_same_problem_share_a_line() {
         let failed = |topic: &str, partition| PartitionRow {
-            state: "FAILED".to_owned(),
-            reason: Some("no broker of the source answers".to_owned()),
+            state: "FAILED".into(),
+            reason: Some(Problem::other("no broker of the source answers")),
             ..row(topic, partition, -1)
         };
         let rows =
             [failed("a", 0), failed("a", 1), failed("a", 3), failed("b", 0), row("c", 0, 0)];
         let problems =
-            BTreeMap::from([("my-mirror".to_owned(), vec!["its source is away".to_owned()])]);
+            BTreeMap::from([("my-mirror".to_owned(), vec![Problem::other("its source is away")])]);
         assert_eq!(
             lines(&rows, &problems),
             [
@@ -246,23 +265,24 @@ mod tests {
                  (retried automatically)",
             ]
         );
-        let for_good = PartitionRow { attempt: -1, ..failed("a", 0) };
+        let for_good = PartitionRow { retries: Retries::Never, ..failed("a", 0) };
         assert!(lines(&[for_good], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
     }
 
     #[test]
     fn failure_to_forward_is_shown_beside_another_reason() {
-        let mut row = PartitionRow { reason: Some("throttled".to_owned()), ..row("a", 0, 0) };
-        row.forwarding.get_or_insert_default().problem = Some("no leader".to_owned());
+        let mut row = PartitionRow { reason: Some(Problem::other("throttled")), ..row("a", 0, 0) };
+        row.forwarding.get_or_insert_default().problem =
+            Some(Problem::other("no leader").encode());
         let found = lines(&[row], &BTreeMap::new());
         assert_eq!(found[1], "Mirror my-mirror, a 0: no leader");
     }
 
     #[test]
     fn delayed_deletions_are_added_up() {
-        let waiting = |partition, last_due_ms| PartitionRow {
-            delayed_deletion: Some(DelayedDeletion { records: 10, first_due_ms: 0, last_due_ms }),
-            ..row("a", partition, 0)
+        let waiting = |partition, last_due_ms| {
+            let deletion = DelayedDeletion { records: 10, first_due_ms: 0, last_due_ms };
+            row("a", partition, 0).with(|row| row.destination.delayed_deletion = Some(deletion))
         };
         let rows = [waiting(0, 0), waiting(1, 9_000), row("a", 2, 0)];
         let expected = "a 0-1: 20 records that the source has deleted are kept until between \
@@ -274,16 +294,16 @@ mod tests {
 
     #[test]
     fn unresponsive_source_is_reported_before_any_partition_fails() {
-        let silent = |age| PartitionRow { source_offset_age_ms: age, ..row("a", 0, -1) };
+        let silent = |age| row("a", 0, -1).with(|row| row.source.age_ms = age);
         let found = lines(
-            &[silent(7_000), PartitionRow { partition: 1, ..silent(9_500) }],
+            &[silent(Some(7_000)), PartitionRow { partition: 1, ..silent(Some(9_500)) }],
             &BTreeMap::new(),
         );
         let expected =
             "Mirror my-mirror, a 0-1: the source has not answered a fetch for at least 7 s";
         assert_eq!(found, [expected]);
-        assert_eq!(lines(&[silent(-1), row("a", 0, 5)], &BTreeMap::new()), [""; 0]);
-        let paused = PartitionRow { state: "PAUSED".to_owned(), ..silent(7_000) };
+        assert_eq!(lines(&[silent(None), row("a", 0, 5)], &BTreeMap::new()), [""; 0]);
+        let paused = PartitionRow { state: "PAUSED".into(), ..silent(Some(7_000)) };
         assert_eq!(lines(&[paused], &BTreeMap::new()), [""; 0]);
     }
 }

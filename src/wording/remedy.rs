@@ -6,7 +6,8 @@
 use client::mirrors::check::Finding;
 use client::standby::settings::exact_pattern;
 use mirror::patterns::is_literal;
-use mirror::remedy::Remedy;
+use mirror::problem::{Item, escape};
+use mirror::verdict::remedy::Remedy;
 
 /// If each name needs its own command, the next check shows the remaining ones.
 const COMMANDS_MAX: usize = 5;
@@ -58,8 +59,7 @@ impl Command {
 /// has no remedy, or if the caller may not see the names that they would need.
 pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
     let Some(remedy) = finding.remedy else { return Vec::new() };
-    let names =
-        Vec::from_iter(finding.names.iter().map(String::as_str).filter(|name| is_usable(name)));
+    let names = Vec::from_iter(usable_items(finding).filter_map(Item::name));
     let topics = Vec::from_iter(names.iter().copied().filter(|name| is_literal(name)));
     let argument = finding.remedy_argument.as_deref();
     let on_topics = |action: &str| change_topics(mirror, action, &topics);
@@ -90,8 +90,8 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::ExcludeTopics => {
             Vec::from_iter(exclusion(argument, &topics).map(|setting| set(&setting)))
         }
-        Remedy::AlterTopics => one_for_each(&names, alter_topic),
-        Remedy::CreateUsers => one_for_each(&names, create_user),
+        Remedy::AlterTopics => one_for_each(finding, alter_topic),
+        Remedy::CreateUsers => one_for_each(finding, create_user),
         Remedy::CopyAcls => vec![set("mirror.acl.include=*")],
         Remedy::CopyQuotas => vec![set("mirror.quotas.include=.*")],
         Remedy::AllowReading => allow_reading(),
@@ -113,18 +113,18 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
                 .concat()
         }
         Remedy::ElectCoordinators => {
-            let elections = names.iter().copied().filter_map(elect_uncleanly);
+            let elections = usable_items(finding).filter_map(elect_uncleanly);
             elections.chain([lower_coordinator_min_isr()]).collect()
         }
         Remedy::LowerCoordinatorMinIsr => vec![lower_coordinator_min_isr()],
     }
 }
 
-/// `name` has the form "topic-7". Other partitions may still get their records back by waiting.
-fn elect_uncleanly(name: &str) -> Option<Command> {
-    let (topic, partition) = name.rsplit_once('-')?;
+/// Other partitions may still get their records back by waiting.
+fn elect_uncleanly(item: &Item) -> Option<Command> {
+    let Item::Partition { topic, partition } = item else { return None };
     let command = Command::new(Side::Standby, "kafka-leader-election --election-type unclean");
-    Some(command.with("--topic", topic).with("--partition", partition))
+    Some(command.with("--topic", topic).with("--partition", &partition.to_string()))
 }
 
 fn lower_coordinator_min_isr() -> Command {
@@ -134,7 +134,7 @@ fn lower_coordinator_min_isr() -> Command {
 /// For how many of the affected topics, groups or users the [`commands`] resolve a finding.
 pub fn coverage(finding: &Finding) -> usize {
     let Some(remedy) = finding.remedy else { return 0 };
-    let names = finding.names.iter().filter(|name| is_usable(name)).count();
+    let names = usable_items(finding).count();
     match remedy {
         Remedy::AlterTopics | Remedy::CreateUsers => names.min(COMMANDS_MAX),
         Remedy::StartTopics
@@ -176,11 +176,15 @@ pub fn is_usable(name: &str) -> bool {
     !["", "*"].contains(&name)
         && name.trim() == name
         && !name.ends_with('…')
-        && !name.contains(char::is_control)
+        && escape(name) == name
 }
 
-fn one_for_each(names: &[&str], command: fn(&str) -> Option<Command>) -> Vec<Command> {
-    names.iter().copied().filter_map(command).take(COMMANDS_MAX).collect()
+fn usable_items(finding: &Finding) -> impl Iterator<Item = &Item> {
+    finding.items.iter().filter(|item| item.name().is_some_and(is_usable))
+}
+
+fn one_for_each(finding: &Finding, command: fn(&Item) -> Option<Command>) -> Vec<Command> {
+    usable_items(finding).filter_map(command).take(COMMANDS_MAX).collect()
 }
 
 fn change_topics(mirror: &str, action: &str, topics: &[&str]) -> Vec<Command> {
@@ -200,14 +204,16 @@ fn alter(entity_type: &str, name: &str, settings: &str) -> Command {
 
 /// A command that lacks only the resources on which the operations are allowed.
 pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
-    let command = Command::new(Side::Source, "kafka-acls --add")
-        .with("--allow-principal", principal.unwrap_or(UNKNOWN_PRINCIPAL));
+    let command = Command::new(Side::Source, "kafka-acls --add").with(
+        "--allow-principal",
+        principal.filter(|it| is_usable(it)).unwrap_or(UNKNOWN_PRINCIPAL),
+    );
     operations.iter().fold(command, |command, operation| command.with("--operation", operation))
 }
 
 /// The setting that excludes `topics` in addition to what is `excluded` already.
 fn exclusion(excluded: Option<&str>, topics: &[&str]) -> Option<String> {
-    let excluded = excluded.filter(|_| !topics.is_empty())?;
+    let excluded = excluded.filter(|list| !topics.is_empty() && escape(list) == *list)?;
     let list = format!(
         "{excluded},{}",
         Vec::from_iter(topics.iter().map(|name| exact_pattern(name))).join(",")
@@ -215,39 +221,50 @@ fn exclusion(excluded: Option<&str>, topics: &[&str]) -> Option<String> {
     Some(format!("mirror.topics.exclude=[{}]", list.trim_start_matches(',')))
 }
 
-/// `name` has the form "alice (SCRAM-SHA-256)".
-fn create_user(name: &str) -> Option<Command> {
-    let (user, mechanism) = name.strip_suffix(')')?.rsplit_once(" (")?;
-    is_usable(user)
-        .then(|| alter("users", user, &format!("{mechanism}=[password={PASSWORD_PLACEHOLDER}]")))
+fn create_user(item: &Item) -> Option<Command> {
+    let Item::ScramUser { name, mechanism } = item else { return None };
+    is_usable(mechanism)
+        .then(|| alter("users", name, &format!("{mechanism}=[password={PASSWORD_PLACEHOLDER}]")))
 }
 
-/// `name` has the form "orders (max.message.bytes is 100 here, 200 there; …)".
-fn alter_topic(name: &str) -> Option<Command> {
-    let (topic, differences) = name.strip_suffix(')')?.split_once(" (")?;
+fn alter_topic(item: &Item) -> Option<Command> {
+    let Item::TopicSettings { topic, settings } = item else { return None };
+    let is_complete = settings.items.len() == settings.count;
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-,".contains(letter);
-    let setting = |difference: &str| {
-        let (key, values) = difference.split_once(" is ")?;
-        let value = values.split_once(" here, ")?.1.strip_suffix(" there")?;
+    let setting = |difference: &Item| {
+        let Item::DifferentSetting { key, original: value, .. } = difference else { return None };
         let is_safe = key.chars().chain(value.chars()).all(is_plain);
         is_safe.then(|| format!("{key}=[{value}]"))
     };
-    let settings: Vec<String> = differences.split("; ").map(setting).collect::<Option<_>>()?;
-    is_literal(topic).then(|| alter("topics", topic, &settings.join(",")))
+    let settings: Vec<String> = settings.items.iter().map(setting).collect::<Option<_>>()?;
+    (is_complete && is_literal(topic)).then(|| alter("topics", topic, &settings.join(",")))
 }
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::check::{Severity, Subject};
+    use mirror::problem::{List, Problem};
 
     use super::*;
 
     fn lines(remedy: Remedy, argument: Option<&str>, names: &[&str]) -> Vec<String> {
-        let finding = Finding {
-            names: names.iter().map(|name| (*name).to_owned()).collect(),
-            remedy_argument: argument.map(str::to_owned),
-            ..Subject::Topics.finding(Severity::Blocker, "").with_remedy(remedy)
-        };
+        lines_about(remedy, argument, names.iter().map(Item::topic).collect())
+    }
+
+    /// A topic with settings whose values at the source are given.
+    fn differing(values: &[(&str, &str)]) -> Item {
+        let settings = values.iter().map(|(key, value)| Item::DifferentSetting {
+            key: (*key).to_owned(),
+            local: "1".to_owned(),
+            original: (*value).to_owned(),
+        });
+        Item::TopicSettings { topic: "t".to_owned(), settings: List::complete(settings) }
+    }
+
+    fn lines_about(remedy: Remedy, argument: Option<&str>, items: Vec<Item>) -> Vec<String> {
+        let mut finding = Finding::from(Problem::TopicsNotCopied);
+        finding.items = items;
+        finding.remedy = Some(remedy);
+        finding.remedy_argument = argument.map(str::to_owned);
         let line = |command: Command| {
             let words = Vec::from_iter(command.words.iter().map(|word| shell_word(word)));
             format!("{:?}: {}", command.cluster, words.join(" "))
@@ -269,14 +286,15 @@ mod tests {
 
     #[test]
     fn hostile_names_are_quoted_or_left_out() {
-        let names = ["*", "a\u{1b}[2J", "long…", "--cluster", "it's; $(x)"];
+        let names = ["*", "a\nb", "a\u{1b}[2J", "long…", "--cluster", "it's; $(x)"];
         assert_eq!(
             lines(Remedy::AllowGroups, None, &names),
             ["Source: kafka-acls --add --allow-principal User:MIRROR_USER --operation Describe \
               --group=--cluster --group 'it'\\''s; $(x)'"]
         );
         assert!(lines(Remedy::StartTopics, None, &[".*", "a,b"]).is_empty());
-        assert!(lines(Remedy::AlterTopics, None, &["t (a is 1 here, 2],b=[3 there)"]).is_empty());
+        let injection = differing(&[("a", "2],b=[3")]);
+        assert!(lines_about(Remedy::AlterTopics, None, vec![injection]).is_empty());
     }
 
     #[test]
@@ -286,21 +304,17 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_made_from_the_names() {
-        for (remedy, name, settings) in [
-            (Remedy::ExcludeTopics, "c.d", r"'mirror.topics.exclude=[__.*,c\.d]'"),
+    fn settings_are_made_from_the_items() {
+        for (remedy, item, settings) in [
+            (Remedy::ExcludeTopics, Item::topic("c.d"), r"'mirror.topics.exclude=[__.*,c\.d]'"),
             (
                 Remedy::CreateUsers,
-                "shop (SCRAM-SHA-256)",
+                Item::ScramUser { name: "shop".into(), mechanism: "SCRAM-SHA-256".into() },
                 "'SCRAM-SHA-256=[password=THEIR-PASSWORD]'",
             ),
-            (
-                Remedy::AlterTopics,
-                "t (a is 1 here, 2 there; b is x here, y there)",
-                "'a=[2],b=[y]'",
-            ),
+            (Remedy::AlterTopics, differing(&[("a", "2"), ("b", "y")]), "'a=[2],b=[y]'"),
         ] {
-            let found = lines(remedy, Some("__.*"), &[name]);
+            let found = lines_about(remedy, Some("__.*"), vec![item]);
             assert!(found[0].ends_with(settings), "{found:?}");
         }
     }

@@ -5,24 +5,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::mirrors::count::Count;
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::stop::removals::Removals;
-use client::mirrors::stop::report::{Loss, Report, aborted_producers, copied_end, past_copy};
-use client::mirrors::syncs::GROUP_OFFSETS;
+use client::mirrors::stop::report::{Loss, Report, aborted_producers, past_copy};
 use client::text::plural;
 use mirror::MirroringState;
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 
-use crate::text::{places_of, some_of};
+use crate::line::Line;
+use crate::text::{places, places_of, some_of};
 use crate::timestamp::utc;
 use crate::{gaps, min_isr, problems, syncs};
 
 /// A header, and a row per partition with the end of its copy.
 pub fn table(report: &Report) -> Vec<[String; 5]> {
-    let or_none = |number: i64| if number < 0 { "-".to_owned() } else { number.to_string() };
-    let cells = |loss @ Loss { row, .. }: &Loss| {
+    let cells = |loss: &Loss| {
+        let last_offset = match loss.copied_end() {
+            None => "?".to_owned(),
+            Some(0) => "-".to_owned(),
+            Some(end) => (end - 1).to_string(),
+        };
+        let epoch = loss.row.as_ref().and_then(|row| row.stop.last_mirror_epoch);
         [
-            row.topic.clone(),
-            row.partition.to_string(),
-            copied_end(row).map_or_else(|| "?".to_owned(), |end| or_none(end - 1)),
-            or_none(row.last_mirror_epoch.into()),
+            loss.topic.clone(),
+            loss.partition.to_string(),
+            last_offset,
+            epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
             loss.records().to_string(),
         ]
     };
@@ -49,7 +56,7 @@ pub fn details(report: &Report) -> Vec<String> {
     if status.heard_ms >= 0 {
         lines.push(format!("The source is alive: it answered at {}.", utc(status.heard_ms)));
     }
-    if let Some(error) = status.errors.first() {
+    if let Some(error) = status.errors.first().map(Problem::decode) {
         lines.push(format!("The source could not be checked: {error}"));
     }
     if report.source.is_unconfirmed {
@@ -59,20 +66,19 @@ pub fn details(report: &Report) -> Vec<String> {
                 .to_owned(),
         );
     }
-    let stale = report.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
-    let stale: Vec<&PartitionRow> = stale.collect();
+    let stale = Vec::from_iter(report.losses.iter().filter(|loss| !loss.is_fresh));
     if !stale.is_empty() {
         lines.push(format!(
             "For {}, the source last responded {}. Records written to the source since then are \
              not counted in this report.",
-            places_of(&stale),
-            problems::last_heard(&stale)
+            places_of_losses(&stale),
+            problems::last_heard(stale.iter().map(|loss| loss.source_heard_ms))
         ));
     }
     lines.extend(uncompared_line(report));
     lines.extend(forwarding_line(report));
     for (topic, _, losses) in report.topics() {
-        let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
+        let truncated: i64 = rows_of(losses).map(|row| row.destination.records_truncated).sum();
         if truncated > 0 {
             lines.push(format!(
                 "Topic {topic}: at some earlier time, mirroring truncated {} on this cluster to \
@@ -85,6 +91,15 @@ pub fn details(report: &Report) -> Vec<String> {
     lines.extend(syncs::offset_copies(&report.description.rows));
     lines.extend(rewind_line(report));
     lines
+}
+
+/// The partitions that the destination has.
+fn rows_of(losses: &[Loss]) -> impl Iterator<Item = &PartitionRow> {
+    losses.iter().filter_map(|loss| loss.row.as_ref())
+}
+
+fn places_of_losses(losses: &[&Loss]) -> String {
+    places(losses.iter().map(|loss| (loss.topic.as_str(), loss.partition)))
 }
 
 fn uncompared_line(report: &Report) -> Option<String> {
@@ -105,7 +120,7 @@ fn uncompared_line(report: &Report) -> Option<String> {
 }
 
 fn forwarding_line(report: &Report) -> Option<String> {
-    report.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
+    report.description.rows.first()?.mirror_status.protection.as_ref()?.forwarding.as_ref()?;
     let text = "Writes that producers send to the standby are forwarded to the source until the \
         failover. Every forwarded write that was acknowledged with acks=all is on the standby. \
         Other writes, such as direct writes to the source, can be missing.";
@@ -113,8 +128,8 @@ fn forwarding_line(report: &Report) -> Option<String> {
 }
 
 fn rewind_line(report: &Report) -> Option<String> {
-    let rewinds = report.losses.iter().filter_map(|loss @ Loss { row, .. }| {
-        Some(format!("{}-{} to {}", row.topic, row.partition, loss.rewind_offset()?))
+    let rewinds = report.losses.iter().filter_map(|loss| {
+        Some(format!("{}-{} to {}", loss.topic, loss.partition, loss.rewind_offset()?))
     });
     let rewinds: Vec<String> = rewinds.collect();
     (!rewinds.is_empty()).then(|| {
@@ -130,11 +145,11 @@ fn rewind_line(report: &Report) -> Option<String> {
 
 fn aborted_line(report: &Report, topic: &str, losses: &[Loss]) -> Option<String> {
     let mut ids = BTreeSet::new();
-    for Loss { row, .. } in losses {
+    for row in rows_of(losses) {
         ids.extend(report.removals.producers(row).chain(aborted_producers(row).iter().copied()));
     }
     let ids = ids.iter().map(i64::to_string).reduce(|all, id| format!("{all}, {id}"))?;
-    let is_over = losses[0].row.is(MirroringState::Stopped);
+    let is_over = losses[0].is_stopped();
     let aborted = if is_over { "aborted" } else { "the failover would abort" };
     let records: Count = losses.iter().map(|loss| loss.aborted).sum();
     Some(format!(
@@ -147,9 +162,8 @@ fn aborted_line(report: &Report, topic: &str, losses: &[Loss]) -> Option<String>
 /// A line for each topic that has records past its retention.
 fn expiry_warnings(report: &Report) -> impl Iterator<Item = String> {
     report.topics().filter_map(|(topic, _, losses)| {
-        let here = losses.iter().filter(|loss| !loss.row.state.is_empty());
-        let records: Count = here.map(|loss| report.removals.expired(&loss.row)).sum();
-        let is_over = losses[0].row.is(MirroringState::Stopped);
+        let records: Count = rows_of(losses).map(|row| report.removals.expired(row)).sum();
+        let is_over = losses[0].is_stopped();
         let when = match is_over {
             true => "at once",
             false => {
@@ -168,29 +182,30 @@ fn expiry_warnings(report: &Report) -> impl Iterator<Item = String> {
 }
 
 /// A warning for each stopped topic that is known to lack records.
-pub fn loss_warnings(report: &Report) -> Vec<String> {
+pub fn loss_warnings(report: &Report) -> Vec<Line> {
     let warnings = report.topics().filter_map(|(topic, records, losses)| {
+        let lacking = losses.iter().filter(|loss| loss.uncopied != Count::Exact(0));
         let is_first_copy =
-            losses.iter().any(|loss| loss.uncopied != Count::Exact(0) && loss.row.copy_incomplete);
-        let is_empty = losses.iter().all(|loss| copied_end(&loss.row) == Some(0));
+            lacking.flat_map(|loss| &loss.row).any(|row| row.destination.copy_incomplete);
+        let is_empty = losses.iter().all(|loss| loss.copied_end() == Some(0));
         let early = "was stopped before its first copy was complete";
         let lacks = format!("lacks {} of the source", plural(records, "record"));
         match (is_first_copy, records.minimum()) {
-            (false, 0) if is_empty && records == Count::Unknown => Some(format!(
-                "Warning: topic {topic} is empty on the standby, and it is not known whether the \
+            (false, 0) if is_empty && records == Count::Unknown => Some(Line::Warning(format!(
+                "topic {topic} is empty on the standby, and it is not known whether the \
                  source had records."
-            )),
+            ))),
             (false, 0) => None,
-            (false, _) => Some(format!("Warning: topic {topic} {lacks}.")),
-            (true, 0) => Some(format!("Warning: topic {topic} {early}.")),
-            (true, _) => Some(format!("Warning: topic {topic} {early}, and {lacks}.")),
+            (false, _) => Some(Line::Warning(format!("topic {topic} {lacks}."))),
+            (true, 0) => Some(Line::Warning(format!("topic {topic} {early}."))),
+            (true, _) => Some(Line::Warning(format!("topic {topic} {early}, and {lacks}."))),
         }
     });
     warnings.collect()
 }
 
 /// Everything else that the operator may have to act on.
-pub fn warnings(report: &Report) -> Vec<String> {
+pub fn warnings(report: &Report) -> Vec<Line> {
     // Forwarded writes make the source grow too. A dry run's check names the direct ones.
     let forwarding = report.description.rows.iter().filter(|row| row.forwarding.is_some());
     let forwarding = BTreeSet::from_iter(forwarding.map(|row| row.topic.clone()));
@@ -211,10 +226,9 @@ pub fn warnings(report: &Report) -> Vec<String> {
         let names = unmirrored.join(", ");
         lines.push(format!("topics at the source match, but are not mirrored: {names}"));
     }
-    let rows = report.losses.iter().map(|loss| &loss.row);
-    let absent: Vec<&PartitionRow> = rows.filter(|row| row.state.is_empty()).collect();
-    if !absent.is_empty() {
-        let places = places_of(&absent);
+    let only_at_source = Vec::from_iter(report.losses.iter().filter(|loss| loss.row.is_none()));
+    if !only_at_source.is_empty() {
+        let places = places_of_losses(&only_at_source);
         lines.push(format!("partitions exist only at the source: {places}"));
     }
     lines.extend(gaps::lines(&report.description.rows));
@@ -232,15 +246,17 @@ pub fn warnings(report: &Report) -> Vec<String> {
     lines.extend(problems::of_topics(&report.description.rows));
     // Without the source every step fails, and one line says enough.
     let is_alive = report.source.status.heard_ms >= 0;
-    for sync in report.description.syncs.values().flatten() {
+    for sync in report.description.mirrors.values().flat_map(|status| &status.syncs) {
+        let is = |step: SyncStep| step.name() == sync.name;
+        let needs_source = is(SyncStep::Acls) || is(SyncStep::Quotas) || is(SyncStep::Settings);
         if let Some(error) = &sync.last_error
-            && (is_alive && ["ACLs", "quotas", "settings"].contains(&sync.name.as_str())
-                || sync.name == GROUP_OFFSETS)
+            && (is(SyncStep::Groups) || is_alive && needs_source)
         {
-            lines.push(format!("the last sync of {}: {error}", sync.name));
+            let (step, cause) = (sync.name.clone(), error.clone().into());
+            lines.push(Problem::SyncIncomplete { step, cause }.to_string());
         }
     }
-    let lines = lines.iter().map(|line| format!("Warning: {line}"));
+    let lines = lines.into_iter().map(Line::Warning);
     lines.chain(problems::of_stopped(&report.description.rows)).collect()
 }
 

@@ -1,9 +1,10 @@
 //! Describes the result of a stop, or of its preview.
 
 use client::mirrors::stop::Stopped;
+use mirror::problem::escape;
 
+use crate::line::Line;
 use crate::notes::{self, Mode};
-use crate::text::printable;
 use crate::{check, report};
 
 /// The report's table, and the details to show below it.
@@ -11,7 +12,7 @@ pub fn summary(stopped: &Stopped) -> (Vec<[String; 5]>, String) {
     let Some(report) = &stopped.report else { return (Vec::new(), String::new()) };
     (
         report::table(report),
-        report::details(report).iter().map(|line| printable(line) + "\n").collect(),
+        report::details(report).iter().map(|line| escape(line) + "\n").collect(),
     )
 }
 
@@ -20,12 +21,12 @@ pub fn forecast(stopped: &Stopped) -> String {
     let Some(report) = &stopped.report else { return String::new() };
     let earlier = stopped.earlier.iter().map(|name| format!("Topic {name} is stopped already."));
     let lines = earlier.chain(report::forecast(report)).chain(report::details(report));
-    lines.map(|line| printable(&line).into_owned() + "\n").collect()
+    lines.map(|line| escape(&line).into_owned() + "\n").collect()
 }
 
 /// The notes of the stop, followed by the warnings of its report and of a preview's check.
-pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<String> {
-    let mut lines = notes::lines(&stopped.outcome.notes, mode);
+pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<Line> {
+    let mut lines = Vec::from_iter(stopped.outcome.notes.iter().map(|it| notes::line(it, mode)));
     if let Some(report) = &stopped.report {
         // In a preview, the forecast names the losses.
         if mode == Mode::Real {
@@ -37,7 +38,7 @@ pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<String> {
         lines.extend(stopped.readiness.iter().flat_map(check::preview_notes));
     }
     if let Some(error) = &stopped.check_error {
-        lines.push(format!("Warning: logins were not checked: {error}"));
+        lines.push(Line::Warning(format!("logins were not checked: {error}")));
     }
     lines
 }

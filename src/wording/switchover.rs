@@ -5,6 +5,8 @@ use std::time::Duration;
 use client::mirrors::stop::activity::Activity;
 use humantime::format_duration;
 
+use crate::line::Line;
+
 /// What the operator must do once the switchover has begun. It has no full stop, so that each
 /// caller can add how to cancel.
 pub const STOP_APPLICATIONS: &str = "Stop the applications that use Kafka now";
@@ -26,7 +28,7 @@ pub fn plan(timeout: Duration) -> String {
 }
 
 /// A heading, and a line for each thing that delays the switchover.
-pub fn waiting_for(active: &[Activity]) -> Vec<String> {
-    let items = active.iter().map(|activity| format!("- {}", crate::drain::activity(activity)));
-    ["Waiting for:".to_owned()].into_iter().chain(items).collect()
+pub fn waiting_for(active: &[Activity]) -> Vec<Line> {
+    let items = active.iter().map(crate::drain::activity).map(Line::Item);
+    [Line::Plain("Waiting for:".to_owned())].into_iter().chain(items).collect()
 }

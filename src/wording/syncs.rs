@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::mirrors::description::{Description, OffsetsCopy};
 use client::mirrors::rows::PartitionRow;
-use client::mirrors::syncs::{MirrorSyncs, SyncRow};
-use mirror::describe::NO_GROUPS;
+use client::mirrors::syncs::SyncRow;
+use mirror::problem::{List, Problem};
 
 use crate::text::some_of;
 use crate::timestamp::utc;
 
 /// A line per mirror: when each sync last succeeded. Most share the time of their neighbours.
-pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
-    let with_syncs = mirrors.iter().filter(|(_, syncs)| !syncs.is_empty());
+pub fn lines(description: &Description) -> Vec<String> {
+    let mirrors = description.mirrors.iter().map(|(name, status)| (name, &status.syncs));
+    let with_syncs = mirrors.filter(|(_, syncs)| !syncs.is_empty());
     let together = |a: &SyncRow, b: &SyncRow| last_success(a) == last_success(b);
     let line = |(mirror, syncs): (&String, &Vec<SyncRow>)| {
         let group = |group: &[SyncRow]| format!("{} {}", names(group), last_success(&group[0]));
@@ -24,23 +26,24 @@ pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
 /// How old the copied offsets of groups are, by topic: consumers read again here what they
 /// committed later.
 pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
-    let mut topics: BTreeMap<i64, BTreeSet<&str>> = BTreeMap::new();
+    let mut topics: BTreeMap<OffsetsCopy, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
-        let time = row.offsets_copied_ms;
-        let whole_seconds = if time < 0 { time } else { time - time % 1_000 };
+        let copy = row.topic_status.offsets_copy;
+        let whole_seconds =
+            copy.time_ms().map_or(copy, |time| OffsetsCopy::At(time - time % 1_000));
         topics.entry(whole_seconds).or_default().insert(&row.topic);
     }
-    let lines = topics.into_iter().map(|(time, topics)| {
+    let lines = topics.into_iter().map(|(copy, topics)| {
         let topics = some_of(&Vec::from_iter(topics));
-        match time {
-            0.. => format!(
+        match copy {
+            OffsetsCopy::At(time) => format!(
                 "The offsets of consumer groups in {topics} were last copied at {}.",
                 utc(time)
             ),
-            _ if time == NO_GROUPS.0 => {
+            OffsetsCopy::NoGroups => {
                 format!("The last sync found no offsets of consumer groups to copy in {topics}.")
             }
-            _ => format!(
+            OffsetsCopy::Unknown => format!(
                 "It is not known when the offsets of consumer groups were last copied for \
                  {topics}. Brokers forget that time when they restart, but they keep the offsets."
             ),
@@ -50,10 +53,11 @@ pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
 }
 
 /// The problems of syncs whose latest run failed. Neighbours with the same error share one.
-pub fn problems(syncs: &[SyncRow]) -> Vec<String> {
+pub fn problems(syncs: &[SyncRow]) -> Vec<Problem> {
     let problem = |group: &[SyncRow]| {
-        let error = group[0].last_error.as_deref()?;
-        Some(format!("sync of {}: {error}", names(group)))
+        let cause = group[0].last_error.clone()?.into();
+        let steps = List::complete(group.iter().map(|sync| sync.name.clone()));
+        Some(Problem::SyncsIncomplete { steps, cause })
     };
     syncs.chunk_by(|a, b| a.last_error == b.last_error).filter_map(problem).collect()
 }
@@ -63,19 +67,24 @@ fn names(syncs: &[SyncRow]) -> String {
 }
 
 fn last_success(sync: &SyncRow) -> String {
-    if sync.last_success_ms < 0 { "?".to_owned() } else { utc(sync.last_success_ms) }
+    sync.last_success_ms.map_or_else(|| "?".to_owned(), utc)
 }
 
 #[cfg(test)]
 mod tests {
+    use client::mirrors::description::{MirrorStatus, TopicStatus};
     use client::mirrors::rows::row;
 
     use super::*;
 
     #[test]
     fn offset_sync_time_is_shown_per_topic() {
-        let copied = PartitionRow { offsets_copied_ms: 1_798_059_845_000, ..row("a", 0, 0) };
-        let unread = PartitionRow { offsets_copied_ms: NO_GROUPS.0, ..row("c", 0, 0) };
+        let with_copy = |topic, offsets_copy| PartitionRow {
+            topic_status: TopicStatus { offsets_copy, ..TopicStatus::default() }.into(),
+            ..row(topic, 0, 0)
+        };
+        let copied = with_copy("a", OffsetsCopy::At(1_798_059_845_000));
+        let unread = with_copy("c", OffsetsCopy::NoGroups);
         assert_eq!(
             offset_copies(&[copied, row("b", 0, 0), unread]),
             [
@@ -92,19 +101,22 @@ mod tests {
         let sync = |name: &str, last_success_ms, last_error: Option<&str>| SyncRow {
             name: name.to_owned(),
             last_success_ms,
-            last_error: last_error.map(str::to_owned),
+            last_error: last_error.map(Problem::other),
             errors: 3,
         };
         let syncs = vec![
-            sync("topics", 1_798_059_845_000, None),
-            sync("settings", 1_798_059_845_300, None),
-            sync("groups", -1, Some("no right")),
-            sync("acls", -1, Some("no right")),
+            sync("topics", Some(1_798_059_845_000), None),
+            sync("settings", Some(1_798_059_845_300), None),
+            sync("groups", None, Some("no right")),
+            sync("acls", None, Some("no right")),
         ];
-        assert_eq!(problems(&syncs), ["sync of groups, acls: no right"]);
-        let mirrors = MirrorSyncs::from([("m".to_owned(), syncs), ("n".to_owned(), Vec::new())]);
+        let found = Vec::from_iter(problems(&syncs).iter().map(Problem::to_string));
+        assert_eq!(found, ["sync of groups, acls: no right"]);
+        let mirrors = [("m", syncs), ("n", Vec::new())].map(|(name, syncs)| {
+            (name.to_owned(), MirrorStatus { syncs, ..MirrorStatus::default() }.into())
+        });
         assert_eq!(
-            lines(&mirrors),
+            lines(&Description { mirrors: mirrors.into(), rows: Vec::new() }),
             ["Mirror m, last syncs: topics, settings 2026-12-23T21:04:05Z; groups, acls ?"]
         );
     }

@@ -1,6 +1,6 @@
 //! Plain tables as Kafka's tools print them, built column by column.
 
-use crate::text::printable;
+use mirror::problem::escape;
 
 /// Stands for a value that is not known.
 pub const MISSING: &str = "-";
@@ -24,9 +24,9 @@ impl<'a, R> Table<'a, R> {
         width_min: usize,
         cell: impl Fn(&'a R) -> T,
     ) -> Table<'a, R> {
-        let cells = self.rows.iter().map(|row| cell(row).to_string().replace('\n', "\\n"));
+        let cells = self.rows.iter().map(|row| cell(row).to_string());
         let cells: Vec<String> = std::iter::once(title.to_owned())
-            .chain(cells.map(|text| printable(&text).into_owned()))
+            .chain(cells.map(|text| escape(&text).into_owned()))
             .collect();
         let width = cells.iter().map(|text| text.chars().count()).fold(width_min, usize::max);
         for (line, text) in self.lines.iter_mut().zip(cells) {

@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use client::mirrors::rows::PartitionRow;
+use mirror::problem::escape;
 use protocol::ids::TopicPartition;
 
 /// Topics named per line; the rest are counted.
 const TOPICS_MAX: usize = 5;
 
-/// The first few names, and the number of the others.
+/// The first few names, escaped, and the number of the others.
 pub fn some_of(names: &[impl Borrow<str>]) -> String {
-    match names.split_at_checked(TOPICS_MAX) {
-        None | Some((_, [])) => names.join(", "),
-        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
+    let shown = Vec::from_iter(names.iter().take(TOPICS_MAX).map(|name| escape(name.borrow())));
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
     }
 }
 
@@ -25,7 +27,8 @@ pub fn places<'a>(partitions: impl IntoIterator<Item = (&'a str, i32)>) -> Strin
         topics.entry(topic).or_default().insert(partition);
     }
     let named = topics.iter().take(TOPICS_MAX);
-    let named = named.map(|(topic, partitions)| format!("{topic} {}", ranges(partitions)));
+    let named =
+        named.map(|(topic, partitions)| format!("{} {}", escape(topic), ranges(partitions)));
     let mut text = named.collect::<Vec<_>>().join(", ");
     if topics.len() > TOPICS_MAX {
         text.push_str(&format!(" and {} more topics", topics.len() - TOPICS_MAX));
@@ -57,22 +60,13 @@ fn ranges(partitions: &BTreeSet<i32>) -> String {
     ranges.iter().map(range).collect::<Vec<_>>().join(",")
 }
 
-/// Escapes control characters except line breaks: names and messages from another cluster could
-/// otherwise send commands to the terminal.
+/// Escapes a whole text, but keeps its lines. This is the last defence of a terminal: a name must
+/// have passed [`escape`] before, or its line breaks would count as the text's own.
 pub fn printable(text: &str) -> Cow<'_, str> {
-    let steers = |character: char| character.is_control() && character != '\n';
-    if !text.contains(steers) {
-        return Cow::Borrowed(text);
+    if !text.contains('\n') {
+        return escape(text);
     }
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        if steers(character) {
-            out.extend(character.escape_default());
-        } else {
-            out.push(character);
-        }
-    }
-    Cow::Owned(out)
+    Vec::from_iter(text.split('\n').map(escape)).join("\n").into()
 }
 
 /// An integer with commas between thousands.
@@ -87,6 +81,12 @@ pub fn thousands(number: impl Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listed_names_cannot_begin_a_line() {
+        assert_eq!(some_of(&["a\nb", "c"]), r"a\nb, c");
+        assert_eq!(places([("a\nb", 0)]), r"a\nb 0");
+    }
 
     #[test]
     fn thousands_are_separated_by_commas() {

@@ -6,6 +6,7 @@ use client::mirrors::catch_up::{CaughtUp, TopicSummary};
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::wait::WaitStatus;
 use mirror::MirroringState;
+use mirror::problem::Problem;
 
 use crate::problems;
 
@@ -56,7 +57,7 @@ pub fn failures(caught_up: &CaughtUp) -> Vec<String> {
 }
 
 /// A warning for each error in the last copy of the groups' offsets.
-pub fn offset_warnings(errors: &[String]) -> Vec<String> {
+pub fn offset_warnings(errors: &[Problem]) -> Vec<String> {
     errors.iter().map(|error| format!("Warning: {error}")).collect()
 }
 
@@ -70,8 +71,8 @@ mod tests {
     #[test]
     fn progress_shows_what_blocks_the_stop() {
         let held = PartitionRow {
-            state: "STOPPING".to_owned(),
-            reason: Some("too few replicas".to_owned()),
+            state: "STOPPING".into(),
+            reason: Some(Problem::other("too few replicas")),
             ..row("orders", 1, 0)
         };
         let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
@@ -81,7 +82,7 @@ mod tests {
 
     #[test]
     fn progress_begins_with_the_lag() {
-        let status = WaitStatus::of(&[row("a", 0, 0), row("a", 1, 7)], |row| row.lag == 0);
+        let status = WaitStatus::of(&[row("a", 0, 0), row("a", 1, 7)], |row| row.lag == Some(0));
         let status = WaitStatus { lag: Count::Exact(7), ..status };
         assert_eq!(progress(&status), "7 records behind; 1 of 2 partitions");
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::names::name_fault;
+use mirror::problem::Problem;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
@@ -258,7 +259,7 @@ impl<'a> Creation<'a> {
                 matches!(row.code(), ErrorCode::NotController | ErrorCode::RequestTimedOut)
             };
             if rows.iter().all(is_unserved) {
-                return Err(Error::SourceTimedOut);
+                return Err(Problem::SourceTimedOut.into());
             }
             // A client that is told that its topic exists will use it next.
             let exists = match request {

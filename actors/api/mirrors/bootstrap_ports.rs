@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use protocol::api::Response;
 use protocol::ids::NodeId;
 use protocol::messages::describe_mirror_details_response::{BrokerBootstrapPort, DescribedMirror};
@@ -42,11 +43,11 @@ async fn query(host: &Host, node: NodeId, mirror: &str) -> BrokerBootstrapPort {
     let problem = match link.call(request.into(), BROKER_DEADLINE).await {
         Ok(Response::DescribeBootstrapPort(response)) => match response.port {
             Some(port) => return port,
-            None => "it is not open yet",
+            None => Problem::PortNotOpen,
         },
-        Ok(_) | Err(_) => "the broker does not answer",
+        Ok(_) | Err(_) => Problem::PortBrokerSilent,
     };
-    BrokerBootstrapPort { broker_id: node.0, address: None, problem: Some(problem.to_owned()) }
+    BrokerBootstrapPort { broker_id: node.0, address: None, problem: Some(problem.encode()) }
 }
 
 /// Handles a DescribeBootstrapPort request.

@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use mirror::describe::{Lag, LagTracker};
+use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
 use protocol::error_code::MirrorErrorCode;
@@ -35,7 +37,6 @@ use crate::mirrors::MirrorHandle;
 use crate::mirrors::sync::comparison;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
-use crate::partition::full_disk;
 use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport, own_log};
@@ -59,7 +60,7 @@ type Overviews = BTreeMap<String, Overview>;
 /// Information about a mirror as a whole.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Overview {
-    problems: Vec<String>,
+    problems: Vec<Bytes>,
     syncs: Vec<MirrorSync>,
     topics: TopicNotes,
 }
@@ -140,12 +141,12 @@ fn overviews_here<'a>(
         let syncs = steps.map(|(step, status)| MirrorSync {
             name: step.name().to_owned(),
             last_success_ms: status.last_success.map_or(-1, |at| at.0),
-            last_error: status.error,
+            last_error: status.error.as_ref().map(Problem::encode),
             errors: status.errors,
         });
         let topics = TopicNotes::here(&broker.host, image, handle.shared());
-        let overview =
-            Overview { problems: handle.problems(image), syncs: syncs.collect(), topics };
+        let problems = handle.problems(image).iter().map(Problem::encode).collect();
+        let overview = Overview { problems, syncs: syncs.collect(), topics };
         (!overview.is_empty()).then(|| (mirror.clone(), overview))
     });
     found.collect()
@@ -201,9 +202,7 @@ async fn report(
     described.gaps = partition.shared().view().map(|log| own_log::gaps(&log)).unwrap_or_default();
     described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);
     if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
-        // The advice that follows the cause no longer applies.
-        let cause = failure.split(';').next().unwrap_or_default();
-        described.reason = Some(format!("mirroring had failed before the failover: {cause}"));
+        described.reason = Some(Problem::FailedBeforeFailover { cause: failure.into() }.encode());
         described.attempt = -1;
     }
     let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));
@@ -220,7 +219,8 @@ async fn report(
         let topic = partition.shared().topic.clone();
         let copied = SourcePartition { topic, topic_id: at.topic_id, partition: at.partition };
         described.reason = lack_of_space(&broker.host.image(), at)
-            .or_else(|| throttle(&broker.host, mirror, &copied));
+            .or_else(|| throttle(&broker.host, mirror, &copied))
+            .map(|problem| problem.encode());
     }
     Some(with_obstacle(described, state, mirror.and_then(|mirror| mirror.obstacle(at))))
 }
@@ -278,28 +278,25 @@ fn last_copied(role: &MirrorRole, report: &MirrorReport) -> Option<Offset> {
 fn with_obstacle(
     row: DescribedMirrorPartition,
     state: MirroringState,
-    obstacle: Option<Arc<str>>,
+    obstacle: Option<Problem>,
 ) -> DescribedMirrorPartition {
     let obstacle = obstacle.filter(|_| should_copy(state) && row.attempt >= 0);
-    let reason = obstacle.map(|obstacle| obstacle.to_string()).or(row.reason);
+    let reason = obstacle.map(|obstacle| obstacle.encode()).or(row.reason);
     DescribedMirrorPartition { reason, ..row }
 }
 
-fn lack_of_space(image: &MetadataImage, at: TopicIdPartition) -> Option<String> {
-    full_disk::refusal(image, at).map(|refusal| refusal.to_string())
+fn lack_of_space(image: &MetadataImage, at: TopicIdPartition) -> Option<Problem> {
+    let partition = image.topics.partition(at).filter(|_| image.lacks_space(at))?;
+    Some(Problem::disks_full(&image.full_replicas(partition).collect()))
 }
 
 /// The configured limit on the rate at which a partition is copied, if any.
-fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> Option<String> {
+fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> Option<Problem> {
     let rate = host.settings().broker().mirror_throttled_rate;
     if rate < i64::MAX.unsigned_abs() && is_throttled(host, &mirror.shared().name, partition) {
-        return Some(format!(
-            "broker {} copies all throttled partitions together at {rate} bytes/s \
-             (mirror.replication.throttled.rate)",
-            host.node_id()
-        ));
+        return Some(Problem::Throttled { broker: host.node_id().0, rate });
     }
-    mirror.is_delayed_by_quota().then(|| "a quota at the source delays the copy".to_owned())
+    mirror.is_delayed_by_quota().then_some(Problem::DelayedByQuota)
 }
 
 /// The report of a partition's leader; `None` if it has none, or is too slow.
@@ -467,6 +464,7 @@ async fn complete(
                 row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);
                 row.reason = lack_of_space(image, at)
                     .or_else(|| missing_replicas(&broker.host, image, at))
+                    .map(|problem| problem.encode())
                     .or_else(|| failed?.reason.clone());
             }
             rows.insert(key, row);
@@ -476,17 +474,10 @@ async fn complete(
 }
 
 /// Why a partition that failed over is not fully writable, if too few replicas are in sync.
-fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) -> Option<String> {
+fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) -> Option<Problem> {
     let in_sync = image.topics.partition(at)?.isr.len();
     let required = MinIsr::of(host, image, at).replicas;
-    (in_sync < required).then(|| {
-        format!(
-            "cannot take writes with acks=all yet, and consumers see no new records, because only \
-             {in_sync} of the {required} required replicas are in sync: bring a broker back, or \
-             lower min.insync.replicas on this topic and, for consumer groups, on \
-             __consumer_offsets"
-        )
-    })
+    (in_sync < required).then_some(Problem::BelowMinIsr { replicas: in_sync, required })
 }
 
 /// A leader that is still loading does not know its state, and one that is STOPPED keeps no row.

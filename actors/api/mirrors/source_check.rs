@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::NodeId;
@@ -44,15 +45,30 @@ enum Error {
     Relay(#[from] crate::error::Error),
     #[error(transparent)]
     Protocol(#[from] protocol::Error),
-    #[error("the mirror is not running on broker {0}")]
+    #[error("{}", self.problem())]
     NotRunning(NodeId),
-    #[error("not all offsets of groups were copied: the mirror has no coordinator")]
+    #[error("{}", self.problem())]
     NoCoordinator,
-    #[error("not all offsets of groups were copied: {0}")]
+    #[error("{}", self.problem())]
     CopyFailed(crate::mirrors::error::Error),
 }
 
 impl Error {
+    fn problem(&self) -> Problem {
+        match self {
+            Error::NotRunning(node) => Problem::NotRunningOn { broker: node.0 },
+            Error::NoCoordinator => Problem::OffsetCopyLacksCoordinator,
+            Error::CopyFailed(error) => {
+                Problem::OffsetCopyFailed { cause: error.problem().into() }
+            }
+            Error::WrongListener(_)
+            | Error::Denied(_)
+            | Error::Pattern(_)
+            | Error::Relay(_)
+            | Error::Protocol(_) => Problem::other(self),
+        }
+    }
+
     /// None of these codes is retriable: the caller decides whether to copy again.
     fn code(&self) -> i16 {
         match self {
@@ -75,7 +91,8 @@ pub async fn check(
     request: CheckMirrorSourceRequest,
 ) -> CheckMirrorSourceResponse {
     Box::pin(try_check(context, request)).await.unwrap_or_else(|error| {
-        let source = SourceStatus { errors: vec![error.to_string()], ..SourceStatus::default() };
+        let source =
+            SourceStatus { errors: vec![error.problem().encode()], ..SourceStatus::default() };
         CheckMirrorSourceResponse { source, ..Default::default() }
     })
 }
@@ -206,10 +223,11 @@ mod tests {
         let broker = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
         for (context, error) in [(client, "not administered"), (broker, "is not running")] {
             let status = check(&context, CheckMirrorSourceRequest::default()).await.source;
-            assert!(status.errors[0].contains(error), "{:?}", status.errors);
+            let text = Problem::decode(&status.errors[0]).to_string();
+            assert!(text.contains(error), "{text}");
             let copy = copy_offsets(&context, CopyMirrorOffsetsRequest::default()).await;
             assert_ne!(copy.error_code, 0);
-            assert_eq!(copy.error_message.as_ref(), status.errors.first());
+            assert_eq!(copy.error_message, Some(text));
         }
     }
 }

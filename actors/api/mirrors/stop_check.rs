@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use mirror::removal::{AbortedPart, Certainty};
 use protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::count_stop_removals_response::{
@@ -89,7 +90,7 @@ async fn query_leaders(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemo
                 all.partitions.extend(partitions);
                 all.torn_transactions.extend(torn_transactions);
             }
-            Err(error) => all.errors.push(error),
+            Err(error) => all.errors.push(error.encode()),
         }
     }
     all
@@ -99,13 +100,13 @@ async fn query_leader(
     broker: &Broker,
     leader: Option<NodeId>,
     scan: &ScanMirrorLogsRequest,
-) -> Result<StopRemovals, String> {
-    let leader = leader.ok_or("a partition has no leader")?;
+) -> Result<StopRemovals, Problem> {
+    let leader = leader.ok_or(Problem::CountLacksLeader)?;
     let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &scan.topics);
     let called =
         leader_client::call(&broker.host, leader, scan.clone().into(), LEADER_DEADLINE, leads);
-    let response = ScanMirrorLogsResponse::try_from(called.await.map_err(|it| it.to_string())?);
-    Ok(response.map_err(|error| error.to_string())?.removals)
+    let response = ScanMirrorLogsResponse::try_from(called.await.map_err(Problem::other)?);
+    Ok(response.map_err(Problem::other)?.removals)
 }
 
 /// A partition that this broker leads.
@@ -137,20 +138,22 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         let oldest = scan.transactions.iter().map(|it| it.first_timestamp).min();
         for partition in led {
             let result = match (partition, oldest) {
-                (None, _) => Err("a partition's leader is not ready".to_owned()),
-                (Some(partition), None) => partition.count(until, &mut removals),
+                (None, _) => Err(Problem::CountLeaderNotReady),
+                (Some(partition), None) => {
+                    partition.count(until, &mut removals).map_err(Problem::other)
+                }
                 (Some(partition), Some(oldest)) => {
-                    partition.search(&sought, oldest, until, &mut removals)
+                    partition.search(&sought, oldest, until, &mut removals).map_err(Problem::other)
                 }
             };
-            removals.errors.extend(result.err());
+            removals.errors.extend(result.err().as_ref().map(Problem::encode));
         }
         removals.errors.dedup();
         removals
     };
     broker.host.mirror_permits.record_counts.run(net::Owner::Process, read).await.unwrap_or_else(
         || StopRemovals {
-            errors: vec!["the count was interrupted".to_owned()],
+            errors: vec![Problem::CountInterrupted.encode()],
             ..StopRemovals::default()
         },
     )

@@ -3,36 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
-use mirror::protection::SURVIVOR_LEADS;
+use mirror::problem::{Item, List, Problem};
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::offset_origin::OffsetOrigin;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
-use crate::mirrors::error::abbreviate;
 use crate::mirrors::shared::MirrorShared;
-use crate::mirrors::sync::behind_start;
 use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::settings::{differences, effective};
-use crate::mirrors::sync::write_rights::NEEDS_WRITE;
 use crate::mirrors::sync_status::TopicStatus;
-
-pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
-
-const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
-                            its delete.retention.ms, so it may keep deleted keys and serve \
-                            aborted records as committed; to copy it again, delete it on this \
-                            cluster and start it again";
-
-const STILL_OUT_OF_TOUCH: &str = "it is compacted and has been out of touch with the source for \
-    longer than its delete.retention.ms, so it may keep deleted keys, and serve aborted records \
-    as committed if copying continues";
-
-const OWES_PUSHED_OFFSETS: &str = "groups that have read this topic on the standby cannot resume \
-    until the mirror has copied the offsets that the push-back gave them; start the topic if it \
-    is stopped, and fix any problem of the sync of group offsets";
 
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
@@ -59,32 +42,31 @@ impl TopicNotes {
                         .entry(explicit)
                         .or_insert_with(|| effective(explicit, settings.broker()));
                     let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
-                    let found = differences(ours, &theirs, is_copy).join("; ");
-                    if !found.is_empty() {
-                        problems.push(format!("{UNCOPIED_SETTINGS}: {found}"));
-                    }
+                    let found = List::complete(differences(ours, &theirs, is_copy)).non_empty();
+                    problems.extend(found.map(|settings| Problem::SettingsNotCopied { settings }));
                 }
                 Some(Err(error)) => {
-                    problems.push(format!("the last attempt to copy settings failed: {error}"));
+                    problems.push(Problem::SettingsCopyFailed { cause: error.into() });
                 }
                 None => {}
             }
             if owes_pushed_offsets(image, topic) {
-                problems.push(OWES_PUSHED_OFFSETS.to_owned());
+                problems.push(Problem::GroupsAwaitBackfilledOffsets);
             }
             if status.is_write_denied && image.forwards_writes(topic.id) {
-                problems.push(NEEDS_WRITE.to_owned());
+                problems.push(Problem::WritingDenied);
             }
             problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
             let config = settings.topic(&topic.name);
             if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
-                problems.push(OUT_OF_TOUCH.to_owned());
+                problems.push(Problem::MayLackTombstones);
             } else if config.cleanup_policy.compact
                 && interruption_ms(topic, host.clock.wall_time())
                     > config.delete_retention_ms.max(FETCH_AGE_MAX_MS)
             {
-                problems.push(STILL_OUT_OF_TOUCH.to_owned());
+                problems.push(Problem::TombstonesExpiring);
             }
+            let problems = problems.iter().map(Problem::encode).collect();
             notes.add(&topic.name, status.offsets_copied_at.map_or(-1, |at| at.0), problems);
         }
         notes
@@ -99,7 +81,7 @@ impl TopicNotes {
         notes
     }
 
-    fn add(&mut self, topic: &str, offsets_copied_ms: i64, problems: Vec<String>) {
+    fn add(&mut self, topic: &str, offsets_copied_ms: i64, problems: Vec<Bytes>) {
         if offsets_copied_ms != -1 || !problems.is_empty() {
             let (topic_name, partitions) = (topic.to_owned(), Vec::new());
             let note =
@@ -119,36 +101,25 @@ impl TopicNotes {
 }
 
 /// What the last copy of offsets has found out about the topic's groups.
-fn group_problems(status: &TopicStatus) -> Vec<String> {
+fn group_problems(status: &TopicStatus) -> Vec<Problem> {
     let behind = &status.groups_behind_start;
     // Their offsets are higher here only because they were raised to the log's start.
     let ahead = status.groups_ahead.iter().filter(|name| !behind.contains_key(*name));
-    let kinds = [
-        (
-            &status.groups_in_use,
-            "offsets were not copied for groups that had members on the standby",
-        ),
-        (
-            &ahead.cloned().collect(),
-            "groups have read further on the standby than at the source; unless they have moved \
-             to the standby, reset their offsets or they will skip records",
-        ),
-        (
-            &status.groups_vanished,
-            "the source no longer reports the offsets of some groups; the standby keeps those \
-             offsets until they expire",
-        ),
-        (
-            &status.groups_at_log_start,
-            "some groups begin at the log start on the standby and will read all records again, \
-             because their offsets wait for records that have not been copied",
-        ),
+    let behind = behind
+        .iter()
+        .map(|(group, records)| Item::GroupBehind { group: group.clone(), records: *records });
+    let problems = [
+        some_of(&status.groups_in_use).map(|groups| Problem::GroupsInUse { groups }),
+        some_of(ahead).map(|groups| Problem::GroupsAhead { groups }),
+        some_of(&status.groups_vanished).map(|groups| Problem::GroupsVanished { groups }),
+        some_of(&status.groups_at_log_start).map(|groups| Problem::GroupsAtLogStart { groups }),
+        List::abbreviated(behind).non_empty().map(|groups| Problem::GroupsBehindStart { groups }),
     ];
-    let problems = kinds.into_iter().filter_map(|(groups, text)| {
-        let names = abbreviate(groups)?;
-        Some(format!("{text}: {names}"))
-    });
-    problems.chain(behind_start::describe(behind)).collect()
+    problems.into_iter().flatten().collect()
+}
+
+fn some_of<'a>(groups: impl IntoIterator<Item = &'a String>) -> Option<List<String>> {
+    List::abbreviated(groups.into_iter().cloned()).non_empty()
 }
 
 /// Says which copied records may be missing, until the mirror has caught up with its source again.
@@ -156,14 +127,14 @@ fn missing_after_election(
     image: &MetadataImage,
     mirror: &MirrorShared,
     topic: &TopicImage,
-) -> Option<String> {
+) -> Option<Problem> {
     let complete_ms = image.mirrors.timeline(&mirror.name).protected_ms;
     let places = topic.partitions.iter().filter_map(|(index, partition)| {
         let election = partition.history.survivor_election?;
-        let place = || format!("partition {index} from offset {}", election.log_end);
-        (complete_ms < Some(election.time.0)).then(place)
+        let place = Item::PartitionTail { partition: index.0, offset: election.log_end.0 };
+        (complete_ms < Some(election.time.0)).then_some(place)
     });
-    Some(format!("{SURVIVOR_LEADS}: {}", abbreviate(places)?))
+    Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
 }
 
 /// Whether the topic may keep consumers waiting after a push-back. They are told only to retry.
@@ -174,14 +145,14 @@ fn owes_pushed_offsets(image: &MetadataImage, topic: &TopicImage) -> bool {
     })
 }
 
-/// A sentence on the source's settings that the deletion delay holds back.
+/// Reports the source's settings that the deletion delay holds back.
 fn delayed(
     host: &Host,
     image: &MetadataImage,
     mirror: &MirrorShared,
     topic: &TopicImage,
     settings: &DelayedSettings,
-) -> Option<String> {
+) -> Option<Problem> {
     if settings.is_empty() {
         return None;
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::messages::RecordSourceClusterIdRequest;
@@ -40,7 +41,9 @@ impl MirrorState {
         let image = self.host.image();
         let topics = desired_states(&image, &self.shared.name);
         self.shared.syncs.retain_topics(|id| topics.contains_key(&id));
-        let changes_topics = topics != self.topics;
+        let stopped_patterns = image.mirrors.stopped_patterns(&self.shared.name);
+        let is_start_or_stop = topics != self.topics || stopped_patterns != self.stopped_patterns;
+        self.stopped_patterns = stopped_patterns.to_vec();
         self.topics = topics;
         // The supervisor stops deleted mirrors.
         let Some(settings) = image.configs.mirror(&self.shared.name) else {
@@ -58,7 +61,7 @@ impl MirrorState {
         let changes_failover = changed.contains(config::FAILOVER_AFTER);
         // In KIP-1279 every change reconnects. But starting or stopping topics also rewrites the
         // patterns, and must not interrupt the writes that the mirror is forwarding.
-        let is_side_effect = |name: &str| changes_topics && name.starts_with("mirror.topics.");
+        let is_side_effect = |name: &str| is_start_or_stop && name.starts_with("mirror.topics.");
         let reconnect = changes_connection
             || changed.iter().any(|name| config::is_kip_setting(name) && !is_side_effect(name));
         self.requires_topic_names = requires_topic_names;
@@ -257,7 +260,7 @@ impl MirrorState {
         reply: RpcReplyPort<Result<UncopiedOffsets, Error>>,
     ) {
         if !self.is_coordinator() {
-            return respond(reply, Err(Error::NotCoordinator));
+            return respond(reply, Err(Problem::NotCoordinator.into()));
         }
         let context = self.sync_context();
         self.spawn(async move {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, Bytes};
 use futures_util::future::try_join_all;
 use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::check_mirror_source_response::SourceGroupStatus;
@@ -50,7 +51,7 @@ impl SourceChecker<'_> {
         let config = self.host.image().mirror_config(&self.shared.name)?;
         let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
         if lacks_coordinator(metadata) {
-            return Err(Error::SourceCoordinatorsOffline);
+            return Err(Problem::SourceCoordinatorsOffline.into());
         }
         let allowance = Allowance::of(&self.client);
         let queries: Vec<_> = metadata
@@ -59,7 +60,7 @@ impl SourceChecker<'_> {
             .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics, &allowance))
             .collect();
         let groups = timeout_at(self.until, try_join_all(queries)).await;
-        Ok(groups.map_err(|_| Error::GroupsTimedOut)??.concat())
+        Ok(groups.map_err(|_| Problem::GroupsTimedOut)??.concat())
     }
 
     async fn groups_of(
@@ -110,7 +111,10 @@ impl SourceChecker<'_> {
         let list: ListGroupsResponse =
             self.call(broker, ListGroupsRequest::default().into()).await?;
         if list.error_code != ErrorCode::None.code() {
-            return Err(Error::GroupsNotListedForCheck(ErrorCode::from_code(list.error_code)));
+            return Err(Problem::GroupsNotListedForCheck {
+                code: ErrorCode::from_code(list.error_code),
+            }
+            .into());
         }
         let mut listed = list.groups;
         let is_relevant = |group: &ListedGroup| {

@@ -4,6 +4,7 @@
 use futures_util::future::join_all;
 use mirror::automatic_failover::Members;
 use mirror::patterns::TopicPatterns;
+use mirror::problem::Problem;
 use raft::acl::Operation;
 use tokio::time::timeout_at;
 
@@ -42,7 +43,7 @@ impl SourceChecker<'_> {
             return Ok(members);
         }
         let sees_all = timeout_at(self.until, self.sees_all_groups()).await;
-        match sees_all.map_err(|_| Error::GroupsTimedOut)?? {
+        match sees_all.map_err(|_| Problem::GroupsTimedOut)?? {
             true => Ok(Members::Absent),
             false => Ok(Members::Hidden),
         }
@@ -79,7 +80,7 @@ impl SourceChecker<'_> {
         let committed =
             timeout_at(self.until, fetch(&self.client, broker, &unclear, &|_| true, allowance))
                 .await;
-        let committed = committed.map_err(|_| Error::GroupsTimedOut)??;
+        let committed = committed.map_err(|_| Problem::GroupsTimedOut)??;
         let is_reader = committed.iter().flat_map(|group| &group.topics).any(|topic| {
             topics.contains_key(topic.name.as_str())
                 || topics.values().any(|id| id.0 == topic.topic_id)
@@ -113,6 +114,7 @@ fn is_outage(error: &Error) -> bool {
                 | UnknownBroker { .. }
         );
     }
-    matches!(error, Error::SourceUnreachable | Error::SourceTimedOut)
-        || matches!(error, Error::GroupsNotListedForCheck(code) if code.is_retriable())
+    let problem = error.problem();
+    matches!(problem, Problem::SourceUnreachable | Problem::SourceTimedOut)
+        || matches!(problem, Problem::GroupsNotListedForCheck { code } if code.is_retriable())
 }

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use mirror::SourceError;
+use mirror::problem::Problem;
 use protocol::ids::TopicName;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use tokio::time::{Instant, timeout_at};
@@ -29,7 +31,7 @@ impl SourceChecker<'_> {
     pub(super) async fn below_min_isr(
         &self,
         topics: &[(TopicName, &MetadataResponseTopic)],
-        errors: &mut Vec<String>,
+        errors: &mut Vec<Bytes>,
     ) -> BTreeMap<(String, i32), Shortfall> {
         let mut suspects = topics.to_vec();
         suspects.retain(|(_, topic)| {
@@ -39,8 +41,8 @@ impl SourceChecker<'_> {
         let left = self.until.saturating_duration_since(Instant::now());
         let reading = timeout_at(self.until, topic_configs(self.client.clone(), names, left));
         let settings = match reading.await {
-            Ok(settings) => settings.map_err(|error| Error::from(error).to_string()),
-            Err(_) => Err("no response in time".to_owned()),
+            Ok(settings) => settings.map_err(|error| Error::from(error).problem()),
+            Err(_) => Err(Problem::MinIsrTimedOut),
         };
         let (mut below, mut first_error) = (BTreeMap::new(), None);
         for (name, topic) in suspects {
@@ -62,25 +64,25 @@ impl SourceChecker<'_> {
                     .map(|partition| ((name.to_string(), partition.partition_index), shortfall)),
             );
         }
-        errors.extend(first_error.map(|why| {
-            format!("some replicas are out of sync, and min.insync.replicas is unknown: {why}")
-        }));
+        errors
+            .extend(first_error.map(|why| Problem::MinIsrUnknown { cause: why.into() }.encode()));
         below
     }
 }
 
 /// A topic's minimum ISR, or why it is not known.
-fn min_isr_of(settings: &TopicSettings, name: &TopicName) -> Result<usize, (Shortfall, String)> {
+fn min_isr_of(settings: &TopicSettings, name: &TopicName) -> Result<usize, (Shortfall, Problem)> {
     let value = match settings.get(name) {
         Some(Ok(of_topic)) => of_topic.effective.get("min.insync.replicas"),
         Some(Err(error @ SourceError::NotAuthorized { .. })) => {
-            return Err((Shortfall::Denied, error.to_string()));
+            return Err((Shortfall::Denied, error.problem()));
         }
-        Some(Err(error)) => return Err((Shortfall::Unknown, error.to_string())),
+        Some(Err(error)) => return Err((Shortfall::Unknown, error.problem())),
         None => None,
     };
     let min_isr = value.and_then(|value| value.parse::<usize>().ok());
-    min_isr.ok_or_else(|| (Shortfall::Unknown, format!("it is not shown for topic {name}")))
+    min_isr
+        .ok_or_else(|| (Shortfall::Unknown, Problem::MinIsrNotShown { topic: name.to_string() }))
 }
 
 /// Kafka caps the minimum at the number of replicas. Without a leader, nothing is written.

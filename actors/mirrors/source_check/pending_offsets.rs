@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
+use mirror::problem::Problem;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
@@ -57,7 +58,7 @@ impl SourceChecker<'_> {
             if partitions.any(|partition| partition.error_code == unstable) {
                 pending.insert(group.group_id);
             } else if code.is_retriable() {
-                return Err(Error::GroupRefused { group: group.group_id, code });
+                return Err(Problem::GroupRefused { group: group.group_id, code }.into());
             }
         }
         Ok(pending)

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 use protocol::error_code::ErrorCode;
 use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{
@@ -11,10 +13,10 @@ use protocol::messages::{
 use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission};
 
-use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, counted, expect};
+use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
-use crate::mirrors::sync_status::{Step, StepResult};
+use crate::mirrors::sync_status::StepResult;
 
 /// In a filter, the number that matches every value.
 const ANY: i8 = 1;
@@ -38,10 +40,10 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
     let status = &context.shared.syncs;
     let image = host.image();
     if image.acl_rules(mirror).is_empty() {
-        return status.remove(Step::Acls);
+        return status.remove(SyncStep::Acls);
     }
     if image.has_failed_over(mirror) {
-        return status.skip(Step::Acls);
+        return status.skip(SyncStep::Acls);
     }
     let copied = match source {
         Ok(()) => copy(context, &image).await,
@@ -49,13 +51,15 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
     };
     let is_enforced = host.config.authorizer.is_some();
     let result = match (copied, image.acls.pending_topics(mirror).next()) {
-        (Ok(_), _) if !is_enforced => Err(Error::AclsNotEnforced),
-        (Err(error), Some(topic)) if is_enforced => {
-            Err(Error::TopicAwaitsAcls { topic: topic.to_string(), error: Box::new(error) })
+        (Ok(_), _) if !is_enforced => Err(Problem::AclsNotEnforced.into()),
+        (Err(error), Some(topic)) if is_enforced => Err(Problem::TopicAwaitsAcls {
+            topic: topic.to_string(),
+            cause: error.problem().into(),
         }
+        .into()),
         (result, _) => result,
     };
-    status.record(mirror, Step::Acls, host.clock.wall_time(), result);
+    status.record(mirror, SyncStep::Acls, host.clock.wall_time(), result);
 }
 
 /// `before` precedes the query of the source, so the response covers its new topics.
@@ -78,7 +82,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
             expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
         if response.error_code != 0 {
             let message = response.error_message.unwrap_or_default();
-            return Err(Error::CommandRefused { message });
+            return Err(Problem::CommandRefused { message }.into());
         }
         tracing::info!(mirror, changes = changes.records.len(), "copied the source's ACLs");
         after.replay_batch(&changes.records)?;
@@ -87,22 +91,13 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
     let denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
     let late = denials.filter(|acl| !after.acls.contains(acl)).count();
-    let denials = ["denial is", "denials are"];
-    let acls = ["ACL is", "ACLs are"];
     let notes = [
-        (
-            missing,
-            denials,
-            "not copied, so users may have more rights on the standby: add *;*;*;DENY to \
-             mirror.acl.include",
-        ),
-        (late, denials, "on stopped topics, and not copied"),
-        (invalid, acls, "valid at the source but not on the standby, and not copied"),
-        (kept, acls, "gone at the source, and kept for stopped topics"),
+        (missing > 0).then_some(Problem::DenialsOmitted { count: missing }),
+        (late > 0).then_some(Problem::DenialsOnStoppedTopics { count: late }),
+        (invalid > 0).then_some(Problem::InvalidAclsSkipped { count: invalid }),
+        (kept > 0).then_some(Problem::DeletedAclsKept { count: kept }),
     ];
-    let notes = notes.into_iter().filter(|(count, ..)| *count > 0);
-    let notes = notes.map(|(count, subject, rest)| format!("{} {rest}", counted(count, subject)));
-    Ok(notes.reduce(|a, b| format!("{a}; {b}")))
+    Ok(Problem::several(notes.into_iter().flatten()))
 }
 
 pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, Error> {
@@ -119,9 +114,9 @@ pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsRespon
         expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        ErrorCode::SecurityDisabled => Err(Error::NoSourceAuthorizer),
-        ErrorCode::ClusterAuthorizationFailed => Err(Error::ClusterDenied),
-        code => Err(Error::ListRefused { items: "ACLs", code }),
+        ErrorCode::SecurityDisabled => Err(Problem::NoSourceAuthorizer.into()),
+        ErrorCode::ClusterAuthorizationFailed => Err(Problem::ClusterDenied.into()),
+        code => Err(Problem::AclsNotListed { code }.into()),
     }
 }
 
@@ -162,7 +157,7 @@ pub(super) fn select(
                 Err(_) => invalid += 1,
             }
             if bytes > SELECTED_BYTES_MAX {
-                return Err(Error::TooManyAcls);
+                return Err(Problem::TooManyAcls.into());
             }
         }
     }

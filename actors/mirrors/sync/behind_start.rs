@@ -10,7 +10,6 @@ use raft::MetadataImage;
 use super::SyncContext;
 use super::locate::{START, locate_offsets};
 use super::offsets::{self, GroupOffsets};
-use crate::mirrors::error::abbreviate;
 
 /// A group's offset at the source that is below the log start on this cluster.
 struct Shortfall<'a> {
@@ -62,14 +61,4 @@ pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &
         let groups = missing_by_topic.remove(&topic.id).unwrap_or_default();
         context.shared.syncs.edit_topic(topic.id, |status| status.groups_behind_start = groups);
     }
-}
-
-/// Builds the warning for the operator from the number of records that each group would miss.
-pub fn describe(groups: &BTreeMap<String, i64>) -> Option<String> {
-    let counts = groups.iter().map(|(group, missing)| format!("{group} (up to {missing})"));
-    let counts = abbreviate(counts)?;
-    Some(format!(
-        "groups have yet to read records that are older than this copy, and cannot get them from \
-         the standby; let them catch up at the source before a failover: {counts}"
-    ))
 }

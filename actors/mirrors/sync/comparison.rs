@@ -1,5 +1,6 @@
 //! Finds what applications would miss after a failover, by comparing this cluster with the source.
-//! It only reads, with the mirror's own login, and any broker can run it.
+//! It only reads, with the mirror's own login, and any broker can run it. How much each difference
+//! matters is for `mirror::verdict` to say.
 
 mod forwarding;
 pub(crate) mod security;
@@ -10,9 +11,9 @@ use config::schema::split_list;
 use config::{CHECK_EXCLUDE, MirrorConfig};
 use mirror::SourceError;
 use mirror::patterns::{PatternSet, TopicPatterns};
-use mirror::readiness::Severity::{self, Blocker, Unknown, Warning};
-use mirror::readiness::{Comparison, Finding, Subject};
-use mirror::remedy::Remedy;
+use mirror::problem::{Item, List, Problem, Subject};
+use mirror::verdict::comparison::{Comparison, not_compared};
+use mirror::verdict::finding::Finding;
 use net::Dialect;
 use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
@@ -63,7 +64,7 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     let time_left = || until.saturating_duration_since(Instant::now());
     context.client.refresh(time_left()).await?;
     let listing = timeout_at(until, list_source(context));
-    let (config, survey) = listing.await.map_err(|_| Error::SourceTimedOut)??;
+    let (config, survey) = listing.await.map_err(|_| Problem::SourceTimedOut)??;
     let dialect = context.client.dialect(time_left()).await?;
     let source_can_mirror = [Dialect::Heliograph, Dialect::Kip1279].contains(&dialect);
     let image = &context.host.image();
@@ -84,49 +85,24 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     Ok(Comparison { time_ms, source_can_mirror, findings: parts.concat() })
 }
 
-/// Returns the faults that were found. If there are none, returns one OK finding with `text`.
-fn or_ok(
-    subject: Subject,
-    faults: impl IntoIterator<Item = Option<Finding>>,
-    text: &str,
-) -> Vec<Finding> {
+/// Returns the faults that were found, or `all_clear` if there are none.
+fn or_ok(faults: impl IntoIterator<Item = Option<Finding>>, all_clear: Problem) -> Vec<Finding> {
     let faults = Vec::from_iter(faults.into_iter().flatten());
-    if faults.is_empty() { vec![subject.finding(Severity::Ok, text)] } else { faults }
-}
-
-/// The remedy for an error that is due to a missing right at the source.
-fn missing_right(error: &Error) -> Option<Remedy> {
-    [
-        (matches!(error, Error::ClusterDenied), Remedy::AllowCluster),
-        (matches!(error, Error::ClusterSettingsDenied), Remedy::AllowClusterSettings),
-        (matches!(error, Error::GroupsHidden), Remedy::AllowAllGroups),
-        (matches!(error, Error::TransactionsHidden), Remedy::AllowTransactions),
-    ]
-    .into_iter()
-    .find_map(|(applies, remedy)| applies.then_some(remedy))
+    if faults.is_empty() { vec![all_clear.into()] } else { faults }
 }
 
 impl Comparer<'_> {
-    /// Compares one subject. If the source cannot be read, the faults of the last comparison are
-    /// kept: the source may be failing right now, which is when the operator needs them.
+    /// Compares one subject, or reports why that is not possible.
     async fn part(
         &self,
         subject: Subject,
         until: Instant,
         compare: impl Future<Output = Findings>,
     ) -> Vec<Finding> {
-        let found = timeout_at(until, compare).await.unwrap_or(Err(Error::SourceTimedOut));
+        let found =
+            timeout_at(until, compare).await.unwrap_or(Err(Problem::SourceTimedOut.into()));
         found.unwrap_or_else(|error| {
-            let earlier = stored(self.image, self.context.mirror());
-            let mut findings = earlier.map(|comparison| comparison.findings).unwrap_or_default();
-            findings.retain(|finding| {
-                finding.subject == subject && [Blocker, Warning].contains(&finding.severity)
-            });
-            let again = if findings.is_empty() { "" } else { " again" };
-            let text = format!("{} could not be compared{again}: {error}", subject.title());
-            findings
-                .push(Finding { remedy: missing_right(&error), ..subject.finding(Unknown, text) });
-            findings
+            not_compared(subject, error.problem(), stored(self.image, self.context.mirror()))
         })
     }
 
@@ -162,19 +138,12 @@ impl Comparer<'_> {
                 left_out.push(name.as_str());
             }
         }
-        let subject = Subject::Topics;
         let faults = [
-            subject
-                .finding(Warning, "topics of the source are not in this mirror")
-                .advise("Start mirroring these topics, or add them to mirror.topics.exclude.")
-                .with_remedy(Remedy::StartTopics)
-                .about(left_out),
-            subject
-                .finding(Blocker, "topics have more partitions at the source")
-                .about(too_few_partitions),
+            Finding::about_topics(Problem::TopicsLeftOut, left_out),
+            Finding::about_topics(Problem::PartitionsMissing, too_few_partitions),
         ];
         let faults = self.missing_topics(missing).await.into_iter().chain(faults);
-        Ok(or_ok(subject, faults, "all topics that the mirror can see are mirrored or excluded"))
+        Ok(or_ok(faults, Problem::TopicsComplete))
     }
 
     /// Explains why topics that match the mirror's patterns are not copied.
@@ -196,31 +165,15 @@ impl Comparer<'_> {
             absent.into_iter().partition(|name| {
                 matches!(settings.get(name), Some(Err(SourceError::NotAuthorized { .. })))
             });
-        let blocker = |text: &str| Subject::Topics.finding(Blocker, text);
         [
-            blocker("topics are not copied, because the mirror's user may not read them")
-                .with_remedy(Remedy::AllowReading)
-                .about(denied.iter().map(TopicName::as_str)),
-            blocker("topics are not copied, because other topics on the standby have their names")
-                .advise(
-                    "Exclude these topics from the mirror, or delete the standby's topics of the \
-                     same names. Deleting a topic on the standby loses the records stored \
-                     there.",
-                )
-                .with_remedy(Remedy::ExcludeTopics)
-                .about(taken.iter().map(TopicName::as_str)),
-            blocker("topics match the mirror's patterns, but are not copied")
-                .advise(
-                    "If the topics were just created, wait and check again. Otherwise, run \
-                     kafka-mirrors --describe to see why they are not copied.",
-                )
-                .about(others.iter().map(TopicName::as_str)),
+            Finding::about_topics(Problem::TopicsDenied, denied),
+            Finding::about_topics(Problem::TopicNamesTaken, taken),
+            Finding::about_topics(Problem::TopicsNotCopied, others),
         ]
     }
 
     async fn groups(&self) -> Findings {
         let config = &self.config;
-        let subject = Subject::Groups;
         let copied = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
         let all = MirrorConfig {
             groups_include: vec![".*".to_owned()],
@@ -230,15 +183,14 @@ impl Comparer<'_> {
         let topics = self.image.mirror_topics(self.context.mirror());
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
         let at_source = match groups::read(&self.context.client, &all, &topics, None).await {
-            Err(error @ Error::GroupsHidden) if !copied.include.is_empty() => {
-                let finding = subject.finding(Blocker, error.to_string());
-                return Ok(vec![finding.with_remedy(Remedy::AllowAllGroups)]);
+            Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
+                return Ok(vec![Problem::GroupsHidden.into()]);
             }
             result => result?,
         };
         // The errors may name groups, which not every caller may see.
         if at_source.errors.len() > at_source.denied.len() {
-            return Err(Error::SourceOffsetsIncomplete);
+            return Err(Problem::SourceOffsetsIncomplete.into());
         }
         let is_checked = |name: &&String| !self.ignored.matches(name);
         let readers: BTreeSet<_> =
@@ -262,31 +214,12 @@ impl Comparer<'_> {
         let denied =
             at_source.denied.iter().filter(is_checked).filter(|group| copied.matches(group));
         let faults = [
-            subject
-                .finding(Warning, "the offsets of groups that read these topics are not copied")
-                .advise("See mirror.groups.include and mirror.groups.exclude.")
-                .about(left_out),
-            subject
-                .finding(
-                    Warning,
-                    "share groups would get other records on the standby than at the source",
-                )
-                .advise("Check that both clusters have the same share.* settings and limits.")
-                .about(differing),
-            subject
-                .finding(
-                    Warning,
-                    "the settings of share groups cannot be read, and are not copied",
-                )
-                .advise("The mirror's user needs DESCRIBE_CONFIGS on these groups at the source.")
-                .with_remedy(Remedy::AllowGroupSettings)
-                .about(unreadable),
-            subject
-                .finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
-                .with_remedy(Remedy::AllowGroups)
-                .about(denied),
+            Finding::about(Problem::GroupsLeftOut, left_out.map(Item::group)),
+            Finding::about(Problem::ShareGroupsDiffer, differing.iter().map(Item::group)),
+            Finding::about(Problem::ShareGroupSettingsDenied, unreadable.iter().map(Item::group)),
+            Finding::about(Problem::GroupsDenied, denied.map(Item::group)),
         ];
-        Ok(or_ok(subject, faults, "no group that the mirror can see is left out"))
+        Ok(or_ok(faults, Problem::GroupsComplete))
     }
 
     async fn settings(&self) -> Findings {
@@ -314,27 +247,16 @@ impl Comparer<'_> {
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
             let SettingDifferences { stricter, others } =
                 self.compare_topic(&name, local, &at_source);
-            if !stricter.is_empty() {
-                refusing.push(format!("{name} ({})", stricter.join("; ")));
-            }
-            if !others.is_empty() {
-                differing.push(format!("{name} ({})", others.join("; ")));
-            }
+            let item = |settings| Item::TopicSettings { topic: name.to_string(), settings };
+            refusing.extend(List::complete(stricter).non_empty().map(item));
+            differing.extend(List::complete(others).non_empty().map(item));
         }
         join_errors(errors)?;
-        let subject = Subject::Settings;
         let faults = [
-            subject
-                .finding(Blocker, "topics would refuse writes that the source accepts")
-                .advise(
-                    "Use kafka-configs on the standby to give these settings the source's \
-                     values, or remove the settings from mirror.topic.properties.exclude.",
-                )
-                .with_remedy(Remedy::AlterTopics)
-                .about(refusing),
-            subject.finding(Warning, "topic settings differ").about(differing),
+            Finding::about(Problem::SettingsStricter, refusing),
+            Finding::about(Problem::SettingsDiffer, differing),
         ];
-        Ok(or_ok(subject, faults, "the topics have the source's settings"))
+        Ok(or_ok(faults, Problem::SettingsEqual))
     }
 
     /// Compares one topic's settings. `local` holds all values in force on this cluster.
@@ -355,16 +277,16 @@ impl Comparer<'_> {
         let mut others = settings::differences(local, &others, false);
         for (key, value) in &at_source.explicit {
             if !local.contains_key(key) && key != OLD_TIMESTAMP_LIMIT && is_checked(key) {
-                others.push(format!("{key} is {value} only there"));
+                others.push(Item::UnsupportedSetting { key: key.clone(), value: value.clone() });
             }
         }
         SettingDifferences { stricter: settings::differences(local, &stricter, false), others }
     }
 }
 
-/// How a topic's settings differ from the source's, as one phrase for each setting.
+/// How a topic's settings differ from the source's, as one item for each setting.
 struct SettingDifferences {
     /// The settings that would make this cluster refuse writes that the source accepts.
-    stricter: Vec<String>,
-    others: Vec<String>,
+    stricter: Vec<Item>,
+    others: Vec<Item>,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mirror::deletion::keeps_less;
+use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use raft::{ExplicitSettings, TopicImage};
@@ -55,32 +56,27 @@ impl DelayedSettings {
         });
     }
 
-    /// A sentence on the changes that are not in force, if there are any.
+    /// Reports the changes that are not in force, if there are any.
     pub fn describe(
         &self,
         topic: &TopicImage,
         ours: &ExplicitSettings,
         due_time: impl Fn(TimestampMs) -> String,
-    ) -> Option<String> {
+    ) -> Option<Problem> {
         let waiting = self.waiting.iter().filter(|(key, (new, _))| ours.get(*key) != Some(new));
         let is_dropped = last_stop(topic) != self.stopped_at;
-        let phrase = |(key, (value, seen_at)): (&String, &(String, TimestampMs))| match is_dropped
-        {
-            true => format!("{key}={value}"),
-            false => format!("{key}={value} until {}", due_time(*seen_at)),
-        };
-        let list = waiting.map(phrase).collect::<Vec<_>>().join(", ");
-        let text = match is_dropped {
-            true => format!(
-                "the failover dropped delayed settings of the source that keep fewer records: \
-                 {list}"
-            ),
-            false => format!(
-                "settings of the source that keep fewer records are delayed, and a failover \
-                 drops them: {list}"
-            ),
-        };
-        (!list.is_empty()).then_some(text)
+        let settings = waiting.map(|(key, (value, seen_at))| {
+            let (key, value) = (key.clone(), value.clone());
+            match is_dropped {
+                true => Item::Setting { key, value },
+                false => Item::DelayedSetting { key, value, until: due_time(*seen_at) },
+            }
+        });
+        let settings = List::complete(settings).non_empty()?;
+        Some(match is_dropped {
+            true => Problem::DelayedSettingsDropped { settings },
+            false => Problem::SettingsDelayed { settings },
+        })
     }
 
     /// Whether nothing is waiting.

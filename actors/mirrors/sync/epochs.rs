@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use mirror::epochs::{bump_target, needs_bump};
+use mirror::problem::Problem;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::LeaderEpoch;
@@ -44,13 +45,16 @@ pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), E
         Ok(Response::BumpLeaderEpochs(response)) if response.error_code == 0 => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let refused = partitions.filter(|partition| partition.error_code != 0);
-            let errors = refused.map(|partition| Error::PartitionRefused {
-                partition: partition.partition_index,
-                code: ErrorCode::from_code(partition.error_code),
+            let errors = refused.map(|partition| {
+                Problem::PartitionRefused {
+                    partition: partition.partition_index,
+                    code: ErrorCode::from_code(partition.error_code),
+                }
+                .into()
             });
             join_errors(errors.collect())
         }
-        Ok(response) => Err(Error::EpochsRefused { code: response.error_code() }),
+        Ok(response) => Err(Problem::EpochsRefused { code: response.error_code() }.into()),
         Err(error) => Err(error.into()),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mirror::problem::Problem;
 use protocol::api::Response;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -36,7 +37,7 @@ impl<'a> Parts<'a> {
             return Ok(false);
         };
         if let [name] = part {
-            return Err(Error::TooManyOffsets { group: name.clone() });
+            return Err(Problem::TooManyOffsets { group: name.clone() }.into());
         }
         let (first, second) = part.split_at(part.len() / 2);
         self.remaining.extend([second, first]);

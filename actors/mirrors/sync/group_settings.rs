@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use config::ShareGroupConfig;
+use mirror::problem::{Item, Problem};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::incremental_alter_configs_request::{
@@ -129,7 +130,13 @@ async fn copy(context: &SyncContext, names: &[String], report: Report) -> Result
         let is_copied = allowed.contains(&plan.group);
         if report == Report::Differences {
             for difference in differences(context, &plan.group, &plan.at_source, is_copied) {
-                errors.push(Error::GroupSettingDiffers { group: plan.group.clone(), difference });
+                errors.push(
+                    Problem::GroupSettingDiffers {
+                        group: plan.group.clone(),
+                        difference: difference.into(),
+                    }
+                    .into(),
+                );
             }
         }
         if is_copied {
@@ -219,8 +226,10 @@ fn share_settings(result: DescribeConfigsResult) -> Result<ExplicitSettings, Err
     let group = result.resource_name;
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => {}
-        ErrorCode::GroupAuthorizationFailed => return Err(Error::GroupSettingsDenied { group }),
-        code => return Err(Error::GroupRefused { group, code }),
+        ErrorCode::GroupAuthorizationFailed => {
+            return Err(Problem::GroupSettingsDenied { group }.into());
+        }
+        code => return Err(Problem::GroupRefused { group, code }.into()),
     }
     let valid = result
         .configs
@@ -240,7 +249,7 @@ pub(super) fn differences(
     group: &str,
     at_source: &ExplicitSettings,
     after_copy: bool,
-) -> Vec<String> {
+) -> Vec<Item> {
     let decisive = |own: &ExplicitSettings| -> ExplicitSettings {
         let all = config::describe_group(own, context.host.settings().broker()).into_iter();
         let decisive = all.filter(|setting| DECISIVE.contains(&&*setting.name));
@@ -250,13 +259,11 @@ pub(super) fn differences(
     let local = image.configs.settings(ResourceKind::Group, group);
     let with_copied = merged(&context.host.config.groups.share, local, at_source);
     let compared = if after_copy { &with_copied } else { local };
-    let mut phrases = settings::differences(&decisive(compared), &decisive(at_source), false);
+    let mut found = settings::differences(&decisive(compared), &decisive(at_source), false);
     for (name, value) in at_source.iter().filter(|(name, _)| !with_copied.contains_key(*name)) {
-        phrases.push(format!(
-            "{name} is {value} at the source, which the standby's limits do not allow"
-        ));
+        found.push(Item::ForbiddenSetting { key: name.clone(), value: value.clone() });
     }
-    phrases
+    found
 }
 
 #[cfg(test)]

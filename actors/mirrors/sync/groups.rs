@@ -10,6 +10,7 @@ use config::MirrorConfig;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use mirror::patterns::TopicPatterns;
+use mirror::problem::{Item, Problem};
 use net::Client;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -50,7 +51,7 @@ pub(in crate::mirrors) type TopicFilter<'a> =
 pub(super) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
     /// Groups of other types, such as those of Connect, each with its type.
-    pub(super) skipped: Vec<String>,
+    pub(super) skipped: Vec<Item>,
     /// The share groups. What they have in `offsets` are their start offsets.
     pub(super) shares: BTreeSet<String>,
     /// Those of them that read the topics, even if they have no start offset yet.
@@ -96,7 +97,10 @@ pub(super) async fn read(
             } else if COMMITTING.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
             } else {
-                groups.skipped.push(format!("{} ({})", group.group_id, group.protocol_type));
+                groups.skipped.push(Item::GroupOfType {
+                    group: group.group_id.clone(),
+                    protocol: group.protocol_type.clone(),
+                });
             }
         }
         fetches.push(async move {
@@ -127,7 +131,7 @@ pub(super) async fn read(
         }
     }
     if !sees_groups && groups.errors.is_empty() && are_groups_hidden(client).await? {
-        return Err(Error::GroupsHidden);
+        return Err(Problem::GroupsHidden.into());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups.skipped.sort_unstable();
@@ -176,7 +180,7 @@ async fn list(
     let response: ListGroupsResponse = expect(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        code => return Err(Error::GroupsNotListedForSync(code)),
+        code => return Err(Problem::GroupsNotListedForSync { code }.into()),
     }
     let has_any = !response.groups.is_empty();
     let mut selected = response.groups;
@@ -273,9 +277,9 @@ pub(super) fn mirrored(
 fn group_error(group: String, code: ErrorCode) -> Error {
     match code {
         ErrorCode::GroupAuthorizationFailed | ErrorCode::TopicAuthorizationFailed => {
-            Error::GroupDenied { group }
+            Problem::GroupDenied { group }.into()
         }
-        code => Error::GroupRefused { group, code },
+        code => Problem::GroupRefused { group, code }.into(),
     }
 }
 

@@ -6,17 +6,19 @@ use std::sync::Arc;
 
 use config::MirrorConfig;
 use mirror::describe::NO_GROUPS;
+use mirror::problem::{Item, List, Problem};
+use mirror::sync_step::SyncStep;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
 use super::groups::{self, SourceGroups};
 use super::offsets::{self, Committed};
 use super::rounds::{self, Release};
-use super::{SOURCE_DEADLINE, SyncContext, counted, group_settings, join_errors};
-use crate::mirrors::error::{Error, abbreviate};
+use super::{SOURCE_DEADLINE, SyncContext, group_settings, join_errors};
+use crate::mirrors::error::Error;
 use crate::mirrors::history;
 use crate::mirrors::source::{CallError, check_cluster};
-use crate::mirrors::sync_status::{CopyPurpose, Step, UncopiedOffsets};
+use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
 type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
@@ -28,7 +30,7 @@ const WAIT_REPORTED_MS: i64 = 5_000;
 struct Copied {
     uncopied: UncopiedOffsets,
     /// What the operator should know.
-    remarks: Option<String>,
+    remarks: Option<Problem>,
     /// When the offsets were read that are here now; `None` if all new ones wait for records.
     as_of: Option<TimestampMs>,
 }
@@ -46,7 +48,7 @@ pub async fn copy_offsets(
     let syncs = &context.shared.syncs;
     if image.active_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
-        syncs.skip(Step::Groups);
+        syncs.skip(SyncStep::Groups);
         return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
@@ -56,12 +58,14 @@ pub async fn copy_offsets(
         // A drain of some topics says nothing about the age of the offsets in the others.
         Ok(_) if !covers_all => {}
         Ok(Copied { remarks, as_of: Some(time), .. }) => {
-            syncs.record(context.mirror(), Step::Groups, *time, Ok(remarks.clone()));
+            syncs.record(context.mirror(), SyncStep::Groups, *time, Ok(remarks.clone()));
         }
         Ok(Copied { remarks, as_of: None, .. }) => {
-            syncs.record_wait(Step::Groups, remarks.clone())
+            syncs.record_wait(SyncStep::Groups, remarks.clone())
         }
-        Err(error) => syncs.record(context.mirror(), Step::Groups, began_at, Err(error.clone())),
+        Err(error) => {
+            syncs.record(context.mirror(), SyncStep::Groups, began_at, Err(error.clone()))
+        }
     }
     copied.map(|copied| copied.uncopied)
 }
@@ -99,27 +103,19 @@ async fn copy(
         let events = done.map(|(id, stop)| MirrorEventKind::OffsetCopy.event(id, stop)).collect();
         history::report(Arc::clone(&context.host), events).await;
     }
-    let holdup = release.as_ref().and_then(|release| Some(release.holdup.as_ref()?.to_string()));
+    let holdup = release.as_ref().and_then(|release| release.holdup.clone());
     let waits_since = as_of.or(release.and_then(|release| release.pending_since));
     let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
     let long_holdup = holdup.clone().filter(|_| is_long);
     if let Err(error) = join_errors([source.errors, committed.errors].concat()) {
         return Err(match long_holdup {
-            Some(holdup) => Error::WithHoldup { holdup, error: Box::new(error) },
+            Some(holdup) => {
+                Problem::Remarks { problems: List::complete([holdup, error.problem()]) }.into()
+            }
             None => error,
         });
     }
-    let name = |id: &TopicIdPartition| {
-        Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
-    };
-    let waiting = committed.incomplete.iter().filter_map(name).collect();
-    let skipped = ["group of another type is", "groups of other types are"];
-    let partitions = ["partition gets", "partitions get"];
-    let remarks = join([
-        long_holdup,
-        sentence(skipped, "skipped", source.skipped),
-        sentence(partitions, "no offsets of groups before reaching the state MIRRORING", waiting),
-    ]);
+    let remarks = remarks(&image, long_holdup, source.skipped, &committed.incomplete);
     let partitions = committed.incomplete;
     let groups_in_use = committed.refused;
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
@@ -250,11 +246,22 @@ fn note_topics(
     }
 }
 
-fn sentence(subject: [&str; 2], rest: &str, names: Vec<String>) -> Option<String> {
-    let subject = counted(names.len(), subject);
-    abbreviate(names).map(|names| format!("{subject} {rest}: {names}"))
-}
-
-fn join(sentences: impl IntoIterator<Item = Option<String>>) -> Option<String> {
-    sentences.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"))
+/// What a copy has left out although nothing failed.
+fn remarks(
+    image: &MetadataImage,
+    holdup: Option<Problem>,
+    skipped: Vec<Item>,
+    incomplete: &BTreeSet<TopicIdPartition>,
+) -> Option<Problem> {
+    let partitions = List::abbreviated(incomplete.iter().filter_map(|id| {
+        let topic = image.topics.name_of(id.topic_id)?.to_string();
+        Some(Item::Partition { topic, partition: id.partition.0 })
+    }));
+    let remarks = [
+        holdup,
+        List::abbreviated(skipped).non_empty().map(|groups| Problem::GroupsSkipped { groups }),
+        partitions.non_empty().map(|partitions| Problem::PartitionsSkipped { partitions }),
+    ];
+    let problems = List::complete(remarks.into_iter().flatten()).non_empty()?;
+    Some(Problem::Remarks { problems })
 }

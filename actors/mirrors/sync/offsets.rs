@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::list_groups_response::ListedGroup;
@@ -345,7 +346,7 @@ async fn known_offsets(
     for GroupQuery { name: group, is_share } in groups {
         match coordinator(&context.host.image(), group) {
             Some(node) => coordinators.entry((node, is_share)).or_default().push(group.to_owned()),
-            None => errors.push(Error::NoLocalCoordinator { group: group.to_owned() }),
+            None => errors.push(Problem::NoLocalCoordinator { group: group.to_owned() }.into()),
         }
     }
     let mut known = StoredOffsets::default();
@@ -435,7 +436,7 @@ async fn send(
     request: OffsetCommitRequest,
 ) -> Result<bool, Error> {
     let Some(node) = coordinator(&context.host.image(), group) else {
-        return Err(Error::NoLocalCoordinator { group: group.to_owned() });
+        return Err(Problem::NoLocalCoordinator { group: group.to_owned() }.into());
     };
     let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
     let request = match shares.contains(group) {
@@ -462,16 +463,11 @@ async fn send(
 /// Why a group's offsets cannot be stored here, with the remedy if that will not pass by itself.
 fn refusal(group: &str, code: ErrorCode) -> Error {
     let group = group.to_owned();
-    let remedy = match code {
-        ErrorCode::UnsupportedVersion => {
-            "share groups are disabled on this cluster: upgrade the feature share.version to 1"
-        }
-        ErrorCode::GroupIdNotFound => {
-            "a group of another type has this id on this cluster: delete that group"
-        }
-        code => return Error::GroupRefused { group, code },
-    };
-    Error::GroupNotCopyable { group, remedy }
+    Error::from(match code {
+        ErrorCode::UnsupportedVersion => Problem::ShareGroupsDisabled { group },
+        ErrorCode::GroupIdNotFound => Problem::GroupIdTaken { group },
+        code => Problem::GroupRefused { group, code },
+    })
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //! quotas here as they are.
 
 use mirror::patterns::PatternSet;
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 use protocol::error_code::ErrorCode;
 use protocol::messages::record_mirror_quotas_request::{SourceEntity, SourceQuota};
 use protocol::messages::{
@@ -12,7 +14,7 @@ use protocol::messages::{
 use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
-use crate::mirrors::sync_status::{Step, StepResult};
+use crate::mirrors::sync_status::StepResult;
 
 /// Bounds the size of all quotas together, because one sync becomes one Raft entry. They can be
 /// much larger than the source's response, which names each entity only once.
@@ -25,16 +27,16 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &Error>) {
     let status = &context.shared.syncs;
     let patterns = image.quota_patterns(mirror);
     if patterns.is_empty() {
-        return status.remove(Step::Quotas);
+        return status.remove(SyncStep::Quotas);
     }
     if image.has_failed_over(mirror) {
-        return status.skip(Step::Quotas);
+        return status.skip(SyncStep::Quotas);
     }
     let result = match source {
         Ok(()) => copy(context, patterns).await,
         Err(error) => Err(error.clone()),
     };
-    status.record(mirror, Step::Quotas, context.host.clock.wall_time(), result);
+    status.record(mirror, SyncStep::Quotas, context.host.clock.wall_time(), result);
 }
 
 async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
@@ -51,7 +53,7 @@ async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
             expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
         if response.error_code != 0 {
             let message = response.error_message.unwrap_or_default();
-            return Err(Error::CommandRefused { message });
+            return Err(Problem::CommandRefused { message }.into());
         }
         tracing::info!(mirror, changes, "copied the source's quotas");
     }
@@ -75,8 +77,8 @@ pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, 
         expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
-        ErrorCode::ClusterAuthorizationFailed => return Err(Error::ClusterSettingsDenied),
-        code => return Err(Error::ListRefused { items: "quotas", code }),
+        ErrorCode::ClusterAuthorizationFailed => return Err(Problem::ClusterSettingsDenied.into()),
+        code => return Err(Problem::QuotasNotListed { code }.into()),
     }
     let mut quotas = Vec::new();
     let mut bytes = 0;
@@ -95,7 +97,7 @@ pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, 
             bytes +=
                 entity.iter().map(size).sum::<usize>() + value.key.len() + context.mirror().len();
             if bytes > QUOTAS_BYTES_MAX {
-                return Err(Error::TooManyQuotas);
+                return Err(Problem::TooManyQuotas.into());
             }
             quotas.push(SourceQuota {
                 entity: entity.clone(),

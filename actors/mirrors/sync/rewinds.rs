@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicId, TopicIdPartition};
@@ -103,7 +104,7 @@ async fn local_offsets(
     let stored = offsets::load_stored(context, &queries, &mut errors).await;
     // Leave out the details: they may name groups that the caller is not allowed to see.
     if !errors.is_empty() {
-        return Err(Error::LocalOffsetsIncomplete);
+        return Err(Problem::LocalOffsetsIncomplete.into());
     }
     Ok(stored)
 }
@@ -119,7 +120,7 @@ pub(super) async fn local_groups(
     let coordinators: Option<BTreeSet<NodeId>> =
         topic.partitions.values().map(|partition| partition.leader).collect();
     let mut listed = Vec::new();
-    for node in coordinators.ok_or(Error::LocalCoordinatorsOffline)? {
+    for node in coordinators.ok_or(Problem::LocalCoordinatorsOffline)? {
         listed.extend(list_groups(context, node).await?);
     }
     Ok(listed)
@@ -136,7 +137,7 @@ async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGr
     let response: ListGroupsResponse = expect(response.await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response.groups),
-        code => Err(Error::LocalGroupsNotListed { node, code }),
+        code => Err(Problem::LocalGroupsNotListed { node: node.0, code }.into()),
     }
 }
 
@@ -151,7 +152,7 @@ async fn source_offsets(
     let topics: BTreeMap<&str, TopicId> = topics.map(|topic| (&*topic.name, topic.id)).collect();
     let source = groups::read(&context.client, &config, &topics, None).await?;
     if !source.errors.is_empty() {
-        return Err(Error::SourceOffsetsIncomplete);
+        return Err(Problem::SourceOffsetsIncomplete.into());
     }
     Ok(source.offsets)
 }

@@ -15,7 +15,8 @@ use std::time::Duration;
 use config::MirrorConfig;
 use futures_util::future::join_all;
 use mirror::patterns::{PatternSet, TopicPatterns};
-use mirror::watermarks::{CopyProgress, Holdup, PartitionName, Watermark, Watermarks};
+use mirror::problem::Problem;
+use mirror::watermarks::{CopyProgress, PartitionName, Watermark, Watermarks};
 use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, TopicName};
 use raft::{Listing, MetadataImage, MirrorDesired, TopicImage};
 use tokio::time::{Instant, sleep};
@@ -56,7 +57,7 @@ pub(super) struct Release {
     /// The newest round whose records have all been copied.
     round: Option<Round>,
     /// What keeps the newest round from being released.
-    pub(super) holdup: Option<Holdup>,
+    pub(super) holdup: Option<Problem>,
     /// When the pending round began, if there is one.
     pub(super) pending_since: Option<TimestampMs>,
     /// The log start offset of each of the mirror's partitions on this cluster.
@@ -130,7 +131,7 @@ pub(super) async fn advance(
 struct CopyStatus {
     copies: Located,
     /// The first partition that has not reached its watermark.
-    holdup: Option<Holdup>,
+    holdup: Option<Problem>,
 }
 
 /// Queries how far the mirror's partitions are copied. If an operator has requested the copy of

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use config::{DynamicConfig, MirrorConfig};
 use mirror::patterns::PatternSet;
+use mirror::problem::Item;
 use protocol::ids::TopicName;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -70,7 +71,7 @@ pub(super) async fn sync(
         let left_out = theirs
             .as_ref()
             .map(|theirs| not_copied(theirs, &excluded))
-            .map_err(ToString::to_string);
+            .map_err(mirror::SourceError::problem);
         context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
         let wanted = match theirs {
             Ok(theirs) => to_copy(&theirs, &defaults),
@@ -139,7 +140,7 @@ fn changes(
 pub(super) fn note_unread(context: &SyncContext, error: &Error) {
     for topic in context.host.image().active_topics(context.mirror()) {
         context.shared.syncs.edit_topic(topic.id, |topic| {
-            topic.uncopied_settings.get_or_insert_with(|| Err(error.to_string()));
+            topic.uncopied_settings.get_or_insert_with(|| Err(error.problem()));
         });
     }
 }
@@ -170,25 +171,23 @@ pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSet
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// A phrase for each of the source's values that differs from ours. While the topic
+/// An item for each of the source's values that differs from ours. While the topic
 /// `is_copy`, its own retention is not in force.
 pub fn differences(
     ours: &ExplicitSettings,
     theirs: &ExplicitSettings,
     is_copy: bool,
-) -> Vec<String> {
+) -> Vec<Item> {
     let pairs = theirs.iter().filter_map(|(name, there)| Some((name, there, ours.get(name)?)));
     let differing = pairs.filter(|(_, there, here)| differs(there, here));
-    let phrase = |(name, there, here): (&String, &String, &String)| match is_copy
-        && name.starts_with("retention.")
-    {
-        true => format!(
-            "{name} is {there} there, and this copy deletes what the source deletes ({here} \
-             applies only after a failover)"
-        ),
-        false => format!("{name} is {here} here, {there} there"),
-    };
-    differing.map(phrase).collect()
+    let items = differing.map(|(key, original, local)| {
+        let (key, original, local) = (key.clone(), original.clone(), local.clone());
+        match is_copy && key.starts_with("retention.") {
+            true => Item::SuspendedRetention { key, local, original },
+            false => Item::DifferentSetting { key, local, original },
+        }
+    });
+    items.collect()
 }
 
 /// Compares values, ignoring the order of a list.
@@ -228,10 +227,13 @@ mod tests {
             ("retention.ms", "2"),
             ("retention.bytes", "3"),
         ]);
-        assert_eq!(differences(&ours, &theirs, false), ["retention.ms is 1 here, 2 there"]);
+        let texts = |is_copy| {
+            Vec::from_iter(differences(&ours, &theirs, is_copy).iter().map(Item::to_string))
+        };
+        assert_eq!(texts(false), ["retention.ms is 1 here, 2 there"]);
         let of_copy = "retention.ms is 2 there, and this copy deletes what the source deletes (1 \
                        applies only after a failover)";
-        assert_eq!(differences(&ours, &theirs, true), [of_copy]);
+        assert_eq!(texts(true), [of_copy]);
     }
 
     #[test]

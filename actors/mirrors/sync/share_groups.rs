@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use net::Client;
 use parking_lot::Mutex;
 use protocol::api::ApiKey;
@@ -245,7 +246,7 @@ async fn log_ends(
     }
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {
-        return Err(Error::ShareLogEndsMissing);
+        return Err(Problem::ShareLogEndsMissing.into());
     }
     Ok(ends)
 }

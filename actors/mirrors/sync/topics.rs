@@ -5,6 +5,8 @@
 
 use config::{MirrorConfig, StartPosition};
 use mirror::patterns::TopicPatterns;
+use mirror::problem::Problem;
+use mirror::sync_step::SyncStep;
 use protocol::ids::TopicName;
 use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
@@ -24,7 +26,6 @@ use crate::mirrors::source::copy_ranges::{RangeQuery, copy_starts, is_compacted}
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, TopicSettings};
 use crate::mirrors::start_parts::parts;
-use crate::mirrors::sync_status::Step;
 use crate::mirrors::unmirrored;
 
 pub(super) async fn sync(
@@ -43,7 +44,7 @@ pub(super) async fn sync(
 /// history to leave out, and must not lose what is written until they are discovered.
 fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
     let last_sync =
-        context.shared.syncs.steps().get(&Step::Topics).and_then(|step| step.last_success);
+        context.shared.syncs.steps().get(&SyncStep::Topics).and_then(|step| step.last_success);
     let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
     if has_topics || last_sync.is_some() { StartPosition::Earliest } else { config.start_position }
 }
@@ -73,9 +74,15 @@ pub(super) async fn start(
             }),
             Some(Err(error)) => {
                 let topic = name.clone();
-                errors.push(Error::TopicSettingsRefused { topic, error: error.clone() });
+                errors.push(
+                    Problem::TopicSettingsRefused {
+                        topic: topic.to_string(),
+                        cause: error.problem().into(),
+                    }
+                    .into(),
+                );
             }
-            None => errors.push(Error::TopicSettingsMissing { topic: name.clone() }),
+            None => errors.push(Problem::TopicSettingsMissing { topic: name.to_string() }.into()),
         }
     }
     let mirror_name = context.mirror().to_owned();
@@ -168,8 +175,9 @@ fn is_explicit(image: &MetadataImage, mirror: &str, topic: &str) -> bool {
 fn errors(code: i16, message: Option<String>, refused: Vec<Error>) -> Result<Vec<Error>, Error> {
     match code {
         0 => Ok(refused),
-        code => Err(Error::CommandRefused {
+        code => Err(Problem::CommandRefused {
             message: message.unwrap_or_else(|| format!("error {code}")),
-        }),
+        }
+        .into()),
     }
 }

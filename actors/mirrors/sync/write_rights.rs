@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use mirror::problem::Problem;
 use protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
 };
@@ -11,9 +12,6 @@ use raft::acl::Operation;
 use super::{SOURCE_DEADLINE, SyncContext, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
-
-/// The problem that checks and descriptions report if the mirror may not write to a topic.
-pub const NEEDS_WRITE: &str = "the mirror's user needs WRITE at the source to forward writes";
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
@@ -66,7 +64,7 @@ pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {
     let described: Vec<_> =
         response.topics.into_iter().filter(|topic| topic.error_code == 0).collect();
     if described.iter().any(|topic| topic.topic_authorized_operations < 0) {
-        return Err(Error::RightsNotReported);
+        return Err(Problem::PermissionsNotReported.into());
     }
     let rights = described
         .into_iter()

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use mirror::bootstrap::BootstrapTarget;
+use mirror::problem::Problem;
 use net::{Accepted, BoundSocket};
 use protocol::messages::describe_mirror_details_response::BrokerBootstrapPort;
 use ractor::ActorRef;
@@ -104,7 +105,7 @@ impl BootstrapPortArgs {
                 continue;
             };
             if let Err(error) = self.serve(spec).await {
-                self.report(None, Some(error.to_string()));
+                self.report(None, Some(Problem::other(error)));
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -233,27 +234,26 @@ impl BootstrapPortArgs {
         let advertised = self.broker.host.advertised();
         let advertised = advertised.iter().find(|listener| listener.name == spec.listener.name);
         let problem = (spec.listener.protocol != spec.source_protocol).then(|| {
-            format!(
-                "the source's clients use {}, but no client listener of the standby does, so \
-                 they cannot follow a redirect",
-                spec.source_protocol.name()
-            )
+            Problem::PortProtocolDiffers { protocol: spec.source_protocol.name().to_owned() }
         });
         let advertised =
             advertised.map(|listener| HostPort::new(&listener.host, address.port()).to_string());
         let is_held = spec.target == BootstrapTarget::Nowhere
             && self.broker.host.image().is_mirror_held(&self.mirror);
-        let held = "it is closed since the quorum was rebuilt: resume the mirror, or fail over";
-        self.report(advertised, is_held.then(|| held.to_owned()).or(problem));
+        self.report(advertised, is_held.then_some(Problem::PortHeld).or(problem));
     }
 
     /// Publishes the port's state for DescribeMirrorDetails.
-    fn report(&self, address: Option<String>, problem: Option<String>) {
+    fn report(&self, address: Option<String>, problem: Option<Problem>) {
         let broker_id = self.broker.host.node_id().0;
         let mirror = &self.mirror;
-        let port = BrokerBootstrapPort { broker_id, address, problem: problem.clone() };
+        let encoded = problem.as_ref().map(Problem::encode);
+        let port = BrokerBootstrapPort { broker_id, address, problem: encoded.clone() };
         let before = self.broker.bootstrap_ports.lock().insert(mirror.clone(), port);
-        if problem.is_some() && problem != before.and_then(|before| before.problem) {
+        if let Some(problem) = problem
+            && encoded != before.and_then(|before| before.problem)
+        {
+            let problem = problem.to_string();
             tracing::warn!(node = broker_id, %mirror, problem, "the bootstrap port is not usable");
         }
     }

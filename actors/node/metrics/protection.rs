@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use mirror::problem::Subject;
 use mirror::protection::Cause;
-use mirror::readiness::{Readiness, Severity, Subject};
+use mirror::verdict::{Readiness, Severity};
 use protocol::messages::DescribeMirrorDetailsRequest;
 
 use super::families::{Definition, Families};

@@ -138,7 +138,8 @@ fn next_step(effects: &[MirrorEffect]) -> Result<PreviewStep, Obstacle> {
             MirrorEffect::CountRemoval(plan) => PreviewStep::Removal(*plan),
             // Only FAILED is written before the comparison is complete.
             MirrorEffect::WriteState(row) => {
-                let reason = row.reason.clone().unwrap_or_else(|| row.state.to_string());
+                let reason =
+                    row.reason.as_ref().map_or_else(|| row.state.to_string(), ToString::to_string);
                 return Err(Obstacle { reason, is_final: row.attempt < 0 });
             }
             // Nothing is left to truncate: at most a log without records is reset.

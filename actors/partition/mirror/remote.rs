@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use mirror::problem::Problem;
 use mirror::removal::StartPlan;
 use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
@@ -87,7 +88,7 @@ impl MirrorRunner {
             let until = Instant::now() + own_log::COUNT_TIME;
             report(match removal::of_start(&host, view, plan, until).await {
                 Ok(removal) => MirrorEvent::from(LogEvent::Removal(Box::new(removal))),
-                Err(reason) => MirrorEvent::StepFailed { reason },
+                Err(reason) => MirrorEvent::StepFailed { reason: Problem::other(reason) },
             });
         });
     }
@@ -114,7 +115,7 @@ impl MirrorRunner {
                         Err(_) => done(),
                     }
                 }
-                Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
             }
         });
     }
@@ -129,7 +130,7 @@ impl MirrorRunner {
         self.spawn(async move {
             match bumped.await {
                 Ok(()) => shared.mirror_totals.epoch_bumps.add(1),
-                Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
+                Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
             }
         });
     }
@@ -159,7 +160,7 @@ impl MirrorRunner {
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
         let recording = self.host.runtimes.spawn_data(async move {
             if let Err(error) = recorded.await {
-                report(MirrorEvent::StepFailed { reason: error.to_string() });
+                report(MirrorEvent::StepFailed { reason: Problem::other(error) });
             }
         });
         self.recording = Some((leader_epoch, AbortOnDrop::new(recording)));

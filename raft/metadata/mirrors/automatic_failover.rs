@@ -2,6 +2,7 @@
 //! controller checks that nothing has changed since they looked, and makes an ordinary stop.
 
 use mirror::automatic_failover::{State, Status};
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
@@ -25,21 +26,21 @@ impl MetadataImage {
         let members = || self.mirror_topics(mirror).filter_map(|topic| topic.mirror.as_ref());
         let is_stopped = members().all(|member| member.desired == MirrorDesired::Stopped);
         let (state, reason) = if self.is_failing_back(mirror) {
-            (State::NotArmed, Some("a failback is in progress"))
+            (State::NotArmed, Some(Problem::FailbackInProgress))
         } else if is_stopped && members().any(|member| member.is_automatic) {
             (State::FailedOver, None)
         } else if config::is_failover_disarmed(settings) {
             (State::Disarmed, None)
         } else if is_stopped {
-            (State::NotArmed, Some("no topic is being copied"))
+            (State::NotArmed, Some(Problem::NothingCopied))
         } else if members().any(|member| member.desired == MirrorDesired::Paused) {
-            (State::NotArmed, Some("topics are paused"))
+            (State::NotArmed, Some(Problem::TopicsPaused))
         } else if self.is_partly_stopped(mirror) {
-            (State::NotArmed, Some("some topics are stopped"))
+            (State::NotArmed, Some(Problem::SomeTopicsStopped))
         } else {
             return None;
         };
-        Some(Status { state, after_ms, reason: reason.map(str::to_owned) })
+        Some(Status { state, after_ms, reason })
     }
 
     fn is_failing_back(&self, mirror: &str) -> bool {
@@ -62,11 +63,9 @@ impl MetadataImage {
 
     /// Why only a person may fail over just now. Nobody knows whether a partition without a leader
     /// had direct writers, and a stop could give up records of its missing replicas.
-    pub fn failover_obstacle(&self, mirror: &str) -> Option<&'static str> {
+    pub fn failover_obstacle(&self, mirror: &str) -> Option<Problem> {
         let mut partitions = self.active_topics(mirror).flat_map(|it| it.partitions.values());
-        partitions
-            .any(|partition| partition.leader.is_none())
-            .then_some("partitions have no leader on the standby")
+        partitions.any(|partition| partition.leader.is_none()).then_some(Problem::LeadersMissing)
     }
 
     /// When a partition of the mirror last became writable, or -1.

@@ -1,4 +1,4 @@
-//! Metadata records that store what brokers have observed about a mirror and its source.
+//! Metadata records that store a mirror's internal state, and what is known about its source.
 
 use mirror::protection::Timeline;
 use protocol::ids::TopicId;
@@ -11,8 +11,8 @@ use crate::metadata::mirror_name::MirrorName;
 pub struct MirrorStatus {
     pub mirror: MirrorName,
     pub timeline: Option<Timeline>,
-    /// A [`mirror::readiness::Comparison`] as JSON, so that checks can be added without a new
-    /// record. The controller does not read it.
+    /// A [`mirror::verdict::comparison::Comparison`] as JSON, so that checks can be added without
+    /// a new record. The controller does not read it.
     pub comparison: Option<Vec<u8>>,
 }
 
@@ -31,4 +31,13 @@ pub struct MirrorHold {
     pub mirror: MirrorName,
     /// False removes the hold.
     pub is_held: bool,
+}
+
+/// The patterns that stops have removed from `mirror.topics.include`, and that no start has added
+/// again. They let a failback from any machine restore the discovery of topics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStoppedPatterns {
+    pub mirror: MirrorName,
+    /// Replaces the earlier list. Those of the latest stop come first.
+    pub patterns: Vec<String>,
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::count::Count;
 use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
 
@@ -57,7 +58,9 @@ impl<'a> Watch<'a> {
                 bail!("partition {} left MIRRORING: {}", row.partition, summary(&rows));
             }
             kept.lag_max = kept.lag_max.max(lag_of(&rows).unwrap_or(0));
-            kept.ends = rows.iter().map(|row| (row.partition, row.destination_offset)).collect();
+            let end =
+                |row: &PartitionRow| (row.partition, row.destination.end_offset.unwrap_or(0));
+            kept.ends = rows.iter().map(end).collect();
             tokio::time::sleep(PERIOD).await;
         }
         Ok(kept)
@@ -71,9 +74,8 @@ impl<'a> Watch<'a> {
         let mut first_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let is_over = |rows: &[PartitionRow]| {
             let growing = check_not_failed(rows)?.iter().filter(|row| {
-                let end = row.destination_offset;
+                let Some(end) = row.destination.end_offset else { return false };
                 row.is(MirroringState::Mirroring)
-                    && end >= 0
                     && end > *first_ends.entry(row.partition).or_insert(end)
             });
             Ok(growing.count() == self.partitions)
@@ -121,20 +123,20 @@ fn check_not_failed(rows: &[PartitionRow]) -> Result<&[PartitionRow]> {
     let Some(row) = rows.iter().find(|row| row.is(MirroringState::Failed)) else {
         return Ok(rows);
     };
-    let reason = row.reason.as_deref().unwrap_or("no reason is given");
+    let reason = row.reason.as_ref().map_or("no reason is given".into(), ToString::to_string);
     bail!("partition {} FAILED: {reason}", row.partition)
 }
 
 /// The total lag, once it is known for every partition.
 fn lag_of(rows: &[PartitionRow]) -> Option<i64> {
-    let known = !rows.is_empty() && rows.iter().all(|row| row.lag >= 0);
-    known.then(|| rows.iter().map(|row| row.lag).sum())
+    if rows.is_empty() { None } else { rows.iter().map(|row| row.lag).sum() }
 }
 
 fn summary(rows: &[PartitionRow]) -> String {
     let row = |row: &PartitionRow| {
-        let reason = row.reason.as_deref().map(|reason| format!(" ({reason})"));
-        format!("{} {} lag {}{}", row.partition, row.state, row.lag, reason.unwrap_or_default())
+        let reason = row.reason.as_ref().map(|reason| format!(" ({reason})"));
+        let lag = Count::of(row.lag, true);
+        format!("{} {} lag {lag}{}", row.partition, row.state, reason.unwrap_or_default())
     };
     if rows.is_empty() {
         return "the mirror has no partition of the topic".to_owned();
@@ -159,26 +161,7 @@ mod tests {
     use super::*;
 
     fn row(partition: i32, lag: i64) -> PartitionRow {
-        PartitionRow {
-            mirror: "m".to_owned(),
-            topic: "t".to_owned(),
-            partition,
-            source_offset: 10,
-            destination_offset: 10 - lag,
-            lag,
-            state: "MIRRORING".to_owned(),
-            last_mirror_epoch: 0,
-            attempt: 0,
-            reason: None,
-            last_mirrored_offset: -1,
-            records_truncated: 0,
-            aborted_producers: Vec::new(),
-            lag_ms: -1,
-            source_offset_age_ms: -1,
-            truncation_offset: -1,
-            copy_incomplete: false,
-            ..PartitionRow::default()
-        }
+        client::mirrors::rows::row("t", partition, lag)
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::ops::{Range, RangeInclusive};
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
 use client::admin::offsets::{OffsetSpec, Offsets};
+use mirror::problem::escape;
 
 use super::report::GroupResult;
 
@@ -44,16 +45,20 @@ pub async fn compare(
         for (partition, &offset_before) in offsets {
             let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
             let found = find(&copied).with_context(|| {
-                format!("Group {group} has lost its offset in {partition} in the drill's copy.")
+                format!(
+                    "Group {} has lost its offset in {partition} in the drill's copy.",
+                    escape(group)
+                )
             })?;
             let start = starts.get(partition).copied().unwrap_or(0);
             let end = ends[partition];
             let offset_after = find(&after).unwrap_or(offset_before);
             ensure!(
                 expected(offset_before, offset_after, start..end).contains(&found.max(start)),
-                "Group {group} resumes reading {partition} at offset {found} in the drill's \
+                "Group {} resumes reading {partition} at offset {found} in the drill's \
                  temporary cluster, but at offset {offset_after} on the standby. The offsets \
-                 should match. Run the drill again."
+                 should match. Run the drill again.",
+                escape(group)
             );
             result.partitions += 1;
             result.lag += (end - found).max(0);

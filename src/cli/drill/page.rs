@@ -161,5 +161,6 @@ fn readable_time(time: &str) -> String {
 /// Escapes text for an HTML element. Names are untrusted: any client of the source can choose the
 /// name of a group.
 fn escape(text: impl Display) -> String {
-    text.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    let text = text.to_string();
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

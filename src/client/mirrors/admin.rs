@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use mirror::problem::{Problem, escape};
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
-use protocol::ids::TopicId;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourceStatus;
 use protocol::messages::count_stop_removals_response::StopRemovals;
-use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 use protocol::messages::{
     CheckMirrorSourceRequest, CheckMirrorSourceResponse, CopyMirrorOffsetsRequest,
@@ -28,12 +27,11 @@ use protocol::messages::{
 };
 use tokio::time::Instant;
 
-use super::check::Protection;
 use super::count::Count;
+use super::description::Description;
 use super::dialect::{is_foreign, only_heliograph};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use super::rows::{BootstrapPort, DelayedDeletion, Gaps, ListRow, PartitionRow};
-use super::syncs::{MirrorSyncs, SyncRow};
+use super::rows::{ListRow, PartitionRow, known};
 use crate::admin::Admin;
 use crate::admin::topics::metadata_request;
 use crate::error::check_mirror;
@@ -51,9 +49,6 @@ pub const STATE_TOPIC: &str = "__mirror_state";
 /// The code of a topic that cannot be compared with the source's at the moment.
 pub const NOT_COMPARABLE_NOW: ErrorCode = ErrorCode::LeaderNotAvailable;
 
-/// Problems of whole mirrors, by mirror name.
-pub type MirrorProblems = BTreeMap<String, Vec<String>>;
-
 /// Manages the mirrors of a cluster over the wire.
 pub struct MirrorAdmin {
     pub admin: Admin,
@@ -63,12 +58,10 @@ pub struct MirrorAdmin {
 #[derive(Debug)]
 pub struct TopicPreview {
     pub outcome: TopicOutcome,
-    /// Local records that a start would discard; -1 if unknown.
-    pub records_to_truncate: i64,
-    /// Whether there may be more, because counting them all would have taken too long.
-    pub is_minimum: bool,
-    /// The timestamps of the first and the last of them; -1 if unknown.
-    pub timestamps: (i64, i64),
+    /// Local records that a start would discard; a minimum if counting all would take too long.
+    pub records_to_truncate: Count,
+    /// The timestamps of the first and the last of those that were counted, in ms since 1970.
+    pub timestamps: Option<(i64, i64)>,
     /// For each partition, the offset at which it would be truncated.
     pub truncations: BTreeMap<i32, i64>,
     /// Records that would be deleted because the source has deleted them.
@@ -78,24 +71,11 @@ pub struct TopicPreview {
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
     /// The groups that would be set back, or why they are not known.
-    pub rewinds: std::result::Result<Vec<GroupRewind>, String>,
+    pub rewinds: std::result::Result<Vec<GroupRewind>, Problem>,
     /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
     pub offsets_to_copy: Option<u64>,
     /// Their estimated size in one replica.
     pub bytes_to_copy: Option<u64>,
-}
-
-/// The response to DescribeMirrorDetails.
-#[derive(Default)]
-pub struct Description {
-    /// One row per partition.
-    pub rows: Vec<PartitionRow>,
-    /// The problems of each mirror as a whole: one without partitions can have some too.
-    pub problems: MirrorProblems,
-    /// The periodic syncs of each mirror.
-    pub syncs: MirrorSyncs,
-    /// The bootstrap ports of the mirrors that have one.
-    pub ports: BTreeMap<String, BootstrapPort>,
 }
 
 /// The result of a request for one topic.
@@ -115,7 +95,7 @@ pub struct TopicOutcome {
 impl TopicOutcome {
     /// The line about a failure.
     pub fn failure_line(&self) -> Option<String> {
-        Some(format!("Topic {} failed: {}", self.topic, self.failure.as_ref()?))
+        Some(format!("Topic {} failed: {}", escape(&self.topic), escape(self.failure.as_ref()?)))
     }
 }
 
@@ -146,14 +126,17 @@ impl From<StartPreview> for TopicPreview {
             _ => Count::new(records, records == 0 || !topic.are_others_minimums),
         };
         TopicPreview {
-            records_to_truncate: topic.records_to_truncate,
-            is_minimum: topic.is_minimum,
-            timestamps: (topic.first_timestamp, topic.last_timestamp),
+            records_to_truncate: Count::new(topic.records_to_truncate, !topic.is_minimum),
+            timestamps: known(topic.first_timestamp).zip(known(topic.last_timestamp)),
             truncations: partitions().map(|it| (it.partition_index, it.offset)).collect(),
             deleted_at_source: count(topic.records_deleted_at_source),
             deletions: deletions.collect(),
             copied_again: count(topic.records_copied_again),
-            rewinds: topic.rewinds_error.clone().map_or_else(|| Ok(topic.rewinds.clone()), Err),
+            rewinds: topic
+                .rewinds_error
+                .as_ref()
+                .map(Problem::decode)
+                .map_or_else(|| Ok(topic.rewinds.clone()), Err),
             offsets_to_copy: topic.offsets_to_copy.try_into().ok(),
             bytes_to_copy: topic.bytes_to_copy.try_into().ok(),
             outcome: outcome!(topic),
@@ -330,6 +313,16 @@ impl MirrorAdmin {
         self.describe_with(mirror, options).await
     }
 
+    /// The patterns that stops have removed from a mirror, and that a failback restores.
+    ///
+    /// # Errors
+    /// The mirror does not exist, or cannot be described.
+    pub async fn stopped_patterns(&self, mirror: &str) -> Result<Vec<String>> {
+        let options = DescribeMirrorDetailsRequest { only_protection: true, ..Default::default() };
+        let status = self.describe_with(Some(mirror), options).await?.mirrors.remove(mirror);
+        Ok(status.map(|status| status.stopped_patterns.clone()).unwrap_or_default())
+    }
+
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
     /// Unlike polling, this takes no time away from the stop. Describing many `partitions` does,
     /// so the wait is longer for them.
@@ -386,7 +379,10 @@ impl MirrorAdmin {
                     message: Some(message),
                     ..
                 },
-            ) => Ok(SourceStatus { errors: vec![message], ..SourceStatus::default() }),
+            ) => Ok(SourceStatus {
+                errors: vec![Problem::other(message).encode()],
+                ..SourceStatus::default()
+            }),
             Err(error) => Err(error),
         }
     }
@@ -406,24 +402,7 @@ impl MirrorAdmin {
         for described in response.mirrors {
             let name = &described.mirror_name;
             check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
-            let port = BootstrapPort::of(&described);
-            let protection = described.protection.and_then(Protection::from_wire);
-            let syncs: Vec<SyncRow> = described.syncs.into_iter().map(SyncRow::from).collect();
-            for topic in &described.topics {
-                let partitions = topic.partitions.iter().cloned();
-                found.rows.extend(partitions.map(|part| PartitionRow {
-                    problems: described.problems.clone(),
-                    syncs: syncs.clone(),
-                    bootstrap: port.clone(),
-                    protection: protection.clone(),
-                    offsets_copied_ms: topic.offsets_copied_ms,
-                    topic_problems: topic.problems.clone(),
-                    ..partition_row(name, &topic.topic_name, part)
-                }));
-            }
-            found.ports.extend(port.map(|port| (name.clone(), port)));
-            found.syncs.insert(name.clone(), syncs);
-            found.problems.insert(name.clone(), described.problems);
+            found.add(described);
         }
         Ok(found)
     }
@@ -498,59 +477,13 @@ pub(super) fn stop_request(request: &TopicRequest<'_>) -> StopMirroringRequest {
     }
 }
 
-fn partition_row(mirror: &str, topic: &str, partition: DescribedMirrorPartition) -> PartitionRow {
-    PartitionRow {
-        mirror: mirror.to_owned(),
-        topic: topic.to_owned(),
-        partition: partition.partition_index,
-        source_offset: partition.source_offset,
-        destination_offset: partition.destination_offset,
-        lag: partition.lag,
-        state: partition.state,
-        last_mirror_epoch: partition.last_mirror_epoch,
-        attempt: partition.attempt,
-        reason: partition.reason,
-        last_mirrored_offset: partition.last_mirrored_offset,
-        records_truncated: partition.records_truncated,
-        aborted_producers: partition.aborted_producers,
-        lag_ms: partition.lag_ms,
-        source_offset_age_ms: partition.source_offset_age_ms,
-        truncation_offset: partition.truncation_offset,
-        copy_incomplete: partition.copy_incomplete,
-        push_back: mirror::push_back::PushPhase::from_code(partition.push_back_phase),
-        failover: partition.failover,
-        write_gap_ms: partition.write_gap_ms,
-        is_offset_topic: partition.is_offset_topic,
-        source_topic_id: partition.has_own_topic_id.then_some(TopicId(partition.source_topic_id)),
-        round_trip_ms: partition.round_trip_ms.try_into().ok(),
-        high_watermark: partition.high_watermark,
-        log_start_offset: partition.log_start_offset,
-        source_heard_ms: partition.source_heard_ms,
-        forwarding: Some(partition.forwarding).filter(|it| it.is_enabled),
-        delayed_deletion: Some(partition.delayed_deletion).filter(|it| it.records > 0).map(|it| {
-            DelayedDeletion {
-                records: it.records,
-                first_due_ms: it.first_due_ms,
-                last_due_ms: it.last_due_ms,
-            }
-        }),
-        gaps: Some(partition.gaps).filter(|gaps| gaps.offsets > 0).map(|gaps| Gaps {
-            offsets: gaps.offsets,
-            first_offset: gaps.first_offset,
-            last_offset: gaps.end_offset.saturating_sub(1),
-            groups: None,
-        }),
-        ..PartitionRow::default()
-    }
-}
-
 /// Reports a missing API under Kafka's name for that error, with a remedy.
 fn with_remedy(error: Error) -> Error {
     let Error::Net(net::Error::Unsupported { key, .. }) = &error else { return error };
     let code = ErrorCode::UnsupportedVersion.code();
     let remedy = if key.is_mirroring() {
         "--bootstrap-server must name the destination cluster, which does the mirroring. Apache \
-         Kafka cannot: to copy topics back to it, run --push-back on its standby."
+         Kafka cannot: to copy topics back to it, run heliograph standby failback."
     } else {
         "The cluster is too old for this tool."
     };

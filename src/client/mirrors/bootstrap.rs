@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::bootstrap::BootstrapTarget;
+use mirror::problem::Problem;
 
-use super::admin::{Description, MirrorAdmin};
+use super::admin::MirrorAdmin;
+use super::description::{BootstrapPort, Description};
 use super::request::TopicRequest;
-use super::rows::BootstrapPort;
 use crate::Result;
 
 /// Time limit for a description that is needed only for a note. It outlasts the time that a
@@ -37,7 +38,7 @@ pub enum PortNote {
     /// The port could not be described in time.
     Unchecked,
     /// A broker cannot serve the port; the server's message names the broker and the reason.
-    Unusable(String),
+    Unusable(Problem),
     /// Clients are led here, but these topics are still mirrored.
     ReadOnlyTopics(Vec<String>),
     /// Clients are led to the source, but these topics are still stopped.
@@ -46,7 +47,7 @@ pub enum PortNote {
 
 /// A mirror's port with its addresses, if it has one.
 pub async fn port(admin: &MirrorAdmin, mirror: &str) -> Result<Option<BootstrapPort>> {
-    Ok(admin.describe_with_ports(Some(mirror)).await?.ports.remove(mirror))
+    Ok(admin.describe_with_ports(Some(mirror)).await?.port(mirror).cloned())
 }
 
 /// Notes for a stop, or for its preview. `description` has only the topics of the stop.
@@ -57,7 +58,7 @@ pub(super) async fn stop_notes(
     is_preview: bool,
     is_source_alive: bool,
 ) -> Vec<PortNote> {
-    let Some(port) = description.ports.get(request.mirror) else { return Vec::new() };
+    let Some(port) = description.port(request.mirror) else { return Vec::new() };
     let direction = if port.leads_to == BootstrapTarget::Here {
         PortNote::LeadsHere
     } else if request.redirect_clients && is_preview {
@@ -71,7 +72,7 @@ pub(super) async fn stop_notes(
     notes.extend(is_source_alive.then_some(PortNote::SourceKeepsClients));
     let all = describe_briefly(admin, request.mirror).await;
     notes.extend(port_warnings(&all));
-    notes.extend(all.ports.is_empty().then_some(PortNote::Unchecked));
+    notes.extend(all.port(request.mirror).is_none().then_some(PortNote::Unchecked));
     let running = all.rows.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
     let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
     let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
@@ -90,7 +91,7 @@ pub async fn start_notes(
     is_preview: bool,
 ) -> Vec<PortNote> {
     let all = describe_briefly(admin, request.mirror).await;
-    let Some(port) = all.ports.get(request.mirror) else {
+    let Some(port) = all.port(request.mirror) else {
         if request.redirect_clients {
             return vec![PortNote::Unchecked, PortNote::ClientsNeedRestart];
         }
@@ -118,7 +119,7 @@ pub async fn start_notes(
 }
 
 fn port_warnings(description: &Description) -> impl Iterator<Item = PortNote> {
-    let problems = description.ports.values().flat_map(|port| &port.problems);
+    let problems = description.ports().flat_map(|(_, port)| &port.problems);
     problems.cloned().map(PortNote::Unusable)
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
-use mirror::watermarks::OFFSETS_WAIT;
+use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use tokio::time::Instant;
 
@@ -69,21 +69,21 @@ pub async fn wait(
     Ok(Some(CaughtUp { topics: progress.summary(&rows), removed_topics, rows }))
 }
 
-/// Copies the offsets of groups once more, so that a failover finds them. Returns a message
+/// Copies the offsets of groups once more, so that a failover finds them. Returns a problem
 /// for each failure.
 pub async fn copy_group_offsets(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[String],
-) -> Vec<String> {
+) -> Vec<Problem> {
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
     let check = SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, ..Default::default() };
     match admin.copy_offsets(&request, check, false).await {
-        Ok(status) => status.errors,
+        Ok(status) => status.errors.iter().map(Problem::decode).collect(),
         // Other implementations copy offsets only periodically.
         Err(Error::NeedsHeliograph(_)) => Vec::new(),
-        Err(error) => vec![format!("not all offsets of groups were copied: {error}")],
+        Err(error) => vec![Problem::OffsetCopyFailed { cause: Problem::other(error).into() }],
     }
 }
 
@@ -104,12 +104,12 @@ fn has_ended(row: &PartitionRow) -> bool {
 /// Whether an offset topic is held back by another partition. If that one is among those that are
 /// awaited, it keeps the wait going by itself. Otherwise the last copy of offsets names it.
 fn waits_for_other_topics(row: &PartitionRow) -> bool {
-    let mut remarks = row.syncs.iter().filter_map(|sync| sync.last_error.as_deref());
-    row.is_offset_topic && remarks.any(|remark| remark.starts_with(OFFSETS_WAIT))
+    let mut remarks = row.mirror_status.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
+    row.is_offset_topic && remarks.any(Problem::is_waiting_for_records)
 }
 
 fn lag(rows: &[PartitionRow]) -> Count {
-    rows.iter().map(|row| Count::new(row.lag, !row.has_left_source())).sum()
+    rows.iter().map(|row| Count::of(row.lag, !row.has_left_source())).sum()
 }
 
 /// What was seen so far.
@@ -133,12 +133,13 @@ struct CatchUp {
 impl CatchUp {
     fn status(&mut self, topics: &[&str], rows: &[PartitionRow], now: Instant) -> WaitStatus {
         // An offset topic that is written to stays behind on purpose.
-        let is_level = |row: &PartitionRow| row.lag == 0 || row.is_offset_topic && row.lag > 0;
+        let is_level =
+            |row: &PartitionRow| row.lag.is_some_and(|lag| lag == 0 || row.is_offset_topic);
         let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && is_level(row));
         for row in level {
             let target =
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
-            *target = row.source_offset.min(*target);
+            *target = row.source.end_offset.unwrap_or(0).min(*target);
         }
         // The remark that they wait outlasts its cause until the next copy of offsets.
         let is_awaited = |row: &PartitionRow| !self.has_reached_target(row) && !has_ended(row);
@@ -177,7 +178,9 @@ impl CatchUp {
     fn has_reached_target(&self, row: &PartitionRow) -> bool {
         let target = self.targets.get(&(row.topic.clone(), row.partition));
         row.is(MirroringState::Mirroring)
-            && target.is_some_and(|target| !(0..*target).contains(&row.high_watermark))
+            && target.is_some_and(|target| {
+                row.destination.high_watermark.is_none_or(|end| end >= *target)
+            })
     }
 
     fn summary(&self, rows: &[PartitionRow]) -> Vec<TopicSummary> {
@@ -198,8 +201,8 @@ mod tests {
     use crate::mirrors::rows::row;
 
     fn failed(topic: &str, partition: i32) -> PartitionRow {
-        let reason = Some("the user lacks READ".to_owned());
-        PartitionRow { state: "FAILED".to_owned(), reason, ..row(topic, partition, -1) }
+        let reason = Some(Problem::other("the user lacks READ"));
+        PartitionRow { state: "FAILED".into(), reason, ..row(topic, partition, -1) }
     }
 
     #[test]
@@ -208,7 +211,7 @@ mod tests {
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);
         assert_eq!((status.lag, status.done, status.total), (Count::Exact(7), 1, 2));
-        let rows = [PartitionRow { lag: 3, ..row("a", 0, 0) }, row("a", 1, 0)];
+        let rows = [PartitionRow { lag: Some(3), ..row("a", 0, 0) }, row("a", 1, 0)];
         assert!(progress.status(&["a"], &rows, now).is_over);
         let topic = progress.summary(&rows).remove(0);
         assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 2, 0));
@@ -218,7 +221,7 @@ mod tests {
     #[test]
     fn partition_has_caught_up_only_once_its_high_watermark_has() {
         let (mut progress, now) = (CatchUp::default(), Instant::now());
-        let unreplicated = PartitionRow { high_watermark: 60, ..row("a", 0, 0) };
+        let unreplicated = row("a", 0, 0).with(|row| row.destination.high_watermark = Some(60));
         assert!(!progress.status(&["a"], &[unreplicated], now).is_over);
         assert!(progress.status(&["a"], &[row("a", 0, 0)], now).is_over);
     }
@@ -256,7 +259,7 @@ mod tests {
         assert!(
             !progress.status(&["a", "b", "c"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over
         );
-        let paused = PartitionRow { state: "PAUSED".to_owned(), ..row("b", 0, 5) };
+        let paused = PartitionRow { state: "PAUSED".into(), ..row("b", 0, 5) };
         let rows = [row("a", 0, 0), paused];
         let later = now + FAILURE_PATIENCE;
         for at in [now, later] {

@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use mirror::protection::{Cause, Protection};
-pub use mirror::readiness::{Finding, Readiness, Severity, Subject, Verdict};
+pub use mirror::problem::Subject;
+pub use mirror::protection::{Cause, Protection, Verdict};
+pub use mirror::verdict::finding::Finding;
+pub use mirror::verdict::{Readiness, Severity};
 use protocol::messages::{
     CheckMirrorRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
 };
 
-use super::admin::{Description, MirrorAdmin};
+use super::admin::MirrorAdmin;
+use super::description::Description;
 use super::dialect::only_heliograph;
 use crate::error::check_mirror;
 use crate::{Error, Result};
@@ -22,7 +25,9 @@ impl Description {
     /// The state of each mirror that has rows.
     pub fn protection(&self) -> BTreeMap<String, Protection> {
         let firsts = self.rows.chunk_by(|a, b| a.mirror == b.mirror).map(|rows| &rows[0]);
-        firsts.filter_map(|row| Some((row.mirror.clone(), row.protection.clone()?))).collect()
+        firsts
+            .filter_map(|row| Some((row.mirror.clone(), row.mirror_status.protection.clone()?)))
+            .collect()
     }
 }
 

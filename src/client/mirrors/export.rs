@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ use self::sink::Sink;
 use super::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use super::rows::PartitionRow;
+use super::rows::{PartitionRow, Retries};
 use super::start::{Verdict, judge, outcome_after};
 use crate::Result;
 
@@ -51,6 +52,19 @@ pub struct Report {
     pub outcome: Outcome,
     /// `None` if no topic was started.
     pub export: Option<Export>,
+}
+
+impl Report {
+    /// Whether a topic was not started, or has not discarded its saved records.
+    pub fn has_failures(&self) -> bool {
+        let is_incomplete = |export: &Export| match &export.truncation {
+            Truncation::Withheld => true,
+            Truncation::Requested { refused, still_blocked } => {
+                refused.iter().any(|topic| topic.failure.is_some()) || !still_blocked.is_empty()
+            }
+        };
+        !self.outcome.failures.is_empty() || self.export.as_ref().is_some_and(is_incomplete)
+    }
 }
 
 /// An export whose records are durable.
@@ -92,9 +106,9 @@ pub enum SaveError {
     Export(#[from] Error),
     #[error(
         "{partition} is {state}: {}",
-        reason.as_deref().unwrap_or("it was not compared in time")
+        reason.as_ref().map_or("it was not compared in time".to_owned(), |it| it.to_string())
     )]
-    NotCompared { partition: TopicPartition, state: String, reason: Option<String> },
+    NotCompared { partition: TopicPartition, state: String, reason: Option<Box<Problem>> },
     #[error("interrupted")]
     Cancelled,
 }
@@ -223,7 +237,7 @@ impl Before {
 
 /// Whether a partition is permanently FAILED, as one is that may not truncate.
 pub(crate) fn is_blocked(row: &PartitionRow) -> bool {
-    row.is(MirroringState::Failed) && row.attempt < 0
+    row.is(MirroringState::Failed) && row.retries == Retries::Never
 }
 
 /// Waits until every partition has compared its log with the source's, and returns the blocked
@@ -249,8 +263,8 @@ async fn wait_until_compared(
         if Instant::now() > deadline {
             return Err(SaveError::NotCompared {
                 partition: TopicPartition::new(&waiting.topic, waiting.partition),
-                state: waiting.state.clone(),
-                reason: waiting.reason.clone(),
+                state: waiting.state.to_string(),
+                reason: waiting.reason.clone().map(Box::new),
             });
         }
         tokio::time::sleep(PAUSE).await;

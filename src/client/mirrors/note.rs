@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 
 use super::admin::TopicPreview;
@@ -20,7 +21,7 @@ pub enum Note {
     /// groups that the caller may not describe.
     GroupsRewound(BTreeMap<String, i64>),
     /// The servers' reasons why it is not known which groups a start sets back.
-    RewindsUnknown(BTreeSet<String>),
+    RewindsUnknown(BTreeSet<Problem>),
     /// A start discards the records that this preview has counted.
     RecordsDiscarded(Box<TopicPreview>),
     /// This topic had been stopped, and the start has made it read-only.

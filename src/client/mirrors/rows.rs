@@ -1,16 +1,23 @@
-//! Mirrors and their partitions, as the cluster describes them.
+//! The partitions of mirrors, as the cluster describes them. Times are in ms since 1970, and an
+//! offset or a time is `None` if the cluster does not know it.
+
+mod json;
+mod wire;
+
+use std::fmt;
+use std::sync::Arc;
 
 use mirror::MirroringState;
-use mirror::bootstrap::BootstrapTarget;
+use mirror::problem::Problem;
 use mirror::push_back::PushPhase;
 use protocol::ids::TopicId;
 use protocol::messages::describe_mirror_details_response::{
-    DescribedMirror, FailoverPoint, ForwardingStatus,
+    DescribedMirrorPartition, ForwardingStatus,
 };
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
-use super::check::Protection;
-use super::syncs::SyncRow;
+pub(super) use self::wire::known;
+use super::description::{MirrorStatus, TopicStatus};
 
 /// A mirror in the list of all.
 pub struct ListRow {
@@ -20,130 +27,123 @@ pub struct ListRow {
     pub source_bootstrap: String,
 }
 
-/// A partition of a mirror. The order of the fields is the order of the JSON's keys.
-#[derive(Clone, Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A partition of a mirror.
+#[derive(Clone, Debug, Default)]
 pub struct PartitionRow {
     pub mirror: String,
     pub topic: String,
     pub partition: i32,
-    pub source_offset: i64,
-    pub destination_offset: i64,
-    pub lag: i64,
-    pub state: String,
-    pub last_mirror_epoch: i32,
-    pub attempt: i16,
-    pub reason: Option<String>,
-    pub last_mirrored_offset: i64,
-    pub records_truncated: i64,
-    pub aborted_producers: Vec<i64>,
-    pub lag_ms: i64,
-    pub source_offset_age_ms: i64,
-    /// Where the log was last truncated.
-    pub truncation_offset: i64,
-    pub copy_incomplete: bool,
-    /// Whether the source is below its minimum ISR, which makes the lag a lower bound.
-    pub source_below_min_isr: bool,
-    /// Whether it may be: it lacks replicas, and its minimum could not be read.
-    pub source_min_isr_unknown: bool,
-    /// The longest time between two of the latest batches; -1 unless it was requested.
-    #[serde(skip)]
-    pub write_gap_ms: i64,
+    /// Shared by all partitions of the mirror.
+    pub mirror_status: Arc<MirrorStatus>,
+    /// Shared by all partitions of the topic.
+    pub topic_status: Arc<TopicStatus>,
+    pub state: PartitionState,
+    /// Why the partition has failed, or what it waits for.
+    pub reason: Option<Problem>,
+    pub retries: Retries,
+    /// How many offsets the source is ahead.
+    pub lag: Option<i64>,
+    /// For how long the partition has been behind.
+    pub lag_ms: Option<i64>,
     /// Whether it belongs to `mirror.offset.topics`, whose copy waits for the other topics.
-    #[serde(skip)]
     pub is_offset_topic: bool,
-    /// The topic's id at the source, if that differs from its id here: the source had no ids, or
-    /// the topic was created here. It is zero until the source reports one.
-    #[serde(skip)]
-    pub source_topic_id: Option<TopicId>,
-    /// The first offset that consumers cannot read here yet; -1 if unknown.
-    pub high_watermark: i64,
-    /// The log start here; -1 if unknown.
-    pub log_start_offset: i64,
-    /// When the source last confirmed its offset, in ms since 1970; -1 if unknown.
-    pub source_heard_ms: i64,
-    /// The time that the groups' copied offsets in this topic date from; -1 if unknown, and -2 if
-    /// there were none to copy.
-    pub offsets_copied_ms: i64,
-    /// Problems of the topic, repeated in each of its rows.
-    pub topic_problems: Vec<String>,
-    /// Problems of the whole mirror, repeated in each of its rows.
-    pub problems: Vec<String>,
-    /// The mirror's periodic syncs, repeated in each of its rows.
-    pub syncs: Vec<SyncRow>,
-    /// The round trip to its leader at the source, while it is fetched.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub round_trip_ms: Option<u32>,
-    /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delayed_deletion: Option<DelayedDeletion>,
-    /// What the source deleted before it was copied, while older records are kept here.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gaps: Option<Gaps>,
-    /// When the last stop made it writable, and the bounds of its log then.
-    #[serde(skip)]
-    pub failover: FailoverPoint,
+    pub source: SourceLog,
+    pub destination: DestinationLog,
+    pub stop: LastStop,
     /// How far a stopped partition has been pushed back to its source.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub push_back: Option<PushPhase>,
-    /// The offsets that the source has beyond those that were known at the stop.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub source_growth: Option<i64>,
-    /// The mirror's bootstrap port, repeated in each of its rows.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bootstrap: Option<BootstrapPort>,
     /// Only while the partition forwards writes.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "forwarding_json")]
     pub forwarding: Option<ForwardingStatus>,
-    /// The mirror's state, repeated in each of its rows.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub protection: Option<Protection>,
 }
 
-/// The port of `mirror.bootstrap.port`.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BootstrapPort {
-    /// Its addresses on the live brokers, for `bootstrap.servers`; empty unless requested.
-    pub servers: String,
-    #[serde(serialize_with = "target_name")]
-    pub leads_to: BootstrapTarget,
-    /// One for each broker on which it is not usable.
-    pub problems: Vec<String>,
+/// The state that a broker reports for a partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PartitionState {
+    Known(MirroringState),
+    /// The name of a state that only a newer broker or another implementation has.
+    Other(String),
 }
 
-impl BootstrapPort {
-    pub(super) fn of(mirror: &DescribedMirror) -> Option<BootstrapPort> {
-        let ports = || mirror.bootstrap_ports.iter();
-        let problems = ports()
-            .filter_map(|it| Some(format!("broker {}: {}", it.broker_id, it.problem.as_ref()?)));
-        Some(BootstrapPort {
-            leads_to: BootstrapTarget::from_code(mirror.bootstrap_target)?,
-            servers: Vec::from_iter(ports().filter_map(|it| it.address.as_deref())).join(","),
-            problems: problems.collect(),
-        })
-    }
+/// Whether the broker retries a partition that fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retries {
+    /// It does, and has made this many attempts since the last success.
+    Automatic { attempts: u16 },
+    /// The failure is permanent until an operator starts the topic again.
+    Never,
 }
 
-fn target_name<S: Serializer>(target: &BootstrapTarget, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(target.name())
+/// What is known about a partition at the source.
+#[derive(Clone, Debug, Default)]
+pub struct SourceLog {
+    /// The high watermark, or the log end while the partition is below its minimum ISR.
+    pub end_offset: Option<i64>,
+    /// The age of `end_offset`.
+    pub age_ms: Option<i64>,
+    /// When the source last confirmed `end_offset`.
+    pub heard_ms: Option<i64>,
+    pub min_isr: MinIsr,
+    /// The round trip to the leader, while the partition is fetched.
+    pub round_trip_ms: Option<u32>,
+    /// How many offsets the source has beyond those that were known at the stop, if any.
+    pub growth: Option<i64>,
+    /// The topic's id, if it differs from the destination's: the source had no ids, or the topic
+    /// was created on the destination. It is zero until the source reports one.
+    pub topic_id: Option<TopicId>,
 }
 
-/// Leaves out what only a drain needs.
-fn forwarding_json<S: Serializer>(
-    status: &Option<ForwardingStatus>,
-    to: S,
-) -> Result<S::Ok, S::Error> {
-    let json = status.as_ref().map(|it| {
-        serde_json::json!({
-            "forwardedRecords": it.forwarded_records,
-            "directRecords": it.direct_records,
-            "directProducerIds": Vec::from_iter(it.direct_producers.iter().map(|p| p.producer_id)),
-            "observedMs": it.observed_ms,
-            "problem": it.problem,
-        })
-    });
-    json.serialize(to)
+/// Whether a source partition has its minimum of in-sync replicas. Otherwise it may have records
+/// that cannot be fetched, which makes the lag a lower bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MinIsr {
+    /// No shortage was found.
+    #[default]
+    Met,
+    Below,
+    /// The partition lacks replicas, and its minimum could not be read.
+    Unknown,
+}
+
+/// A partition's log on the destination.
+#[derive(Clone, Debug, Default)]
+pub struct DestinationLog {
+    pub start_offset: Option<i64>,
+    /// The first offset that consumers cannot read yet. Only Heliograph reports it.
+    pub high_watermark: Option<i64>,
+    pub end_offset: Option<i64>,
+    /// Whether the source has responded, but the log has never caught up with it.
+    pub copy_incomplete: bool,
+    /// The longest time between two of the latest batches, if it was requested.
+    pub write_gap_ms: Option<i64>,
+    /// How many records were truncated to agree with the source.
+    pub records_truncated: i64,
+    /// Where the log was last truncated.
+    pub truncation_offset: Option<i64>,
+    /// What the source has deleted, and `mirror.deletion.delay.ms` keeps.
+    pub delayed_deletion: Option<DelayedDeletion>,
+    /// What the source deleted before it was copied, while older records are kept.
+    pub gaps: Option<Gaps>,
+}
+
+/// What the last stop of a partition recorded.
+#[derive(Clone, Debug, Default)]
+pub struct LastStop {
+    /// `None` if nothing was mirrored. Only Heliograph reports it.
+    pub last_mirrored_offset: Option<i64>,
+    /// The source's leader epoch at that offset.
+    pub last_mirror_epoch: Option<i32>,
+    /// The producers whose open transactions the stop has aborted.
+    pub aborted_producers: Vec<i64>,
+    pub failover: Failover,
+}
+
+/// When a stop made a partition writable, and the bounds of its log then.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Failover {
+    /// `None` if the partition has never failed over.
+    pub time_ms: Option<i64>,
+    pub log_start_offset: Option<i64>,
+    pub log_end_offset: Option<i64>,
 }
 
 /// Records that wait for their deletion. Times are in ms since 1970.
@@ -174,22 +174,17 @@ impl PartitionRow {
         self.push_back.is_some_and(PushPhase::is_failing_back)
     }
 
-    /// Whether the partition is in `state`. Rows keep the text, because the server may know more
-    /// states than this client.
     pub fn is(&self, state: MirroringState) -> bool {
-        self.state == state.name()
+        self.state == PartitionState::Known(state)
     }
 
     /// How many records of the source a stopped partition lacks, or one that is stopping lacks so
     /// far; `None` if that is not known.
     pub fn missing(&self) -> Option<i64> {
-        let is_known = self.source_offset >= 0;
-        let missing = match self.is(MirroringState::Stopped) {
-            true => self.lag,
-            false if is_known => (self.source_offset - self.destination_offset).max(0),
-            false => -1,
-        };
-        (missing >= 0).then_some(missing)
+        if self.is(MirroringState::Stopped) {
+            return self.lag;
+        }
+        Some((self.source.end_offset? - self.destination.end_offset?).max(0))
     }
 
     /// Whether a stop has ended the queries of the source, which may have grown since.
@@ -199,34 +194,87 @@ impl PartitionRow {
 
     /// Whether the source can have no more than a known lag says.
     pub fn is_lag_exact(&self) -> bool {
-        !self.has_left_source() && !self.source_below_min_isr && !self.source_min_isr_unknown
+        !self.has_left_source() && self.source.min_isr == MinIsr::Met
     }
 
     /// Whether the lag has become unknown because the source stopped responding.
     pub fn is_silent(&self) -> bool {
-        self.lag == -1 && self.source_offset_age_ms >= 1_000
+        self.lag.is_none() && self.source.age_ms.is_some_and(|age_ms| age_ms >= 1_000)
+    }
+
+    /// For tests: the row after `change`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut PartitionRow)) -> PartitionRow {
+        change(&mut self);
+        self
+    }
+}
+
+impl PartitionState {
+    /// The upper-case name, as the broker sent it.
+    pub fn name(&self) -> &str {
+        match self {
+            PartitionState::Known(state) => state.name(),
+            PartitionState::Other(name) => name,
+        }
+    }
+}
+
+impl Default for PartitionState {
+    fn default() -> PartitionState {
+        PartitionState::Known(MirroringState::Unknown)
+    }
+}
+
+impl From<MirroringState> for PartitionState {
+    fn from(state: MirroringState) -> PartitionState {
+        PartitionState::Known(state)
+    }
+}
+
+impl From<&str> for PartitionState {
+    fn from(name: &str) -> PartitionState {
+        MirroringState::from_name(name)
+            .map_or_else(|| PartitionState::Other(name.to_owned()), PartitionState::Known)
+    }
+}
+
+impl fmt::Display for PartitionState {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.name())
+    }
+}
+
+impl Default for Retries {
+    fn default() -> Retries {
+        Retries::Automatic { attempts: 0 }
+    }
+}
+
+impl LastStop {
+    /// The first offset that was not mirrored.
+    pub fn mirrored_end(&self) -> i64 {
+        self.last_mirrored_offset.map_or(0, |offset| offset.saturating_add(1))
     }
 }
 
 /// A row for the tests of this crate and its users: MIRRORING, with 100 records at the source.
+/// `lag` is as a broker sends it.
 #[doc(hidden)]
 pub fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
-    PartitionRow {
-        mirror: "my-mirror".to_owned(),
-        topic: topic.to_owned(),
-        partition,
+    let described = DescribedMirrorPartition {
+        partition_index: partition,
         source_offset: 100,
         destination_offset: 100 - lag,
         lag,
-        state: "MIRRORING".to_owned(),
+        lag_ms: 0,
+        state: MirroringState::Mirroring.name().to_owned(),
         last_mirror_epoch: 5,
-        last_mirrored_offset: -1,
         source_offset_age_ms: 12,
-        truncation_offset: -1,
-        write_gap_ms: -1,
         high_watermark: 100 - lag,
-        source_heard_ms: -1,
-        offsets_copied_ms: -1,
-        ..PartitionRow::default()
-    }
+        log_start_offset: 0,
+        ..DescribedMirrorPartition::default()
+    };
+    PartitionRow { mirror: "my-mirror".to_owned(), topic: topic.to_owned(), ..described.into() }
 }

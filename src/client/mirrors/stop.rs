@@ -15,14 +15,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::problem::Problem;
 
 pub use self::discovery::INCLUDE;
 use self::drain::DrainProgress;
 use self::removals::Removals;
 use self::report::Report;
-use super::admin::{Description, MirrorAdmin, TopicOutcome};
+use super::admin::{MirrorAdmin, TopicOutcome};
 use super::bootstrap::stop_notes;
 use super::check::{self, Readiness};
+use super::description::Description;
 use super::gaps;
 use super::note::Note;
 use super::outcome::{OperationError, Outcome, succeeded};
@@ -171,7 +173,7 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     match admin.check(request.mirror, timeout).await {
         Ok(mut readiness) => {
             if stopped.has_running_topics && !is_alive {
-                readiness.source_error = Some("it does not answer".to_owned());
+                readiness.source_error = Some(Problem::ComparisonSkipped);
             }
             stopped.readiness = Some(readiness);
         }

@@ -46,7 +46,8 @@ export function openRedirect(mirror) {
   const redirect = async () => {
     closeDialog();
     const { ok, headline, lines } = await changeStandby(mirror, "redirect-clients");
-    announce(ok ? "good" : "bad", ok ? headline : [headline, ...lines].join("\n"));
+    const texts = lines.map(({ text }) => text);
+    announce(ok ? "good" : "bad", ok ? headline : [headline, ...texts].join("\n"));
   };
   openDialog(() => ({
     title: `Redirect the clients of ${mirror}`,
@@ -133,7 +134,7 @@ function failoverForecast(mirror, { ok, needs_force, headline, lines, report }) 
 
 /** The forecast covers the copy, and it is too late for advice on the standby's own settings. */
 function isAboutApplications({ subject, severity }) {
-  return subject !== "Copy" && (subject !== "Standby" || severity === "blocker");
+  return subject !== "copy" && (subject !== "standby" || severity === "blocker");
 }
 
 /** The latest check is read separately, so that it cannot delay a failover. */
@@ -217,7 +218,7 @@ function resultDialog(mirror, { ok, headline, lines, report, notes }) {
     location.hash = address("mirrors", mirror);
   };
   // The other problems would be fixed on Kafka, or by copying more.
-  const blocksLogins = ({ subject, severity }) => subject === "Logins" && severity === "blocker";
+  const blocksLogins = ({ subject, severity }) => subject === "logins" && severity === "blocker";
   const body = [
     banner(ok
       ? { label: "FAILED OVER", text: headline, tone: "info", symbol: "check" }
@@ -233,11 +234,9 @@ function resultDialog(mirror, { ok, headline, lines, report, notes }) {
 
 /** Lays out the lines that the commands print: sentences, warnings, and the items of lists. */
 function paragraphs(lines) {
-  const paragraph = (line) => {
-    if (line.startsWith("Warning: ")) {
-      return notice("warn", "", sentence(line.slice("Warning: ".length)));
-    }
-    return line.startsWith("- ") ? h("p.item", line.slice("- ".length)) : h("p", line);
+  const paragraph = ({ kind, text }) => {
+    if (kind === "warning") return notice("warn", "", sentence(text));
+    return h(kind === "item" ? "p.item" : "p", text);
   };
   return lines.length > 0 && h("div.paragraphs", lines.map(paragraph));
 }

@@ -130,12 +130,12 @@ export function checkAge({ checked_ms, source_error }) {
 }
 
 /** A line in a list of findings. */
-export function finding({ severity, subject, text, names = [], count: total = 0, advice }) {
+export function finding({ severity, title, text, names = [], count: total = 0, advice }) {
   const { label, tone, symbol } = SEVERITIES[severity];
   const shown = names.slice(0, NAMES_SHOWN);
   return h("li", { class: tone },
     h("span.toned", { role: "img", "aria-label": label, title: label }, icon(symbol)),
-    subject && h("strong", subject),
+    title && h("strong", title),
     h("div",
       sentence(text).replace(/\.$/, shown.length ? ":" : "."),
       shown.map((text) => [" ", h("code.chip", h("bdi", text))]),
@@ -151,7 +151,7 @@ export function findings(all) {
     h("ul.findings", open.map(finding)),
     passed && h("details",
       h("summary", h("span.toned.good", icon("check")), h("strong", `${passed.length} passed`),
-        h("span.muted", [...new Set(passed.map(({ subject }) => subject))].join(", ")),
+        h("span.muted", [...new Set(passed.map(({ title }) => title))].join(", ")),
         icon("chevron")),
       h("ul.findings", passed.map(finding))));
 }

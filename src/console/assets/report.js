@@ -9,8 +9,6 @@ import { finding } from "./protection.js";
 import { loaded, table } from "./table.js";
 import { button, card, figures, icon, name } from "./widgets.js";
 
-const WARNING = /^Warning: /;
-
 function missing({ at_least, is_exact }) {
   if (at_least === null) return "Unknown";
   if (is_exact) return count(at_least);
@@ -31,11 +29,10 @@ export function lossFigures(report) {
 /** The warnings among `notes`. The other notes and each topic's loss are folded away. */
 export function lossDetails(report, notes) {
   const { warnings = [], others = [] } =
-    Object.groupBy(notes, (text) => (WARNING.test(text) ? "warnings" : "others"));
+    Object.groupBy(notes, ({ kind }) => (kind === "warning" ? "warnings" : "others"));
   const hidden = report.total - report.topics.length;
   return h("div.checks",
-    h("ul.findings", warnings.map((text) =>
-      finding({ severity: "warning", text: text.replace(WARNING, "") }))),
+    h("ul.findings", warnings.map(({ text }) => finding({ severity: "warning", text }))),
     h("details",
       h("summary", h("span.muted", icon("topics")), h("strong", "Details"),
         h("span.muted", "Each topic, transactions and offsets"), icon("chevron")),
@@ -45,7 +42,7 @@ export function lossDetails(report, notes) {
         ["Left behind", (topic) => missing(topic.missing), "number"]),
       h("div.prose.note",
         hidden > 0 && h("p", `And ${plural(hidden, "more topic")}.`),
-        [...report.details, ...others].map((text) => h("p", text)))));
+        [...report.details, ...others.map(({ text }) => text)].map((text) => h("p", text)))));
 }
 
 /** The cards of a mirror that has stopped partitions. `redirect` is a button, or false. */

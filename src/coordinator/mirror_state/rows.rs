@@ -152,7 +152,8 @@ pub(super) fn merge(stored: Option<Row>, topic: &str, written: &WriteMirrorState
         row.value.state = written.state;
         row.value.previous_state = written.previous_state;
         row.value.attempt = written.attempt;
-        row.value.reason.clone_from(&written.reason);
+        // The copy lets go of the buffer of the whole request.
+        row.value.reason = written.reason.as_deref().map(bytes::Bytes::copy_from_slice);
         row.value.records_truncated = written.records_truncated;
         row.value.truncation_offset = written.truncation_offset;
         row.value.has_diverged = written.has_diverged;

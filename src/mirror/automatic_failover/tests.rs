@@ -25,7 +25,7 @@ fn protection(state: Verdict, change: fn(&mut Forwarding)) -> Protection {
     let mut forwarding = Forwarding::of(&[], true);
     forwarding.observed_ms = WRITERS_WATCHED_MIN_MS;
     change(&mut forwarding);
-    let empty = crate::protection::assess(&[], None, Default::default(), 0);
+    let empty = crate::verdict::decide(&Default::default()).protection;
     Protection { state, forwarding: Some(forwarding), ..empty }
 }
 
@@ -62,7 +62,7 @@ impl Coordinator {
     }
 
     /// How much more silence it takes to fail over, or why that is refused.
-    fn wait_for_failover(&mut self, tick: &Tick) -> Result<i64, String> {
+    fn wait_for_failover(&mut self, tick: &Tick) -> Result<i64, Problem> {
         let began = self.now;
         loop {
             let decision = self.decide(Some);
@@ -122,7 +122,7 @@ fn direct_write_in_the_last_moment_prevents_a_failover_for_good() {
     let mut coordinator = Coordinator::armed();
     coordinator.pass(AFTER_MS, &silence());
     coordinator.decide(|own| Some(Report { has_direct_writers: true, ..own }));
-    assert_eq!(coordinator.wait_for_failover(&silence()), Err(DIRECT_WRITERS.to_owned()));
+    assert_eq!(coordinator.wait_for_failover(&silence()), Err(Problem::RecentDirectWriters));
 }
 
 #[test]
@@ -146,7 +146,8 @@ fn half_copied_topic_or_an_obstacle_prevents_a_failover_while_it_lasts() {
     coordinator.pass(AFTER_MS, &silence());
     let decision = coordinator.decide(|own| Some(Report { is_catching_up: true, ..own }));
     assert_eq!(decision.status.state, State::Refused);
-    let decision = coordinator.monitor.decide(&BTreeMap::new(), Some("an obstacle"), AFTER_MS);
+    let decision =
+        coordinator.monitor.decide(&BTreeMap::new(), Some(Problem::LeadersMissing), AFTER_MS);
     assert_eq!(decision.status.state, State::NotArmed);
     assert!(coordinator.decide(Some).fails_over());
 }
@@ -155,19 +156,27 @@ fn half_copied_topic_or_an_obstacle_prevents_a_failover_while_it_lasts() {
 fn mirror_arms_only_if_every_condition_is_known_to_hold() {
     let ready = |change| protection(Verdict::Ready, change);
     for (protection, members, reason) in [
-        (protection(Verdict::NotReady, |_| ()), Members::Absent, "NOT READY"),
-        (ready(|seen| seen.direct_writer_count = 1), Members::Absent, DIRECT_WRITERS),
-        (ready(|seen| seen.zero_recovery_point = false), Members::Absent, "too far behind"),
-        (ready(|seen| seen.observed_ms -= 1), Members::Absent, "a few seconds"),
-        (ready(|_| ()), Members::Present, "have members"),
-        (ready(|_| ()), Members::Unknown, "does not show"),
-        (ready(|_| ()), Members::Hidden, "needs Describe"),
-        (ready(|_| ()), Members::SourceFailing, UNCHECKED),
+        (protection(Verdict::NotReady, |_| ()), Members::Absent, Problem::WasNotReady),
+        (
+            ready(|seen| seen.direct_writer_count = 1),
+            Members::Absent,
+            Problem::RecentDirectWriters,
+        ),
+        (
+            ready(|seen| seen.zero_recovery_point = false),
+            Members::Absent,
+            Problem::WritersHiddenByLag,
+        ),
+        (ready(|seen| seen.observed_ms -= 1), Members::Absent, Problem::WritersNotWatchedYet),
+        (ready(|_| ()), Members::Present, Problem::MembersAtSource),
+        (ready(|_| ()), Members::Unknown, Problem::MembersUnknown),
+        (ready(|_| ()), Members::Hidden, Problem::MembersHidden),
+        (ready(|_| ()), Members::SourceFailing, Problem::SourceNotSeenWorking),
     ] {
         let mut coordinator = Coordinator::started();
         coordinator.monitor.evidence.observe(&protection, &members);
         assert_eq!(coordinator.decide(Some).status.state, State::NotArmed, "{reason}");
-        assert!(coordinator.wait_for_failover(&silence()).unwrap_err().contains(reason));
+        assert_eq!(coordinator.wait_for_failover(&silence()), Err(reason));
     }
 }
 
@@ -192,7 +201,7 @@ fn member_at_the_source_counts_until_it_is_known_to_have_left() {
     let mut coordinator = Coordinator::armed();
     coordinator.observe(Verdict::Ready, &Members::Present);
     coordinator.observe(Verdict::Ready, &Members::SourceFailing);
-    assert!(coordinator.wait_for_failover(&silence()).unwrap_err().contains("have members"));
+    assert_eq!(coordinator.wait_for_failover(&silence()), Err(Problem::MembersAtSource));
     coordinator.pass(TICK_MS, &responses());
     coordinator.observe(Verdict::Ready, &Members::Absent);
     assert_eq!(coordinator.wait_for_failover(&silence()), Ok(AFTER_MS));

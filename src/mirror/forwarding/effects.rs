@@ -7,6 +7,7 @@ use protocol::ids::Offset;
 
 use super::events::{Acks, IsrSize, WriteId};
 use super::outcome::{SourceAppend, SourceFault, SourceRefusal};
+use crate::problem::Problem;
 use crate::states::MirroringState;
 
 /// An action for the leader. Effects must be executed in order.
@@ -44,25 +45,37 @@ pub enum Failure {
 
 /// Why a write has failed through no fault of its producer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.problem())]
 pub enum RetryReason {
-    #[error(transparent)]
     Source(SourceFault),
-    #[error("the source does not answer writes")]
     SourceSilent,
-    #[error("the source lacked an earlier batch of its producer")]
     SourceLackedBatch,
-    #[error("writes are not copied back and committed in time")]
     NotCopied,
-    #[error("it was not found at the offset that the source returned")]
     NotFound,
-    #[error("an earlier batch of its producer has failed")]
     EarlierBatchFailed,
-    #[error("the partition is {} in mirror {mirror}", .state.name())]
     NotCopying { state: MirroringState, mirror: String },
-    #[error("its mirror is changing its state")]
     HeldTooLong,
-    #[error("its mirror was stopped meanwhile")]
     Stopped,
-    #[error("its mirror no longer forwards writes")]
     NoLongerForwarded,
+}
+
+impl RetryReason {
+    /// How it is reported to operators.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self.clone() {
+            RetryReason::Source(fault) => fault.problem(),
+            RetryReason::SourceSilent => Problem::WritesUnanswered,
+            RetryReason::SourceLackedBatch => Problem::WriteOutOfSequence,
+            RetryReason::NotCopied => Problem::WriteNotCopiedBack,
+            RetryReason::NotFound => Problem::WriteNotFound,
+            RetryReason::EarlierBatchFailed => Problem::EarlierWriteFailed,
+            RetryReason::NotCopying { state, mirror } => {
+                Problem::WriteWhileNotCopying { state: state.name().to_owned(), mirror }
+            }
+            RetryReason::HeldTooLong => Problem::WriteHeldTooLong,
+            RetryReason::Stopped => Problem::WriteInterruptedByStop,
+            RetryReason::NoLongerForwarded => Problem::WritesNoLongerForwarded,
+        }
+    }
 }

@@ -6,6 +6,8 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::Offset;
 use protocol::messages::produce_response::PartitionProduceResponse;
 
+use crate::problem::Problem;
+
 /// What became of a batch at the source.
 pub type ForwardOutcome = Result<SourceAppend, ForwardError>;
 
@@ -48,23 +50,37 @@ pub struct SourceRefusal {
 
 /// A fault of the source or the mirror, which may be over when the producer retries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.problem())]
 pub enum SourceFault {
-    #[error("the source does not answer")]
     Unreachable,
-    #[error("the leader at the source is not known")]
     UnknownLeader,
-    #[error("the link to the source failed: {message}")]
     LinkFailed { message: String },
-    #[error("no response came from the source")]
     NoResponse,
-    #[error("the source returned no offset")]
     NoOffset,
-    #[error("the source cannot take writes: {message}")]
     Unavailable { message: String },
-    #[error("the mirror's user lacks WRITE on topic {topic} at the source")]
     LacksWrite { topic: String },
-    #[error("the mirror's user lacks IDEMPOTENT_WRITE at the source")]
     LacksIdempotentWrite,
+}
+
+impl SourceFault {
+    /// How it is reported to operators.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self.clone() {
+            SourceFault::Unreachable => Problem::SourceUnreachable,
+            SourceFault::UnknownLeader => Problem::WriteLeaderUnknown,
+            SourceFault::LinkFailed { message } => Problem::WriteLinkFailed { message },
+            SourceFault::NoResponse => Problem::WriteUnanswered,
+            SourceFault::NoOffset => Problem::WriteWithoutOffset,
+            SourceFault::Unavailable { message } => Problem::WritesUnavailable { message },
+            SourceFault::LacksWrite { topic } => {
+                Problem::NotAuthorized { permission: format!("WRITE on topic {topic}") }
+            }
+            SourceFault::LacksIdempotentWrite => {
+                Problem::NotAuthorized { permission: "IDEMPOTENT_WRITE".to_owned() }
+            }
+        }
+    }
 }
 
 /// Interprets the source's response to a batch of `topic`.

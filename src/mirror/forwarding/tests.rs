@@ -157,7 +157,7 @@ impl Script {
             status.pending_writes,
             status.forwarded_records,
             status.direct_records,
-            status.problem.as_deref().unwrap_or("no problem")
+            status.problem.map_or("no problem".to_owned(), |it| Problem::decode(it).to_string())
         )
     }
 

@@ -9,11 +9,9 @@
 //! A compacted copy that is outdated agrees with the source, but has to be emptied. It fails
 //! straight from MIRRORING, and returns there with consent, so that the source is checked again.
 
-use protocol::ids::Offset;
-
 use super::leading::write;
 use super::{Context, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
-use crate::removal::RecordCount;
+use crate::problem::Problem;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 
@@ -21,9 +19,7 @@ use crate::stored::StoredState;
 pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> Outcome {
     if context.was_compared_again {
         // A source that contradicts itself must not cause a loop without a pause.
-        let reason =
-            "the source refuses to continue this log, although the two were just compared";
-        return failed::on_error(context, attempt, reason);
+        return failed::on_error(context, attempt, Problem::DivergedAgain);
     }
     (context.may_discard, context.was_compared_again) = (false, true);
     let row = context.row.moved_to(MirroringState::Preparing);
@@ -71,15 +67,4 @@ impl Context {
             self.lead.record.keeps_local_records
         }
     }
-}
-
-/// The reason of the failure. Its cause ends at the first semicolon: a stop repeats that part.
-pub(super) fn refusal(offset: Offset, records: RecordCount) -> String {
-    let exist = if records.count == 1 { "exists" } else { "exist" };
-    format!(
-        "the source's log diverges at offset {offset}, as after a power loss, a restore or an \
-         unclean election there, and {records} {exist} only on this cluster; to keep them and \
-         make the topic writable, run --stop. To discard them and follow the source, run --start \
-         --discard-local-records (add --export FILE to save them first)"
-    )
 }

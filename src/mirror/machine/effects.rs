@@ -4,6 +4,7 @@ use std::fmt;
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
+use crate::problem::Problem;
 use crate::removal::StartPlan;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
@@ -23,7 +24,7 @@ pub enum MirrorEffect {
         /// The new state.
         to: MirroringState,
         /// The reason, if there is one.
-        reason: Option<String>,
+        reason: Option<Problem>,
     },
     /// Read the log's bounds, newest epoch and open transactions. Response: `LogEvent::Facts`.
     ReadLog,

@@ -2,6 +2,7 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use crate::problem::Problem;
 use crate::push_back::PushedRange;
 use crate::removal::StartRemoval;
 use crate::retry::FailureRetries;
@@ -25,10 +26,7 @@ pub enum MirrorEvent {
     /// From the steps of pausing and stopping.
     Stop(StopEvent),
     /// The current step failed inside our own cluster.
-    StepFailed {
-        /// One line for the operator.
-        reason: String,
-    },
+    StepFailed { reason: Problem },
     /// The timer fired.
     TimerFired,
 }
@@ -174,53 +172,38 @@ pub struct SourceFacts {
 
 /// What went wrong with the source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.problem())]
 pub enum SourceError {
     /// No broker of the source responds.
-    #[error("no broker of the source answers")]
     Unreachable {
         /// Since when.
         since: TimestampMs,
     },
     /// The leader moved, or its epoch is not the one we sent; the fetcher finds the new leader.
-    #[error("the source is electing a leader")]
     NotLeader,
     /// The source responds, but the broker that leads the partition does not.
-    #[error("{reason}")]
     LeaderUnreachable {
-        /// One line for the operator, with the broker's address.
+        /// The network's error, with the broker's address.
         reason: String,
     },
     /// The mirror's user lacks a permission.
-    #[error("the mirror's user lacks {right} at the source")]
     NotAuthorized {
         /// The permission, such as `READ on topic orders`.
         right: String,
     },
     /// The source refuses the mirror's user or certificate, or cannot be trusted.
-    #[error("{reason}")]
     NotAuthenticated {
         /// One line for the operator, without a secret.
         reason: String,
     },
     /// The topic is gone, confirmed by a second check.
-    #[error("the topic was deleted at the source")]
     TopicDeleted,
     /// The topic exists, but with another id.
-    #[error(
-        "the topic was deleted and created again at the source, its id is now {found}; this \
-         cluster may have the last copy of the old records: --stop keeps them and makes the \
-         topic writable"
-    )]
     TopicRecreated {
         /// Its id at the source.
         found: TopicId,
     },
     /// The mirror's bootstrap servers now belong to another cluster.
-    #[error(
-        "the source is cluster {found}, but this mirror's source is {expected}: check the \
-         address. A failback needs the original cluster, and copying another cluster needs a new \
-         mirror"
-    )]
     ClusterChanged {
         /// The id persisted in the mirror.
         expected: String,
@@ -228,14 +211,39 @@ pub enum SourceError {
         found: String,
     },
     /// The source holds batches of format v0 or v1.
-    #[error("the source holds record batches of format v0 or v1; convert them there")]
     OldFormat,
     /// Anything else: an error code, a corrupt batch.
-    #[error("{reason}")]
     Other {
         /// One line for the operator.
         reason: String,
     },
+}
+
+impl SourceError {
+    /// How it is reported to operators.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        match self.clone() {
+            SourceError::Unreachable { .. } => Problem::NoSourceBroker,
+            SourceError::NotLeader => Problem::SourceElecting,
+            SourceError::LeaderUnreachable { reason } => {
+                Problem::LeaderUnreachable { message: reason }
+            }
+            SourceError::NotAuthorized { right } => Problem::NotAuthorized { permission: right },
+            SourceError::NotAuthenticated { reason } => {
+                Problem::NotAuthenticated { message: reason }
+            }
+            SourceError::TopicDeleted => Problem::TopicDeleted,
+            SourceError::TopicRecreated { found } => {
+                Problem::TopicRecreated { id: found.to_string() }
+            }
+            SourceError::ClusterChanged { expected, found } => {
+                Problem::ClusterChanged { expected, found }
+            }
+            SourceError::OldFormat => Problem::OldFormat,
+            SourceError::Other { reason } => Problem::Other { message: reason },
+        }
+    }
 }
 
 /// Results from the source cluster other than fetch responses, and failures of any request.

@@ -7,6 +7,7 @@ use super::leading::write;
 use super::{
     Context, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceError, SourceEvent, keep,
 };
+use crate::problem::Problem;
 use crate::retry::{AUTHORIZATION_RETRY_MS, LOCAL_BACKOFF, PROBE_BACKOFF, UNREACHABLE_LIMIT_MS};
 use crate::states::MirroringState;
 use crate::stored::{NOT_RETRIED, StoredState, TOPIC_MISSING};
@@ -72,7 +73,7 @@ pub(super) fn judge(
         }
         SourceError::Unreachable { .. } => Judgement::Fail {
             failure: PartitionFailure::Unreachable { probes: 0 },
-            row: row(context, 0, error.to_string()),
+            row: row(context, 0, error.problem()),
         },
         SourceError::NotLeader | SourceError::LeaderUnreachable { .. } => {
             let delay = LOCAL_BACKOFF.delay_ms(2, context.lead.jitter_seed);
@@ -80,43 +81,39 @@ pub(super) fn judge(
         }
         SourceError::NotAuthorized { .. } => Judgement::Fail {
             failure: PartitionFailure::NotAuthorized,
-            row: row(context, 0, error.to_string()),
+            row: row(context, 0, error.problem()),
         },
         SourceError::NotAuthenticated { .. } => Judgement::Fail {
             failure: PartitionFailure::NotAuthenticated,
-            row: row(context, 0, error.to_string()),
+            row: row(context, 0, error.problem()),
         },
         SourceError::TopicDeleted | SourceError::TopicRecreated { .. } => Judgement::Fail {
             failure: PartitionFailure::TopicMissing { probes: 0 },
-            row: row(context, TOPIC_MISSING, error.to_string()),
+            row: row(context, TOPIC_MISSING, error.problem()),
         },
         SourceError::ClusterChanged { .. } | SourceError::OldFormat => {
-            permanent(context, error.to_string())
+            permanent(context, error.problem())
         }
-        SourceError::Other { reason } => counted(context, attempt, reason),
+        SourceError::Other { .. } => counted(context, attempt, error.problem()),
     }
 }
 
-fn permanent(context: &Context, reason: String) -> Judgement {
+fn permanent(context: &Context, reason: Problem) -> Judgement {
     Judgement::Fail { failure: PartitionFailure::ForGood, row: row(context, NOT_RETRIED, reason) }
 }
 
-fn counted(context: &Context, attempt: i16, reason: &str) -> Judgement {
+fn counted(context: &Context, attempt: i16, reason: Problem) -> Judgement {
     let attempts_max = context.lead.retries.attempts_max;
     if attempt >= attempts_max {
-        let reason =
-            format!("gave up after {attempts_max} attempts: {reason}; --start tries again");
+        let reason = Problem::GaveUp { attempts: attempts_max, cause: reason.into() };
         return permanent(context, reason);
     }
     let attempt = attempt.max(0) + 1;
-    Judgement::Fail {
-        failure: PartitionFailure::Retrying,
-        row: row(context, attempt, reason.to_owned()),
-    }
+    Judgement::Fail { failure: PartitionFailure::Retrying, row: row(context, attempt, reason) }
 }
 
 /// The FAILED row; its previous state is the one to return to.
-fn row(context: &Context, attempt: i16, reason: String) -> StoredState {
+fn row(context: &Context, attempt: i16, reason: Problem) -> StoredState {
     let was_failed = context.row.state == MirroringState::Failed;
     let previous = if was_failed { context.row.previous } else { context.row.state };
     StoredState {
@@ -143,7 +140,7 @@ pub(super) fn begin(
 }
 
 /// Fails on an error that is retried a limited number of times.
-pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: &str) -> Outcome {
+pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> Outcome {
     match counted(&context, attempt, reason) {
         Judgement::Fail { failure, row } => begin(context, row, failure),
         Judgement::Wait { .. } => unreachable!("a counted failure never waits"),
@@ -151,18 +148,15 @@ pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: &str) -> Out
 }
 
 /// Fails without retries.
-pub(super) fn for_good(context: Box<Context>, reason: String) -> Outcome {
+pub(super) fn for_good(context: Box<Context>, reason: Problem) -> Outcome {
     let row = row(&context, NOT_RETRIED, reason);
     begin(context, row, PartitionFailure::ForGood)
 }
 
-/// Fails until the log may be emptied. The cause ends at the semicolon: a stop repeats that part.
+/// Fails until the log may be emptied.
 pub(super) fn as_outdated(context: Box<Context>) -> Outcome {
-    let reason = "the source has replaced records that its compaction had read, as after an \
-                  unclean election there, so this copy may lack some keys; --stop keeps the copy \
-                  and makes the topic writable, --start --discard-local-records empties it and \
-                  copies it again";
-    let row = StoredState { has_diverged: true, ..row(&context, NOT_RETRIED, reason.to_owned()) };
+    let reason = Problem::CopyOutdated;
+    let row = StoredState { has_diverged: true, ..row(&context, NOT_RETRIED, reason) };
     begin(context, row, PartitionFailure::ForGood)
 }
 

@@ -8,6 +8,7 @@ use super::{
     Context, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceEvent, failed, keep,
 };
 use crate::epochs;
+use crate::problem::Problem;
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::MirroringState;
 
@@ -53,12 +54,12 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     }
     let (own, min) = (context.lead.leader_epoch, epochs::bump_target(source_epoch));
     if !epochs::may_bump(own, min) {
-        let reason = format!(
-            "the source's leader epoch {source_epoch} is too far above this cluster's, {own}, \
-             which is raised by at most {} and never above {}",
-            epochs::JUMP_MAX,
-            epochs::BUMP_MAX
-        );
+        let reason = Problem::EpochTooHigh {
+            epoch: source_epoch.0,
+            own: own.0,
+            step: epochs::JUMP_MAX,
+            limit: epochs::BUMP_MAX,
+        };
         return failed::for_good(context, reason);
     }
     let step = FencingStep::Bumping { source_epoch, min, attempt: 0 };

@@ -9,6 +9,7 @@ use super::{
     SourceEvent, diverged, failed, keep,
 };
 use crate::epochs;
+use crate::problem::Problem;
 use crate::retry::UNREACHABLE_LIMIT_MS;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
@@ -152,9 +153,7 @@ pub(super) fn on_log(
 ) -> Outcome {
     match (step, event) {
         (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_truncated, .. }) => {
-            let reason = "copied again from the start: the source has replaced records because \
-                          of which its compaction had removed older ones";
-            on_truncated(context, attempt, log_end, records_truncated, reason.to_owned())
+            on_truncated(context, attempt, log_end, records_truncated, Problem::CopiedAgain)
         }
         (MirroringStep::AwaitingFollowers { .. }, LogEvent::FollowersAligned) => {
             let row = context.row.clone();
@@ -165,10 +164,7 @@ pub(super) fn on_log(
                 // Records that the source deleted before the first copy are not a gap.
                 return go(context, MirroringStep::FRESH, attempt);
             }
-            let reason = format!(
-                "gap: offsets {from} to {} were gone at the source before they were copied",
-                to.0 - 1
-            );
+            let reason = Problem::Gap { first: from.0, last: to.0 - 1 };
             let row = StoredState { reason: Some(reason), ..context.row.clone() };
             let (state, mut effects) = rewrite(context, attempt, row);
             effects.insert(0, MirrorEffect::ReportGap { from, to });
@@ -190,7 +186,7 @@ fn on_truncated(
     attempt: i16,
     log_end: Offset,
     records_truncated: i64,
-    reason: String,
+    reason: Problem,
 ) -> Outcome {
     context.row.reason = Some(reason);
     context.row.note_truncation(log_end, records_truncated);
@@ -263,7 +259,7 @@ pub(super) fn on_step_failed(
     context: Box<Context>,
     step: MirroringStep,
     attempt: i16,
-    reason: &str,
+    reason: Problem,
 ) -> Outcome {
     match step {
         MirroringStep::Fetching { unreachable_since, .. } => {

@@ -6,14 +6,14 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use super::leading::{stop, write};
 use super::{
     Context, LogEvent, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceEvent, SourceFacts,
-    diverged, failed, keep,
+    failed, keep,
 };
 use crate::epochs;
-use crate::removal::START_REFUSED_ADVICE;
+use crate::problem::Problem;
 use crate::removal::StartPlan;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
-use crate::truncation::{self, CommonPrefix, LogFacts, STARTS_OVER};
+use crate::truncation::{self, CommonPrefix, LogFacts};
 
 /// What PREPARING waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,14 +129,20 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction },
             LogEvent::Removal(removal),
         ) => {
-            let phrases = removal.phrases();
+            let removals = removal.items();
             // The operator may have accepted the loss meanwhile.
-            if phrases.is_empty() || !context.keeps_records() {
+            if removals.count == 0 || !context.keeps_records() {
                 return go(context, truncation_step(plan, log_end, source_epoch));
             }
             let reason = match context.row.has_diverged && removal.local.count > 0 {
-                true => diverged::refusal(plan.to, removal.local),
-                false => refusal(&phrases, has_open_transaction),
+                true => Problem::Diverged {
+                    offset: plan.to.0,
+                    records: removal.local.count,
+                    minimum: removal.local.is_minimum,
+                },
+                false => {
+                    Problem::StartWouldRemoveRecords { removals, aborts: has_open_transaction }
+                }
             };
             failed::for_good(context, reason)
         }
@@ -165,17 +171,6 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             | LogEvent::FollowersAligned,
         ) => stay(context, step),
     }
-}
-
-/// Which records keep the partition from starting, and the remedies.
-fn refusal(phrases: &[String], has_open_transaction: bool) -> String {
-    let warning = match has_open_transaction {
-        true => {
-            "; both commands abort an open transaction whose commit may have been acknowledged"
-        }
-        false => "",
-    };
-    format!("{}: {START_REFUSED_ADVICE}{warning}", phrases.join(", and "))
 }
 
 pub(super) fn on_source(
@@ -218,11 +213,7 @@ pub(super) fn on_source(
 fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome {
     if let Some(mirror) = facts.mirroring_from_us {
         let attempt = context.row.attempt;
-        let reason = format!(
-            "mirror loop: the source's mirror \"{mirror}\" is copying this topic from this \
-             cluster; stop the topic in that mirror first"
-        );
-        return failed::on_error(context, attempt, &reason);
+        return failed::on_error(context, attempt, Problem::MirrorLoop { mirror });
     }
     let source_epoch = facts.leader_epoch;
     let limit = match context.row.has_diverged {
@@ -241,15 +232,7 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         Some((limit, epoch)) => {
             go(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
         }
-        None => {
-            let reason = format!(
-                "the topic on this cluster holds {} records that never came from a mirror; save \
-                 the records that you need, delete the topic and start it again, or mirror \
-                 another topic",
-                log.span()
-            );
-            failed::for_good(context, reason)
-        }
+        None => failed::for_good(context, Problem::NeverMirrored { records: log.span() }),
     }
 }
 
@@ -300,11 +283,9 @@ fn finish(
     } else {
         (MirroringState::Mirroring, NextStep::Mirror)
     };
-    let noun = if records == 1 { "record" } else { "records" };
-    let counted =
-        (records > 0).then(|| format!("{records} {noun} truncated to agree with the source"));
-    let reasons = counted.into_iter().chain(starts_over.then(|| STARTS_OVER.to_owned()));
-    let reason = Some(reasons.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty());
+    let truncated = (records > 0).then_some(Problem::Truncated { records });
+    let emptied = starts_over.then_some(Problem::TruncatedBelowCompaction);
+    let reason = Problem::several(truncated.into_iter().chain(emptied));
     let mut row = StoredState { reason, has_diverged: false, ..context.row.moved_to(state) };
     row.note_truncation(end, records);
     write(context, row, then)

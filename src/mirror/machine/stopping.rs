@@ -5,6 +5,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::leading::{after_mirrored, write};
 use super::{Context, Lead, MirrorEffect, NextStep, Outcome, PartitionMirror, StopEvent, keep};
+use crate::problem::Problem;
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::{NEVER_COMPARED, StoredState};
@@ -188,12 +189,12 @@ pub(super) fn on_step_failed(
     context: Box<Context>,
     step: StoppingStep,
     attempt: u32,
-    reason: &str,
+    reason: Problem,
     now: TimestampMs,
 ) -> Outcome {
     let attempt = attempt.saturating_add(1);
-    if attempt == REASON_AFTER && context.row.reason.as_deref() != Some(reason) {
-        let row = StoredState { reason: Some(reason.to_owned()), ..context.row.clone() };
+    if attempt == REASON_AFTER && context.row.reason.as_ref() != Some(&reason) {
+        let row = StoredState { reason: Some(reason), ..context.row.clone() };
         return write(context, row, NextStep::RetryStop { step, attempt });
     }
     wait(context, step, attempt, now)
@@ -221,7 +222,7 @@ pub(super) fn on_timer_fired(
         StoppingStep::AwaitingHighWatermark => {
             let attempt = attempt.saturating_add(1);
             if attempt == REASON_AFTER {
-                let reason = "the in-sync replicas do not catch up with the log end".to_owned();
+                let reason = Problem::FollowersBehind;
                 let row = StoredState { reason: Some(reason), ..context.row.clone() };
                 return write(context, row, NextStep::RetryStop { step, attempt });
             }

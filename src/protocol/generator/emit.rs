@@ -239,8 +239,7 @@ fn emit_refused(out: &mut String, each: &Struct<'_>) {
 
 /// Whether a field is a text for humans, which may be truncated.
 fn is_text(field: &Field) -> bool {
-    field.kind == Type::String
-        && matches!(field.name.as_str(), "ErrorMessage" | "Reason" | "LastError")
+    field.kind == Type::String && matches!(field.name.as_str(), "ErrorMessage" | "Reason")
 }
 
 fn describe(field: &Field) -> String {

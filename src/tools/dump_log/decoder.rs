@@ -9,6 +9,7 @@ use bytes::Bytes;
 use client::admin::versioned;
 use coordinator::groups::GroupRecord;
 use coordinator::mirror_state::MirrorStateRecord;
+use mirror::problem::Problem;
 use protocol::ids::TopicId;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
@@ -110,13 +111,15 @@ fn mirror_state(record: MirrorStateRecord) -> Decoded {
 
 /// The fields of KIP-1279, then the additional ones that are set.
 fn state(value: MirrorPartitionStateValue) -> Object {
+    let reason = value.reason.map(Problem::decode);
     Object::new()
         .field("topicName", value.topic_name)
         .field("partition", value.partition)
         .field("state", value.state)
         .field_if(value.previous_state != NO_STATE, "previousState", value.previous_state)
         .field_if(value.attempt != 0, "attempt", value.attempt)
-        .field_if(value.reason.is_some(), "reason", value.reason)
+        .field_if(reason.is_some(), "reasonCode", reason.as_ref().map(|it| it.code().to_owned()))
+        .field_if(reason.is_some(), "reason", reason.as_ref().map(Problem::to_string))
         .field_if(value.leader_epoch != -1, "leaderEpoch", value.leader_epoch)
         .field_if(value.transition != 0, "transition", value.transition)
         .field_if(

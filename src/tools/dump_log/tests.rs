@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use mirror::problem::Problem;
 use protocol::batch::BatchBuilder;
 use protocol::control::mirror_pid_reset;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
@@ -149,14 +150,14 @@ fn mirror_states_are_printed_for_both_layouts_of_keys() {
     assert_eq!(print(&own, None), key.clone() + "payload: <DELETE>");
     let value = MirrorPartitionStateValue {
         state: 2,
-        reason: Some("it \"failed\"".to_owned()),
+        reason: Some(Problem::other("it \"failed\"").encode()),
         transition: 9,
         ..value
     };
     assert_eq!(
         print(&own, Some(&with_prefix(0, &value, 0))),
         key + r#"payload: {"version":"0","data":{"topicName":"my-topic","partition":0,"state":2,"#
-            + r#""reason":"it \"failed\"","transition":9}}"#
+            + r#""reasonCode":"other","reason":"it \"failed\"","transition":9}}"#
     );
     let unreadable = print(&[0, 9, 1], None);
     assert_eq!(unreadable, "key: Error at offset 7, skipping. unknown record type 9");

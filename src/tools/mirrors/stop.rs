@@ -11,9 +11,9 @@ use wording::notes::Mode;
 
 use super::plan::StopMode;
 use super::printout::Printout;
-use super::wait;
 use crate::layout::{fit, paragraph, table};
 use crate::terminal_width;
+use crate::waiting;
 
 /// How long to wait without `--wait`.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -25,12 +25,12 @@ pub(super) async fn run(
     mode: StopMode,
 ) -> Result<Printout> {
     let patience = if mode == StopMode::Briefly { PATIENCE } else { Duration::MAX };
-    let options = wait::with_progress("stopped", patience);
+    let options = waiting::with_progress("stopped", patience);
     let stopped = match mode {
         StopMode::DryRun => Box::pin(stop::preview(admin, request)).await?,
         StopMode::Briefly | StopMode::UntilStopped => stop::run(admin, request, options).await?,
         StopMode::Drain { quiet_period, timeout } => {
-            let draining = wait::interruptible(timeout.unwrap_or(Duration::MAX), show_drain);
+            let draining = waiting::interruptible(timeout.unwrap_or(Duration::MAX), show_drain);
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };
@@ -39,7 +39,7 @@ pub(super) async fn run(
         json["check"] = serde_json::to_value(readiness)?;
     }
     let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
-    let mut notes = wording::stop::notes(&stopped, note_mode);
+    let mut notes = wording::line::texts(&wording::stop::notes(&stopped, note_mode));
     let below = match mode {
         StopMode::UntilStopped | StopMode::Drain { .. } => {
             let (lines, details) = wording::stop::summary(&stopped);

@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 
 use super::machine::Machine;
 use crate::layout::fit;
-use crate::mirrors::wait::until_received;
 use crate::terminal_width;
+use crate::waiting::until_received;
 
 const NOT_READY: u8 = 2;
 const REFUSED: u8 = 3;
@@ -119,8 +119,8 @@ impl Dialog {
     }
 
     /// Prints each of the lines.
-    pub fn say_all(&self, lines: impl IntoIterator<Item = String>) {
-        lines.into_iter().for_each(|line| self.say(&line));
+    pub fn say_all(&self, lines: impl IntoIterator<Item = impl ToString>) {
+        lines.into_iter().for_each(|line| self.say(&line.to_string()));
     }
 
     /// Adds a field to the result that `--json` prints.

@@ -14,13 +14,13 @@ use crate::layout::table;
 
 /// A file's name has the time of the failover, so that a later one does not replace it.
 fn file_name(rows: &[PartitionRow]) -> String {
-    let time_ms = rows.iter().map(|row| row.failover.time_ms).max().unwrap_or(-1);
+    let time_ms = rows.iter().filter_map(|row| row.stop.failover.time_ms).max().unwrap_or(0);
     format!("failover-{}.txt", utc(time_ms).replace(':', ""))
 }
 
 fn text(stopped: &Stopped) -> String {
     let (rows, details) = wording::stop::summary(stopped);
-    let notes = wording::stop::notes(stopped, Mode::Real);
+    let notes = wording::line::texts(&wording::stop::notes(stopped, Mode::Real));
     format!("{}{details}{}\n", table(rows, &[0], None), notes.join("\n"))
 }
 

@@ -52,6 +52,10 @@ pub struct Arguments {
     /// Show the report of the failover
     #[arg(long, conflicts_with_all = ["watch", "all", "json"])]
     report: bool,
+    /// How long Kafka gets for a new comparison, before the last one is shown [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(conflicts_with_all = ["watch", "report"])]
+    timeout: Option<Duration>,
     /// Print the result as one line of JSON, and the text on standard error
     #[arg(long)]
     json: bool,
@@ -76,7 +80,8 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
                 () = interrupt.received() => return Ok(()),
             }
         }
-        let status = Status::check(&connection, CHECK_TIMEOUT).await?;
+        let status =
+            Status::check(&connection, arguments.timeout.unwrap_or(CHECK_TIMEOUT)).await?;
         status.show(dialog, arguments.all)?;
         if status.verdict() == Verdict::Ready { Ok(()) } else { Err(Halt::NotReady) }
     })
@@ -151,6 +156,10 @@ impl Status<'_> {
         if self.is_automatic_failover(State::Disarmed) {
             summary.push(format!("To arm it, run:\n{}", self.paste.connection.command("arm")));
         }
+        if let Some(error) = self.readiness.source_error.as_ref().filter(|_| shows_all) {
+            summary.push(format!("Kafka could not be checked now: {error}"));
+            summary.extend(wording::check::age_line(&self.readiness));
+        }
         let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
         let findings = if shows_all {
             let all = self.problems().chain(self.warnings()).zip(1..);
@@ -201,11 +210,11 @@ impl Status<'_> {
     /// A finding with only its count, with one name as an example, and with all its names.
     fn versions(&self, finding: &Finding, number: usize) -> Versions {
         let briefest = match finding.count {
-            0 => finding.text.clone(),
-            count => format!("{} ({count} in all)", finding.text),
+            0 => finding.problem.to_string(),
+            count => format!("{} ({count} in all)", finding.problem),
         };
         let mut example = finding.clone();
-        example.names.truncate(1);
+        example.items.truncate(1);
         // A warning may be intended, so only `--all` offers its commands.
         let detailed = |finding: &Finding| match finding.severity == Severity::Blocker {
             true => self.entry(finding, number),

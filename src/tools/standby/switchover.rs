@@ -14,8 +14,8 @@ use super::failover;
 use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
 use crate::layout::paragraph;
-use crate::mirrors::wait::{interruptible, with_progress};
 use crate::terminal_width;
+use crate::waiting::{interruptible, with_progress};
 
 const HELP: &str = "\
 Examples:
@@ -102,7 +102,9 @@ fn show_drain(progress: DrainProgress) {
     let lines = match progress {
         DrainProgress::Began => vec![format!("{STOP_APPLICATIONS}, or cancel with Ctrl-C.")],
         DrainProgress::Forwards => vec![FORWARDING.to_owned()],
-        DrainProgress::WaitingFor(active) => wording::switchover::waiting_for(&active),
+        DrainProgress::WaitingFor(active) => {
+            wording::line::texts(&wording::switchover::waiting_for(&active))
+        }
     };
     for line in lines {
         eprint!("{}", paragraph(&line, terminal_width()));

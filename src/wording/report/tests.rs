@@ -1,7 +1,7 @@
 //! Tests of the losses and warnings that a stop reports.
 
-use client::mirrors::admin::Description;
-use client::mirrors::rows::row;
+use client::mirrors::description::Description;
+use client::mirrors::rows::{Retries, row};
 use client::mirrors::stop::source::{Observation, mirroring};
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use protocol::messages::count_stop_removals_response::{
@@ -9,14 +9,14 @@ use protocol::messages::count_stop_removals_response::{
 };
 
 use super::*;
+use crate::line::texts;
 
 fn stopped(lag: i64) -> PartitionRow {
-    PartitionRow {
-        state: "STOPPED".to_owned(),
-        last_mirrored_offset: 99 - lag,
-        source_heard_ms: 1_798_059_845_000,
-        ..row("a", 0, lag)
-    }
+    row("a", 0, lag).with(|row| {
+        row.state = MirroringState::Stopped.into();
+        row.stop.last_mirrored_offset = (lag < 100).then_some(99 - lag);
+        row.source.heard_ms = Some(1_798_059_845_000);
+    })
 }
 
 fn source(ends: &[i64]) -> Observation {
@@ -48,7 +48,12 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
     let description = Description { rows: vec![row], ..Description::default() };
     let report = Report::new(description, source.clone(), removals);
     let lost = report.topics().next().unwrap().1.to_string();
-    (lost, [details(&report), loss_warnings(&report), warnings(&report)].concat().join("\n"))
+    (
+        lost,
+        [details(&report), texts(&loss_warnings(&report)), texts(&warnings(&report))]
+            .concat()
+            .join("\n"),
+    )
 }
 
 #[test]
@@ -72,7 +77,7 @@ fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
 #[test]
 fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
     for state in ["PAUSED", "FAILED"] {
-        let before = [PartitionRow { state: state.to_owned(), ..row("a", 0, 0) }];
+        let before = [PartitionRow { state: state.into(), ..row("a", 0, 0) }];
         let seen = Observation { compared: mirroring(&before), ..source(&[100]) };
         assert_eq!(report(before[0].clone(), &seen).0, "at least 0");
         assert_eq!(report(stopped(0), &seen).0, "at least 0");
@@ -81,18 +86,16 @@ fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
 
 #[test]
 fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
-    let lost = |state: &str, log_end, mut seen: Observation| {
-        let before = PartitionRow {
-            state: state.to_owned(),
-            destination_offset: log_end,
-            ..row("a", 0, 0)
-        };
-        let after = PartitionRow {
-            destination_offset: log_end + 1,
-            source_offset: 212,
-            lag: 112,
-            ..stopped(0)
-        };
+    let lost = |state: &str, log_end: i64, mut seen: Observation| {
+        let before = row("a", 0, 0).with(|row| {
+            row.state = state.into();
+            row.destination.end_offset = Some(log_end);
+        });
+        let after = stopped(0).with(|row| {
+            row.destination.end_offset = Some(log_end + 1);
+            row.source.end_offset = Some(212);
+            row.lag = Some(112);
+        });
         seen.note_logs(&[before], std::slice::from_ref(&after), &["a"].into());
         report(after, &seen)
     };
@@ -109,17 +112,20 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
     let rewind = |row, source| {
         let description = Description { rows: vec![row], ..Description::default() };
         let report = Report::new(description, source, StopRemovals::default().into());
-        let offset = report.json()["partitions"][0]["rewindOffset"].as_i64().unwrap();
+        let offset = report.json()["partitions"][0]["rewindOffset"].as_i64();
         let text = details(&report).concat();
-        assert_eq!(text.contains(&format!("rewind a-0 to {offset} ")), offset >= 0, "{text}");
-        assert_eq!(text.contains("rewind"), offset >= 0, "{text}");
+        assert!(offset.is_none_or(|to| text.contains(&format!("rewind a-0 to {to} "))), "{text}");
+        assert_eq!(text.contains("rewind"), offset.is_some(), "{text}");
         offset
     };
-    assert_eq!(rewind(stopped(0), source(&[100])), -1);
-    assert_eq!(rewind(stopped(7), source(&[100])), 93);
-    assert_eq!(rewind(stopped(0), Observation::default()), 100);
-    let empty = PartitionRow { last_mirror_epoch: -1, log_start_offset: 80, ..stopped(100) };
-    assert_eq!(rewind(empty, source(&[100])), 80);
+    assert_eq!(rewind(stopped(0), source(&[100])), None);
+    assert_eq!(rewind(stopped(7), source(&[100])), Some(93));
+    assert_eq!(rewind(stopped(0), Observation::default()), Some(100));
+    let empty = stopped(100).with(|row| {
+        row.stop.last_mirror_epoch = None;
+        row.destination.start_offset = Some(80);
+    });
+    assert_eq!(rewind(empty, source(&[100])), Some(80));
     assert!(report(stopped(0), &source(&[100, 8])).1.contains("rewind a-1 to 0 "));
 }
 
@@ -132,21 +138,26 @@ fn partitions_that_only_the_source_has_count_as_lost() {
 
 #[test]
 fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
-    let unfetched =
-        PartitionRow { source_offset: -1, lag: -1, last_mirror_epoch: -1, ..stopped(100) };
+    let unfetched = stopped(100).with(|row| {
+        row.source.end_offset = None;
+        row.lag = None;
+        row.stop.last_mirror_epoch = None;
+    });
     let (lost, text) = report(unfetched.clone(), &Observation::default());
     assert!(lost == "?" && text.contains("is empty on the standby"), "{text}");
-    let (_, text) = report(PartitionRow { copy_incomplete: true, ..stopped(7) }, &source(&[100]));
+    let (_, text) =
+        report(stopped(7).with(|row| row.destination.copy_incomplete = true), &source(&[100]));
     assert!(text.contains("before its first copy was complete"), "{text}");
-    let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
+    let (lost, text) = report(PartitionRow { lag: Some(0), ..unfetched }, &source(&[100]));
     assert!(lost == "?" && !text.contains("Warning"), "{text}");
 }
 
 #[test]
 fn loss_after_a_permanent_failure_is_a_lower_bound_with_the_reason() {
     for state in ["FAILED", "STOPPED"] {
-        let reason = Some("the logs differ".to_owned());
-        let row = PartitionRow { state: state.to_owned(), attempt: -1, reason, ..stopped(0) };
+        let reason = Some(Problem::other("the logs differ"));
+        let row =
+            PartitionRow { state: state.into(), retries: Retries::Never, reason, ..stopped(0) };
         let (lost, text) = report(row, &source(&[100]));
         assert!(lost == "at least 0" && text.contains("the logs differ"), "{lost}: {text}");
     }
@@ -154,7 +165,10 @@ fn loss_after_a_permanent_failure_is_a_lower_bound_with_the_reason() {
 
 #[test]
 fn truncated_and_deleted_records_are_named() {
-    let row = PartitionRow { records_truncated: 50, log_start_offset: 80, ..stopped(0) };
+    let row = stopped(0).with(|row| {
+        row.destination.records_truncated = 50;
+        row.destination.start_offset = Some(80);
+    });
     let (_, text) = report(row, &source(&[100]));
     assert!(text.contains("truncated 50 records"), "{text}");
     assert!(text.contains("older records that were deleted on the standby"), "{text}");
@@ -174,13 +188,14 @@ fn aborted_records_count_as_lost_and_are_exact_only_if_all_were_found() {
             ..Default::default()
         }];
         let found = counted(PartitionRemoval { aborted_transactions, ..Default::default() });
-        let row = PartitionRow { aborted_producers: recorded.to_vec(), ..stopped(0) };
+        let row = stopped(0).with(|row| row.stop.aborted_producers = recorded.to_vec());
         report_with(row, &source(&[101]), found).0
     };
     assert_eq!(lost(&[7], false), "1001");
     assert_eq!(lost(&[7], true), "at least 1001");
     assert_eq!(lost(&[7, 8], false), "at least 1001");
-    let failed = StopRemovals { errors: vec!["no leader".to_owned()], ..Default::default() };
+    let failed =
+        StopRemovals { errors: vec![Problem::other("no leader").encode()], ..Default::default() };
     let (lost, text) = report_with(stopped(0), &source(&[101]), failed);
     assert!(lost == "at least 1" && text.contains("summary: no leader"), "{lost}: {text}");
 }
@@ -219,6 +234,6 @@ fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
 
 #[test]
 fn aborted_producers_are_named() {
-    let row = PartitionRow { aborted_producers: vec![4002, 4001], ..stopped(0) };
+    let row = stopped(0).with(|row| row.stop.aborted_producers = vec![4002, 4001]);
     assert!(report(row, &source(&[100])).1.contains("producer ids 4001, 4002"));
 }

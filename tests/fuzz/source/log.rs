@@ -178,7 +178,7 @@ impl Log {
             overlap::compare(&theirs, batch, offsets.end).ok();
             count.add(header, &offsets);
         }
-        assert!(!count.to_string().starts_with('-'));
+        assert!(count.count >= 0);
     }
 
     fn fail_over(&self) {

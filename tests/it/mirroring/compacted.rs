@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use protocol::messages::{
@@ -145,7 +146,10 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
 
     assert_eq!(copy.resume("t").await, 0);
     let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
-    assert!(row.reason.as_ref().unwrap().contains("may lack some keys"), "{row:?}");
+    assert!(
+        Problem::decode(row.reason.as_ref().unwrap()).to_string().contains("may lack some keys"),
+        "{row:?}"
+    );
     let _: StartMirrorTopicsResponse = copy.call(1, start(MIRROR, "t")).await;
     assert_eq!(dry_run(&copy).await, [0, 0, 5]);
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
@@ -154,8 +158,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
     let _: StartMirroringResponse = copy.call(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60])).await;
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    let reason = row.reason.unwrap_or_default();
-    assert!(reason.starts_with("copied again from the start"), "{reason}");
+    assert_eq!(row.reason.map(Problem::decode), Some(Problem::CopiedAgain));
     assert_eq!((row.records_truncated, row.truncation_offset), (5, 0));
 
     // Once is enough.
@@ -189,7 +192,10 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
 
     assert_eq!(copy.resume("t").await, 0);
     let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
-    assert!(row.reason.as_ref().unwrap().contains("at offset 11,"), "{row:?}");
+    assert!(
+        Problem::decode(row.reason.as_ref().unwrap()).to_string().contains("at offset 11,"),
+        "{row:?}"
+    );
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
     let request =
         StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
@@ -197,7 +203,7 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     // That consent was for the lost record. Emptying the log needs its own.
     eventually("the copy is found outdated", async || {
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
-        row.reason.is_some_and(|reason| reason.contains("may lack some keys"))
+        row.reason.map(Problem::decode) == Some(Problem::CopyOutdated)
     })
     .await;
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10])).await;
@@ -244,13 +250,16 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
         let cause = "the source's log diverges at offset 6, as after a power loss, a restore or \
                      an unclean election there, and 2 records exist only on this cluster";
-        assert!(row.reason.as_ref().unwrap().starts_with(cause), "{row:?}");
+        assert!(
+            Problem::decode(row.reason.as_ref().unwrap()).to_string().starts_with(cause),
+            "{row:?}"
+        );
         assert_eq!((row.attempt, row.records_truncated), (-1, 0));
         assert_eq!(copy.log(NODE, "t"), before);
         copy.stop_mirroring("t").await;
         let row = copy.wait_for_mirror_state("t", 0, "STOPPED").await;
         assert_eq!(row.attempt, -1, "{row:?}");
-        assert!(row.reason.unwrap().ends_with(cause));
+        assert!(Problem::decode(row.reason.unwrap()).to_string().ends_with(cause));
         copy.cluster.stop().await;
         source.cluster.stop().await;
     }
@@ -289,7 +298,7 @@ async fn pause_beyond_delete_retention_stays_reported() {
     log.give_back().await;
     assert_eq!(copy.resume("t").await, 0);
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 11])).await;
-    assert_eq!(copy.described_topic("t").await.problems.concat(), "", "that pause was harmless");
+    assert_eq!(copy.topic_problems("t").await.concat(), "", "that pause was harmless");
     source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("1000")).await;
     eventually("the setting is copied", async || {
         copy.setting("t", "delete.retention.ms").is_some()
@@ -303,8 +312,7 @@ async fn pause_beyond_delete_retention_stays_reported() {
     })
     .await;
     assert_eq!(copy.resume("t").await, 0);
-    let has_problem =
-        async || copy.described_topic("t").await.problems.concat().contains("out of touch");
+    let has_problem = async || copy.topic_problems("t").await.concat().contains("out of touch");
     eventually("the problem is reported", &has_problem).await;
     copy.stop_mirroring("t").await;
     copy.wait_for_mirror_state("t", 0, "STOPPED").await;
@@ -325,8 +333,7 @@ async fn long_pause_is_reported_while_it_lasts_and_at_a_stop() {
     })
     .await;
     assert_eq!(copy.pause("t").await, 0);
-    let has_problem =
-        async || copy.described_topic("t").await.problems.concat().contains("out of touch");
+    let has_problem = async || copy.topic_problems("t").await.concat().contains("out of touch");
     eventually("the problem is reported", &has_problem).await;
     copy.stop_mirroring("t").await;
     copy.wait_for_mirror_state("t", 0, "STOPPED").await;

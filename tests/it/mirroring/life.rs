@@ -3,6 +3,7 @@
 //! accepted; mirror loops are refused.
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::ids::NodeId;
 use protocol::messages::{
     DeleteMirrorRequest, DeleteMirrorResponse, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
@@ -132,7 +133,10 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     // writable again.
     assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
     let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
-    assert!(failed.reason.as_ref().unwrap().starts_with("3 records "), "{failed:?}");
+    assert!(
+        Problem::decode(failed.reason.as_ref().unwrap()).to_string().starts_with("3 records "),
+        "{failed:?}"
+    );
     here.restart().await;
     assert_eq!(here.wait_for_mirror_state("t", 0, "FAILED").await.attempt, -1);
     assert_eq!(here.preview_start("dr", "t").await.records_to_truncate, 3);

@@ -1,6 +1,7 @@
 //! Mirroring and failover with one replica left, where `min.insync.replicas` is 2.
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 
@@ -35,7 +36,7 @@ async fn failover_with_one_replica_left_keeps_every_record_readable() {
 
     standby.stop_mirroring("t").await;
     let row = standby.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert!(row.reason.unwrap().contains("cannot take writes with acks=all yet"));
+    assert!(matches!(row.reason.map(Problem::decode), Some(Problem::BelowMinIsr { .. })));
 
     // The survivor returns without a checkpoint of its high watermark.
     standby.cluster.crash_node(survivor).await;

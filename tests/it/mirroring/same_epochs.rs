@@ -3,6 +3,7 @@
 //! other cluster, on a replica that was down meanwhile, and further along a chain.
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
@@ -156,7 +157,10 @@ async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     let keep = Start { keep_local_records: true };
     assert_eq!(here.start_as("new", "t", keep).await.error_code, 0);
     let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
-    assert!(failed.reason.as_ref().unwrap().starts_with("10 records "), "{failed:?}");
+    assert!(
+        Problem::decode(failed.reason.as_ref().unwrap()).to_string().starts_with("10 records "),
+        "{failed:?}"
+    );
 
     assert_eq!(here.start_as("new", "t", Start::default()).await.error_code, 0);
     here.wait_until_equal(&other).await;

@@ -5,6 +5,7 @@ use actors::host::peers::LinkMode;
 use actors::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use futures_util::future::join_all;
 use mirror::describe::NO_GROUPS;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -49,6 +50,12 @@ impl Fixture {
         let response: DescribeMirrorDetailsResponse = self.call(1, request).await;
         let mut topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
         topics.find(|found| found.topic_name == topic).unwrap()
+    }
+
+    /// The sentences that a description has about a whole topic.
+    pub async fn topic_problems(&self, topic: &str) -> Vec<String> {
+        let problems = self.described_topic(topic).await.problems;
+        problems.iter().map(|problem| Problem::decode(problem).to_string()).collect()
     }
 }
 
@@ -196,11 +203,11 @@ async fn retention_defaults_of_the_source_outlast_a_failover(links: LinkMode) {
 
     pair.fail_over().await;
     assert_eq!(standby.setting("t", "retention.ms").as_deref(), Some("-1"));
-    let problems = standby.described_topic("t").await.problems.concat();
+    let problems = standby.topic_problems("t").await.concat();
     let expected = "message.timestamp.type is CreateTime here, LogAppendTime there";
     assert!(problems.ends_with(expected), "{problems}");
     standby.set(TOPIC_CONFIG, "t", "message.timestamp.type", Some("LogAppendTime")).await;
-    assert_eq!(standby.described_topic("t").await.problems.concat(), "");
+    assert_eq!(standby.topic_problems("t").await.concat(), "");
     pair.stop().await;
 }
 
@@ -287,7 +294,7 @@ async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkM
     .await;
     assert_eq!(position(&pair.standby, "behind").await, 5, "before the stop");
     assert_eq!(pair.copied("behind").await, 5, "tools see the same");
-    let problems = pair.standby.described_topic("t").await.problems.concat();
+    let problems = pair.standby.topic_problems("t").await.concat();
     assert!(!problems.contains("have read further"), "{problems}");
 
     pair.fail_over().await;
@@ -371,7 +378,7 @@ async fn offsets_that_vanish_at_the_source_are_kept_and_named(links: LinkMode) {
     let wait_until_named = async |groups: &str| {
         let expected = format!("keeps those offsets until they expire: {groups}");
         eventually(&expected, async || {
-            let problems = standby.described_topic("t").await.problems;
+            let problems = standby.topic_problems("t").await;
             problems.iter().any(|problem| problem.ends_with(&expected))
         })
         .await;

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
@@ -130,8 +131,8 @@ impl Pair {
         let row = self.destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
         // The producer reset was truncated too, but does not count as a record.
         assert_eq!(row.records_truncated, round * LOCAL, "{row:?}");
-        let reason = row.reason.as_deref().unwrap_or_default();
-        assert!(reason.contains(&format!("{LOCAL} records truncated")), "{row:?}");
+        let reason = row.reason.as_ref().map(Problem::decode);
+        assert_eq!(reason, Some(Problem::Truncated { records: LOCAL }));
         self.wait_until_equal(&up).await;
         self.assert_lookups(local_epoch, shared_end).await;
         let epoch = self.destination.seen(self.id).leader_epoch;

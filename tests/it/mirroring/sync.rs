@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use actors::host::peers::LinkMode;
+use mirror::problem::Problem;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -81,7 +82,8 @@ impl Fixture {
             self.call(1, DescribeMirrorDetailsRequest::default()).await;
         let syncs = response.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         let ran = syncs.filter(|sync| sync.last_success_ms > 0 || sync.errors > 0);
-        ran.map(|sync| (sync.name, sync.last_error)).collect()
+        ran.map(|sync| (sync.name, sync.last_error.map(|it| Problem::decode(it).to_string())))
+            .collect()
     }
 }
 

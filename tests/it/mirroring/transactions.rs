@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actors::host::peers::LinkMode;
 use chaos::{Command, Effect, Rule};
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicIdPartition};
 
@@ -65,7 +66,8 @@ async fn failback_does_not_undo_a_commit_whose_marker_is_in_flight() {
     let keep = Start { keep_local_records: true };
     assert_eq!(old.start_as(MIRROR, "t", keep).await.error_code, 0);
     let reason = old.wait_for_mirror_state("t", 0, "FAILED").await.reason.unwrap();
-    assert!(reason.contains("abort an open transaction"), "{reason}");
+    let reason = Problem::decode(reason);
+    assert!(matches!(reason, Problem::StartWouldRemoveRecords { aborts: true, .. }), "{reason}");
     // Its coordinator is not blocked.
     Producer::start(&old, APPLICATION, NEWEST).await;
     let discard = Start { keep_local_records: false };

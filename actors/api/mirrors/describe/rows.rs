@@ -1,6 +1,7 @@
 //! Builds a partition's row of DescribeMirrorDetails from its role, its state and its lag.
 
 use mirror::describe::{Lag, LagTracker};
+use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
@@ -29,7 +30,7 @@ pub(super) fn stored_row(
         Some(Err(code)) => {
             let mut row = row_of(id.partition, role, MirroringState::Unknown, None, lag);
             if row.state == MirroringState::Unknown.name() {
-                row.reason = Some(format!("its state cannot be read: {}", code.message()));
+                row.reason = Some(Problem::StateUnreadable { code: *code }.encode());
             }
             row
         }
@@ -80,7 +81,7 @@ pub(super) fn row_of(
         last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch),
         // Stored states have several negative values for "not retried"; clients see only -1.
         attempt: stored.map_or(0, |row| row.attempt.max(-1)),
-        reason: stored.and_then(|row| row.reason.clone()),
+        reason: stored.and_then(|row| row.reason.as_ref().map(Problem::encode)),
         last_mirrored_offset: stored_offset.unwrap_or(stop_offset),
         records_truncated: stored.map_or(0, |row| row.records_truncated),
         aborted_producers: stored

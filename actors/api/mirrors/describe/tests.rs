@@ -65,7 +65,7 @@ fn unreadable_state_is_reported_along_with_the_offsets() {
     let failed = Err(ErrorCode::CoordinatorNotAvailable);
     let shown = stored_row(at, &mirroring(MirrorDesired::Active), Some(&failed), Some(&reported));
     assert_eq!((shown.state.as_str(), shown.destination_offset), ("UNKNOWN", 7));
-    assert!(shown.reason.unwrap().contains("cannot be read"));
+    assert!(matches!(shown.reason.map(Problem::decode), Some(Problem::StateUnreadable { .. })));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn rows_are_sorted_and_include_mirrors_without_topics() {
             (key(topic, partition), row)
         })
         .collect();
-    let problems = vec!["its source is away".to_owned()];
+    let problems = vec![Problem::SourceUnreachable.encode()];
     let syncs = vec![MirrorSync { name: "topics".to_owned(), errors: 2, ..Default::default() }];
     let overviews = Overviews::from([(
         "b".to_owned(),

@@ -3,31 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
-use super::StartError;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::rewinds::{self, PlannedStart, Rewinds};
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.
 const DEADLINE: Duration = Duration::from_secs(10);
-
-/// Why the rewinds could not be predicted.
-#[derive(Debug, thiserror::Error)]
-enum PredictionError {
-    #[error("{}", .0.message)]
-    NotRunning(StartError),
-    #[error("the mirror is restarting")]
-    Restarting,
-    #[error("the offsets were not read in time")]
-    TimedOut,
-    #[error(transparent)]
-    Offsets(crate::mirrors::error::Error),
-}
 
 /// Adds the rewound groups to `results`, whose truncations must already be filled in. If the
 /// offsets cannot be read, this sets `rewinds_error` and leaves the error codes unchanged.
@@ -52,7 +39,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
         return;
     }
     let predicted = timeout(DEADLINE, Box::pin(predict(context, mirror, &start))).await;
-    let predicted = predicted.unwrap_or(Err(PredictionError::TimedOut));
+    let predicted = predicted.unwrap_or(Err(Problem::OffsetsTimedOut));
     let access = context.access();
     let describe = |(group, distance): (&String, &i64)| {
         let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
@@ -65,7 +52,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
                 let groups = rewinds.get(&topic_id).into_iter().flatten();
                 result.rewinds.extend(groups.map(describe));
             }
-            Err(error) => result.rewinds_error = Some(error.to_string()),
+            Err(error) => result.rewinds_error = Some(error.encode()),
         }
     }
 }
@@ -74,12 +61,12 @@ async fn predict(
     context: &RequestContext,
     mirror: &str,
     start: &PlannedStart,
-) -> Result<Rewinds, PredictionError> {
-    let handle = super::handle(context, mirror).await.map_err(PredictionError::NotRunning)?;
-    let client = handle.source_client(DEADLINE).await.ok_or(PredictionError::Restarting)?;
+) -> Result<Rewinds, Problem> {
+    let handle = super::handle(context, mirror).await.map_err(|it| Problem::other(it.message))?;
+    let client = handle.source_client(DEADLINE).await.ok_or(Problem::Restarting)?;
     let host = Arc::clone(&context.broker.host);
     let shared = Arc::clone(handle.shared());
     rewinds::predict(&SyncContext { host, shared, client }, start)
         .await
-        .map_err(PredictionError::Offsets)
+        .map_err(|error| error.problem())
 }

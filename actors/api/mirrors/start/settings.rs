@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
+use mirror::problem::Item;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::StartMirroringRequest;
@@ -96,13 +97,13 @@ impl StartSettings {
         topic: &TopicName,
         is_new: bool,
         settings: ExplicitSettings,
-        differences: &[String],
+        differences: &[Item],
     ) {
         if !differences.is_empty() {
             let warning = format!(
                 "Some settings will differ from the source's: {}. The mirror does not copy these \
                  settings; see the mirror's setting mirror.topic.properties.exclude.",
-                differences.join("; ")
+                listed(differences)
             );
             self.warnings.entry(topic.to_string()).or_default().push(warning);
         }
@@ -128,7 +129,7 @@ impl StartSettings {
                  source and delete records accordingly, even records that the source never had. \
                  To keep the records, first change these settings on the source to this \
                  cluster's values.",
-                differences(ours, &stricter, false).join("; ")
+                listed(&differences(ours, &stricter, false))
             ));
         }
     }
@@ -142,4 +143,8 @@ impl StartSettings {
             result.error_message = (!notes.is_empty()).then(|| notes.join(" "));
         }
     }
+}
+
+fn listed(differences: &[Item]) -> String {
+    Vec::from_iter(differences.iter().map(Item::to_string)).join("; ")
 }

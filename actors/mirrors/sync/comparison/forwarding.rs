@@ -1,10 +1,9 @@
 //! Checks whether the source would accept what a mirror forwards: writes, changes of topics and
-//! transactions. Only writes are needed by every application, so the rest are warnings.
+//! transactions.
 
 use mirror::patterns::TopicPatterns;
-use mirror::readiness::Severity::{Blocker, Unknown, Warning};
-use mirror::readiness::Subject;
-use mirror::remedy::Remedy;
+use mirror::problem::Problem;
+use mirror::verdict::finding::Finding;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::{
@@ -16,7 +15,7 @@ use raft::acl::Operation;
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
-use crate::mirrors::sync::write_rights::{self, NEEDS_WRITE};
+use crate::mirrors::sync::write_rights;
 use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect};
 
 /// A transactional id and a group that no application uses.
@@ -39,42 +38,19 @@ impl Comparer<'_> {
             rights.denied(operation).filter(|topic| !self.ignored.matches(topic)).collect()
         };
         let examples = self.uncreatable_names().await?;
-        let needs = |right: &str, purpose: &str, remedy| {
-            let text = format!("the mirror's user needs {right} at the source to {purpose}");
-            Subject::Writes.finding(Warning, text).with_remedy(remedy)
-        };
         let faults = [
-            Subject::Writes
-                .finding(Blocker, NEEDS_WRITE)
-                .with_remedy(Remedy::AllowWriting)
-                .about(rights.denied(Operation::Write)),
-            needs("CREATE", "create topics like these", Remedy::AllowCreating)
-                .advise(
-                    "Until the mirror's user has CREATE at the source, an application that needs \
-                     a new topic stalls or fails.",
-                )
-                .about(examples),
-            needs("ALTER", "add partitions", Remedy::AllowAddingPartitions)
-                .about(denied(Operation::Alter)),
-            needs("DELETE", "delete records", Remedy::AllowDeletingRecords)
-                .advise(
-                    "Kafka Streams needs the DELETE right to delete records from its repartition \
-                     topics.",
-                )
-                .about(denied(Operation::Delete)),
+            Finding::about_topics(Problem::WritingDenied, rights.denied(Operation::Write)),
+            Finding::about_topics(Problem::CreatingDenied, examples),
+            Finding::about_topics(Problem::AddingPartitionsDenied, denied(Operation::Alter)),
+            Finding::about_topics(Problem::DeletingRecordsDenied, denied(Operation::Delete)),
         ];
-        Ok(or_ok(Subject::Writes, faults, "the mirror's user may forward writes to the source"))
+        Ok(or_ok(faults, Problem::WritesAllowed))
     }
 
     /// Also removes from the source's transactional `ids` those that can be forwarded.
     pub(super) async fn forwarded_transactions(&self, ids: &mut Vec<String>) -> Findings {
-        let subject = Subject::Transactions;
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
-            let text = "transactions are refused, because the source lacks transaction.version 2";
-            let advice = "The standby can pass transactions on to the source only if the source \
-                          runs Kafka 4.0 or later. On Kafka, run: kafka-features upgrade \
-                          --feature transaction.version=2.";
-            return Ok(vec![subject.finding(Warning, text).advise(advice)]);
+            return Ok(vec![Problem::TransactionVersionTooLow.into()]);
         }
         let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
         let mut matching: Vec<String> = ids.extract_if(.., |id| forwarded.matches(id)).collect();
@@ -87,25 +63,11 @@ impl Comparer<'_> {
         let fault = if self.has_no_authorizer().await? {
             None
         } else if self.is_transaction_denied(&matching).await? {
-            let text = "the mirror's user needs WRITE on transactional ids and READ on groups at \
-                        the source to forward transactions";
-            let advice = format!(
-                "This check tests the rights on a made-up name, {PROBE}. It also tests them on \
-                 transactional ids that the source lists. If you granted WRITE and READ only for \
-                 your applications' transactional ids and groups, add {PROBE} to \
-                 mirror.check.exclude. Also add the ids that the source lists but your \
-                 applications do not use."
-            );
-            let finding = subject.finding(Warning, text).advise(advice);
-            Some(finding.with_remedy(Remedy::AllowForwardingTransactions))
+            Some(Problem::TransactionsDenied { probe: PROBE.to_owned() })
         } else {
-            let text = "the mirror's user sees no matching transactional id at the source, so it \
-                        may lack WRITE on them";
-            matching.is_empty().then(|| subject.finding(Unknown, text))
+            matching.is_empty().then_some(Problem::TransactionsUntested)
         };
-        let text = "transactions are forwarded, but Flink's prepared transactions are not \
-                    protected: a failover aborts them";
-        Ok(or_ok(subject, [fault], text))
+        Ok(vec![fault.unwrap_or(Problem::TransactionsForwarded).into()])
     }
 
     /// Examples of new topics that the mirror's user may not create. They resemble the mirror's
@@ -142,7 +104,10 @@ impl Comparer<'_> {
     async fn has_no_authorizer(&self) -> Result<bool, Error> {
         Ok(write_rights::is_allowed_on_cluster(&self.context.client, Operation::ClusterAction)
             .await?
-            && matches!(acls::describe(self.context).await, Err(Error::NoSourceAuthorizer)))
+            && matches!(
+                acls::describe(self.context).await,
+                Err(Error::Problem(Problem::NoSourceAuthorizer))
+            ))
     }
 
     async fn transaction_version(&self) -> Result<i16, Error> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 
 /// One reason why a drain cannot end yet.
@@ -11,9 +12,9 @@ pub enum Activity {
     /// The source has not responded yet.
     FirstResponse,
     /// The source could not be checked, for this reason.
-    SourceError(String),
+    SourceError(Problem),
     /// One of the drain's last steps has failed with this message, and will be repeated.
-    StepFailed(String),
+    StepFailed(Problem),
     Partitions(PartitionActivity, Vec<TopicPartition>),
     /// The ids of the producers that bypass a forwarding mirror; negative for those without one.
     DirectProducers(BTreeSet<i64>),
@@ -30,7 +31,7 @@ pub enum Activity {
 pub enum PartitionActivity {
     NotMirroring {
         state: String,
-        reason: Option<String>,
+        reason: Option<Problem>,
     },
     Written,
     /// The mirror forwards writes, but some producers write to the source themselves.

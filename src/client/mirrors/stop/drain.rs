@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mirror::MirroringState;
 use mirror::patterns::ends_discovery;
+use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 use protocol::messages::DescribeMirrorDetailsRequest;
 use protocol::messages::check_mirror_source_request::SourceCheck;
@@ -117,7 +118,7 @@ async fn poll(
             Ok(sample) => sample,
             Err(error) if error.refusal_code().is_some() => return Err(error),
             Err(error) => {
-                let errors = vec![format!("{error:#}")];
+                let errors = vec![Problem::other(format!("{error:#}")).encode()];
                 (SourceStatus { errors, ..SourceStatus::default() }, Vec::new())
             }
         };
@@ -156,7 +157,7 @@ async fn poll(
         }
         // An incomplete copy is repeated. Its errors are not necessarily the source's.
         copy_offsets &= !status.errors.is_empty();
-        let copy_errors = status.errors.iter().cloned().map(Activity::StepFailed);
+        let copy_errors = status.errors.iter().map(Problem::decode).map(Activity::StepFailed);
         *active = if copy_offsets { copy_errors.collect() } else { found };
         let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
         if reported_at.elapsed() >= period {
@@ -181,7 +182,7 @@ async fn settle(
         let sent = Instant::now();
         let (status, rows) = match sample(admin, request, Vec::new(), false).await {
             Ok(sample) => sample,
-            Err(error) => return vec![Activity::StepFailed(error.to_string())],
+            Err(error) => return vec![Activity::StepFailed(Problem::other(error))],
         };
         let active = drain.update(&status, &rows, sent, Instant::now());
         if !active.is_empty() {
@@ -253,7 +254,7 @@ impl Drain {
         received: Instant,
     ) -> Vec<Activity> {
         if !status.errors.is_empty() {
-            let errors = status.errors.iter().cloned().map(Activity::SourceError);
+            let errors = status.errors.iter().map(Problem::decode).map(Activity::SourceError);
             return errors.chain(lagging_followers(status)).collect();
         }
         let first_at = self.note_changes(status, received);
@@ -393,7 +394,7 @@ fn activity(
     let Some(here) = here else { return Some(PartitionActivity::OnlyAtSource) };
     if !here.is(MirroringState::Mirroring) {
         return Some(PartitionActivity::NotMirroring {
-            state: here.state.clone(),
+            state: here.state.to_string(),
             reason: here.reason.clone(),
         });
     }
@@ -405,8 +406,8 @@ fn activity(
 
 /// Why the copy of a partition that no longer grows is not complete.
 fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {
-    source_activity(there)
-        .or((here.high_watermark != there.high_watermark).then_some(PartitionActivity::Behind))
+    source_activity(there).or((here.destination.high_watermark != Some(there.high_watermark))
+        .then_some(PartitionActivity::Behind))
 }
 
 /// Why a partition that no longer grows is not final at the source.
@@ -428,10 +429,11 @@ fn forwarding_activity(
 ) -> Option<PartitionActivity> {
     // Forwarded transactions follow each other without a pause until the hold begins.
     let has_transactions = here.forwarding.as_ref().is_some_and(|status| status.has_transactions);
-    if there.last_stable_offset < here.high_watermark && !has_transactions {
+    let copied = here.destination.high_watermark;
+    if copied.is_some_and(|copied| there.last_stable_offset < copied) && !has_transactions {
         return Some(PartitionActivity::OpenTransaction);
     }
-    (!(0..=HOLD_LAG_MAX_MS).contains(&here.lag_ms)).then_some(PartitionActivity::Behind)
+    here.lag_ms.is_none_or(|lag_ms| lag_ms > HOLD_LAG_MAX_MS).then_some(PartitionActivity::Behind)
 }
 
 fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::messages::count_stop_removals_response::{
     PartitionRemoval, StopRemovals, TornTransaction,
 };
@@ -23,7 +24,7 @@ pub struct Removals {
     /// By producer id.
     torn: BTreeMap<i64, Vec<TornTransaction>>,
     /// Why some figures are missing.
-    pub errors: Vec<String>,
+    pub errors: Vec<Problem>,
 }
 
 /// A producer's transaction that is committed in some partitions and aborted in others.
@@ -36,7 +37,8 @@ pub struct TornSummary<'a> {
 
 impl From<StopRemovals> for Removals {
     fn from(found: StopRemovals) -> Removals {
-        let mut removals = Removals { errors: found.errors, ..Removals::default() };
+        let errors = found.errors.iter().map(Problem::decode).collect();
+        let mut removals = Removals { errors, ..Removals::default() };
         for partition in found.partitions {
             let topic = removals.partitions.entry(partition.topic_name.clone()).or_default();
             topic.insert(partition.partition_index, partition);
@@ -60,7 +62,10 @@ impl Removals {
         if topics.is_empty() {
             return Removals::default();
         }
-        let failed = |error| StopRemovals { errors: vec![error], ..StopRemovals::default() };
+        let failed = |error: String| StopRemovals {
+            errors: vec![Problem::other(error).encode()],
+            ..StopRemovals::default()
+        };
         let mut found =
             match tokio::time::timeout(DEADLINE, admin.check_stop(mirror, topics)).await {
                 Ok(Ok(found)) => found,

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use serde_json::{Value, json};
 
 use super::removals::Removals;
 use super::source::{Observation, ends};
-use crate::mirrors::admin::Description;
 use crate::mirrors::count::Count;
-use crate::mirrors::rows::PartitionRow;
+use crate::mirrors::description::{Description, OffsetsCopy};
+use crate::mirrors::rows::{PartitionRow, Retries, known};
 
 /// The summary of a stop or its dry run.
 pub struct Report {
@@ -23,7 +24,12 @@ pub struct Report {
 
 /// What one partition lacks.
 pub struct Loss {
-    pub row: PartitionRow,
+    pub topic: String,
+    pub partition: i32,
+    /// The partition on the destination; `None` if only the source has it.
+    pub row: Option<PartitionRow>,
+    /// When the source last confirmed the partition's end, in ms since 1970.
+    pub source_heard_ms: Option<i64>,
     /// The offsets that were not copied.
     pub uncopied: Count,
     /// The records that were, but are aborted by the stop.
@@ -39,8 +45,24 @@ impl Loss {
 
     /// The first offset that may stand for one record at the source, and for another one here.
     pub fn rewind_offset(&self) -> Option<i64> {
-        let end = if self.row.state.is_empty() { 0 } else { copied_end(&self.row)? };
-        (self.uncopied != Count::Exact(0)).then_some(end.max(self.row.log_start_offset))
+        let end = self.copied_end()?;
+        let start = self.row.as_ref().and_then(|row| row.destination.start_offset);
+        (self.uncopied != Count::Exact(0)).then_some(end.max(start.unwrap_or(0)))
+    }
+
+    /// The first offset that was not copied; `None` if the log is not known to be a copy.
+    pub fn copied_end(&self) -> Option<i64> {
+        self.row.as_ref().map_or(Some(0), copied_end)
+    }
+
+    /// The last copy of the groups' offsets in this partition.
+    pub fn offsets_copy(&self) -> OffsetsCopy {
+        self.row.as_ref().map_or(OffsetsCopy::Unknown, |row| row.topic_status.offsets_copy)
+    }
+
+    /// Whether the stop is complete, so that the loss is no longer a forecast.
+    pub fn is_stopped(&self) -> bool {
+        self.row.as_ref().is_some_and(|row| row.is(MirroringState::Stopped))
     }
 }
 
@@ -48,6 +70,7 @@ impl Report {
     /// `description` has only the topics of the stop.
     pub fn new(description: Description, source: Observation, removals: Removals) -> Report {
         let mut ends = ends(&source.status);
+        let heard_ms = known(source.status.heard_ms);
         let mut losses = Vec::new();
         for row in &description.rows {
             let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
@@ -57,36 +80,39 @@ impl Report {
                 (None, _) => Count::Unknown,
                 (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
                 (Some(copied), Some(end)) => {
-                    Count::new(end - copied, is_compared && row.attempt >= 0)
+                    Count::new(end - copied, is_compared && row.retries != Retries::Never)
                 }
                 (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
             };
             let uncopied = match (copied_end(row), past_copy(row, &source)) {
                 (Some(copied), maybe_there @ 1..) if uncopied != Count::Unknown => {
-                    let source_end = end.unwrap_or(row.source_offset);
+                    let source_end = end.or(row.source.end_offset).unwrap_or(0);
                     Count::AtLeast((source_end - copied - maybe_there).max(0))
                 }
                 (Some(_) | None, _) => uncopied,
             };
-            let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
-            let row = PartitionRow { source_heard_ms, ..row.clone() };
-            let aborted = removals.aborted(&row, aborted_producers(&row));
-            losses.push(Loss { row, uncopied, aborted, is_fresh: end.is_some() });
+            losses.push(Loss {
+                topic: row.topic.clone(),
+                partition: row.partition,
+                row: Some(row.clone()),
+                source_heard_ms: if end.is_some() { heard_ms } else { row.source.heard_ms },
+                uncopied,
+                aborted: removals.aborted(row, aborted_producers(row)),
+                is_fresh: end.is_some(),
+            });
         }
         for ((topic, partition), end) in ends {
-            let row = PartitionRow {
+            losses.push(Loss {
                 topic: topic.to_owned(),
                 partition,
-                last_mirrored_offset: -1,
-                last_mirror_epoch: -1,
-                offsets_copied_ms: -1,
-                source_heard_ms: source.status.heard_ms,
-                ..PartitionRow::default()
-            };
-            let uncopied = Count::new(end, !source.may_grow(topic));
-            losses.push(Loss { row, uncopied, aborted: Count::Exact(0), is_fresh: true });
+                row: None,
+                source_heard_ms: heard_ms,
+                uncopied: Count::new(end, !source.may_grow(topic)),
+                aborted: Count::Exact(0),
+                is_fresh: true,
+            });
         }
-        losses.sort_by_cached_key(|loss| (loss.row.topic.clone(), loss.row.partition));
+        losses.sort_by_cached_key(|loss| (loss.topic.clone(), loss.partition));
         Report { description, source, removals, losses }
     }
 
@@ -100,25 +126,29 @@ impl Report {
         self.losses.iter().any(|loss| loss.is_fresh && loss.uncopied.minimum() > 0)
     }
 
-    /// The report for scripts. Offsets and times are negative if there are none.
+    /// The report for scripts. What is unknown is null, except that the last mirrored offset and
+    /// its epoch are -1, as in a description.
     pub fn json(&self) -> Value {
-        let partition = |loss @ Loss { row, .. }: &Loss| {
-            let is_stopped = row.is(MirroringState::Stopped);
+        let partition = |loss: &Loss| {
+            let row = loss.row.as_ref();
+            let stop = row.filter(|_| loss.is_stopped()).map(|row| &row.stop);
+            let expired = row.map_or(Count::Unknown, |row| self.removals.expired(row));
             let mut fields = json!({
-                "topic": row.topic,
-                "partition": row.partition,
-                "lastMirroredOffset": copied_end(row).map_or(-1, |end| end - 1),
-                "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
-                "abortedProducers": is_stopped.then_some(&row.aborted_producers),
+                "topic": loss.topic,
+                "partition": loss.partition,
+                "lastMirroredOffset": loss.copied_end().map_or(-1, |end| end - 1),
+                "lastMirrorEpoch": stop.and_then(|stop| stop.last_mirror_epoch).unwrap_or(-1),
+                "abortedProducers": stop.map(|stop| &stop.aborted_producers),
                 "recordsLost": loss.records().json(),
-                "rewindOffset": loss.rewind_offset().unwrap_or(-1),
+                "rewindOffset": loss.rewind_offset(),
                 "recordsAborted": loss.aborted.json(),
-                "recordsExpired": self.removals.expired(row).json(),
-                "recordsTruncated": row.records_truncated,
-                "sourceHeardMs": row.source_heard_ms,
-                "offsetsCopiedMs": row.offsets_copied_ms,
+                "recordsExpired": expired.json(),
+                "recordsTruncated": row.map_or(0, |row| row.destination.records_truncated),
+                "sourceHeardMs": loss.source_heard_ms,
+                "offsetsCopiedMs": loss.offsets_copy().time_ms(),
+                "noOffsetsToCopy": loss.offsets_copy() == OffsetsCopy::NoGroups,
             });
-            if let Some(gaps) = &row.gaps {
+            if let Some(gaps) = row.and_then(|row| row.destination.gaps.as_ref()) {
                 fields["gaps"] = json!(gaps);
             }
             fields
@@ -128,7 +158,7 @@ impl Report {
             "tornTransactions": self.removals.torn_json(),
             "source": {
                 "answered": self.source.status.heard_ms >= 0,
-                "errors": self.source.status.errors,
+                "errors": Vec::from_iter(self.source.status.errors.iter().map(Problem::decode)),
                 "growingTopics": self.source.growing,
                 "topicsWithOlderRecords":
                     BTreeSet::from_iter(self.starting_later().iter().map(|row| &row.topic)),
@@ -147,7 +177,9 @@ impl Report {
             .collect();
         let rows = self.description.rows.iter().filter(|row| {
             let start = starts.get(&(row.topic.as_str(), row.partition));
-            start.is_some_and(|start| (0..row.log_start_offset).contains(start))
+            start
+                .zip(row.destination.start_offset)
+                .is_some_and(|(source, copy)| (0..copy).contains(source))
         });
         rows.collect()
     }
@@ -163,15 +195,15 @@ impl Report {
 
     /// Each topic with its total loss and its partitions.
     pub fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
-        self.losses.chunk_by(|a, b| a.row.topic == b.row.topic).map(|losses| {
-            (losses[0].row.topic.as_str(), losses.iter().map(Loss::records).sum(), losses)
+        self.losses.chunk_by(|a, b| a.topic == b.topic).map(|losses| {
+            (losses[0].topic.as_str(), losses.iter().map(Loss::records).sum(), losses)
         })
     }
 }
 
 /// The producers whose transactions the stop has aborted. Before it, a row has an earlier stop's.
 pub fn aborted_producers(row: &PartitionRow) -> &[i64] {
-    if row.is(MirroringState::Stopped) { &row.aborted_producers } else { &[] }
+    if row.is(MirroringState::Stopped) { &row.stop.aborted_producers } else { &[] }
 }
 
 /// How many offsets a log had past its copy when the stop began. The source may have them too.
@@ -183,10 +215,11 @@ pub fn past_copy(row: &PartitionRow, source: &Observation) -> i64 {
 /// The first offset that was not copied; `None` if the log is not known to be a copy.
 pub fn copied_end(row: &PartitionRow) -> Option<i64> {
     if row.is(MirroringState::Stopped) {
-        let was_never_compared = row.source_offset < 0 && row.lag == 0;
+        let was_never_compared = row.source.end_offset.is_none() && row.lag == Some(0);
         // Brokers other than Heliograph's report only the epoch.
-        let is_unreported = row.last_mirrored_offset < 0 && row.last_mirror_epoch >= 0;
-        return (!was_never_compared && !is_unreported).then_some(row.last_mirrored_offset + 1);
+        let is_unreported =
+            row.stop.last_mirrored_offset.is_none() && row.stop.last_mirror_epoch.is_some();
+        return (!was_never_compared && !is_unreported).then_some(row.stop.mirrored_end());
     }
-    (row.source_offset >= 0 && row.destination_offset >= 0).then_some(row.destination_offset)
+    row.source.end_offset.and(row.destination.end_offset)
 }

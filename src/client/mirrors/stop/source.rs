@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -58,8 +59,8 @@ impl Observation {
         let (mut moved, mut grown, ends) = (BTreeSet::new(), BTreeSet::new(), ends(&self.status));
         for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
             let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
-            moved.extend((end != row.last_mirrored_offset + 1).then_some(row.topic.as_str()));
-            let has_grown = end > row.last_mirrored_offset + 1 && row.push_back.is_none();
+            moved.extend((end != row.stop.mirrored_end()).then_some(row.topic.as_str()));
+            let has_grown = end > row.stop.mirrored_end() && row.push_back.is_none();
             grown.extend(has_grown.then_some(row.topic.as_str()));
         }
         self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));
@@ -77,8 +78,9 @@ impl Observation {
     ) {
         self.compared = mirroring(before);
         for row in before.iter().chain(after) {
-            let (key, end) = ((row.topic.clone(), row.partition), row.destination_offset);
-            if end >= 0 && running.contains(row.topic.as_str()) && !self.compared.contains(&key) {
+            let Some(end) = row.destination.end_offset else { continue };
+            let key = (row.topic.clone(), row.partition);
+            if running.contains(row.topic.as_str()) && !self.compared.contains(&key) {
                 let lowest = self.uncompared_ends.entry(key).or_insert(end);
                 *lowest = end.min(*lowest);
             }
@@ -113,7 +115,10 @@ pub async fn observe(
     let began = Instant::now();
     let query = async || {
         let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
-        let failed = |error| SourceStatus { errors: vec![error], ..SourceStatus::default() };
+        let failed = |error: String| SourceStatus {
+            errors: vec![Problem::other(error).encode()],
+            ..SourceStatus::default()
+        };
         let mut status =
             match timeout_at(began + DEADLINE, admin.check_source(request, check)).await {
                 Ok(Ok(status)) => status,

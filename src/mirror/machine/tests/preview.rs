@@ -3,6 +3,7 @@
 use protocol::ids::Offset;
 
 use crate::machine::*;
+use crate::problem::Problem;
 use crate::truncation::LogFacts;
 
 #[test]
@@ -41,5 +42,5 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
     let (machine, _) = next(&machine, response, TimestampMs(0)).unwrap();
     let row = machine.in_flight().expect("the row that a start would write");
     assert_eq!(row.state, MirroringState::Failed);
-    assert!(row.reason.as_ref().unwrap().contains("13 records that never came from a mirror"));
+    assert_eq!(row.reason, Some(Problem::NeverMirrored { records: 13 }));
 }

@@ -10,6 +10,7 @@ use proptest::test_runner::TestRunner;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use crate::machine::*;
+use crate::problem::Problem;
 use crate::removal::{RecordCount, StartRemoval};
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
@@ -175,7 +176,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => logs().prop_map(|event| Step::Event(event.into())),
         3 => fetch().prop_map(|event| Step::Event(event.into())),
         6 => stop().prop_map(|event| Step::Event(event.into())),
-        1 => Just(Step::Event(MirrorEvent::StepFailed { reason: "no answer".into() })),
+        1 => Just(Step::Event(MirrorEvent::StepFailed { reason: Problem::other("no answer") })),
         2 => Just(Step::Event(MirrorEvent::TimerFired)),
         4 => Just(Step::Read),
         8 => Just(Step::Written),

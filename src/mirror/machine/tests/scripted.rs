@@ -9,6 +9,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use crate::GOLDEN;
 use crate::machine::*;
+use crate::problem::Problem;
 use crate::removal::{RecordCount, StartRemoval};
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
@@ -222,7 +223,9 @@ impl Script {
             "fenced" => StoreEvent::Fenced { transition }.into(),
             "write-failed" => StoreEvent::WriteFailed { transition }.into(),
             "woke" => MirrorEvent::TimerFired,
-            "step-failed" => MirrorEvent::StepFailed { reason: words.text("reason") },
+            "step-failed" => {
+                MirrorEvent::StepFailed { reason: Problem::other(words.text("reason")) }
+            }
             _ => work_event(name, words),
         }
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::start;
+use mirror::problem::Problem;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
@@ -115,7 +116,7 @@ fn described(state: &str) -> DescribeMirrorDetailsResponse {
         state: state.to_owned(),
         destination_offset: END,
         attempt: -1,
-        reason: Some("it would have to truncate".to_owned()),
+        reason: Some(Problem::other("it would have to truncate").encode()),
         ..DescribedMirrorPartition::default()
     };
     let topic = DescribedMirrorTopic {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::admin::Description;
 use client::mirrors::count::Count;
+use client::mirrors::description::Description;
 use client::mirrors::rows::PartitionRow;
 use client::text::plural;
 use wording::{problems, syncs};
@@ -36,8 +36,8 @@ struct Row {
     /// Number of partitions by state.
     states: BTreeMap<String, usize>,
     lag: Count,
-    /// -1 if unknown for one of the partitions.
-    lag_ms: i64,
+    /// `None` if unknown for one of the partitions.
+    lag_ms: Option<i64>,
     rate: Option<Rate>,
     /// Seconds; infinite if the source grows faster than the copy.
     catch_up: Option<f64>,
@@ -53,10 +53,8 @@ pub fn text(
     let width = size.map(|size| size.columns);
     let states = wording::check::lines(&description.protection());
     let problems = problem.into_iter().chain(states).chain(problems::all(description));
-    let notes: String = problems
-        .chain(syncs::lines(&description.syncs))
-        .map(|line| paragraph(&line, width))
-        .collect();
+    let notes: String =
+        problems.chain(syncs::lines(description)).map(|line| paragraph(&line, width)).collect();
     let mut rows: Vec<Row> =
         description.rows.iter().map(|row| partition(row, rates.of(row))).collect();
     let place = |row: &Row| (row.mirror.clone(), row.topic.clone(), row.partition);
@@ -116,10 +114,9 @@ fn fitting(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
 fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
     let catch_up = match (row.lag, rate) {
         _ if row.has_left_source() => None,
-        (..0, _) => None,
-        (0, _) => Some(0.0),
-        (_, None) => None,
-        (lag, Some(Rate { written, copied })) if copied > written => {
+        (Some(0), _) => Some(0.0),
+        (None, _) | (_, None) => None,
+        (Some(lag), Some(Rate { written, copied })) if copied > written => {
             Some(count(lag) / (copied - written))
         }
         (_, Some(_)) => Some(f64::INFINITY),
@@ -128,9 +125,9 @@ fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
         mirror: row.mirror.clone(),
         topic: row.topic.clone(),
         partition: row.partition,
-        states: BTreeMap::from([(row.state.clone(), 1)]),
-        lag: Count::new(row.lag, row.is_lag_exact()),
-        lag_ms: if row.has_left_source() { -1 } else { row.lag_ms },
+        states: BTreeMap::from([(row.state.to_string(), 1)]),
+        lag: Count::of(row.lag, row.is_lag_exact()),
+        lag_ms: if row.has_left_source() { None } else { row.lag_ms },
         // After a stop, the log grows by what clients write here.
         rate: if row.has_left_source() { Some(Rate::default()) } else { rate },
         catch_up,
@@ -143,8 +140,7 @@ impl Row {
             *self.states.entry(state).or_default() += count;
         }
         self.lag = [self.lag, other.lag].into_iter().sum();
-        let both_known = self.lag_ms >= 0 && other.lag_ms >= 0;
-        self.lag_ms = if both_known { self.lag_ms.max(other.lag_ms) } else { -1 };
+        self.lag_ms = self.lag_ms.zip(other.lag_ms).map(|(one, other)| one.max(other));
         self.rate = self
             .rate
             .zip(other.rate)
@@ -172,7 +168,7 @@ fn table(rows: &[Row], width: Option<usize>) -> String {
             if row.partition == ALL { "all".to_owned() } else { row.partition.to_string() },
             row.state(),
             row.lag.to_string(),
-            Count::new(row.lag_ms, true).to_string(),
+            Count::of(row.lag_ms, true).to_string(),
             row.rate.map_or_else(|| "?".to_owned(), |rate| format!("{:.0}", rate.copied)),
             duration(row.catch_up),
         ]
@@ -195,6 +191,8 @@ fn duration(seconds: Option<f64>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use client::mirrors::description::MirrorStatus;
+    use mirror::problem::Problem;
     use std::time::{Duration, Instant};
 
     use client::mirrors::rows::row;
@@ -205,17 +203,21 @@ mod tests {
     fn mirrors(topics: i32, partitions: i32) -> (Description, Rates) {
         let rows = |copied: i64| -> Vec<PartitionRow> {
             let all = (0..topics).flat_map(|topic| (0..partitions).map(move |part| (topic, part)));
-            let one = |(topic, part): (i32, i32)| PartitionRow {
-                destination_offset: copied,
-                ..row(&format!("topic-{topic:02}"), part, 100 - i64::from(topic))
+            let one = |(topic, part): (i32, i32)| {
+                row(&format!("topic-{topic:02}"), part, 100 - i64::from(topic))
+                    .with(|row| row.destination.end_offset = Some(copied))
             };
             all.map(one).collect()
         };
         let (mut rates, start) = (Rates::default(), Instant::now());
         rates.add(start, &rows(0));
         rates.add(start + Duration::from_secs(2), &rows(20));
-        let problems = [("my-mirror".to_owned(), vec!["p ".repeat(300)])].into();
-        (Description { rows: rows(20), problems, ..Description::default() }, rates)
+        let status = MirrorStatus {
+            problems: vec![Problem::other("p ".repeat(300))],
+            ..MirrorStatus::default()
+        };
+        let mirrors = [("my-mirror".to_owned(), status.into())].into();
+        (Description { mirrors, rows: rows(20) }, rates)
     }
 
     fn drawn(topics: i32, partitions: i32) -> String {
@@ -240,12 +242,17 @@ mod tests {
     fn problems_precede_syncs_and_omitted_lines_are_counted() {
         let (mut description, rates) = mirrors(1, 1);
         let problem = |number: i32| format!("problem {number} {}", "of a long name ".repeat(6));
-        let sync =
-            SyncRow { name: "topics".to_owned(), last_success_ms: 0, last_error: None, errors: 0 };
-        description.syncs = [("my-mirror".to_owned(), vec![sync])].into();
+        let sync = SyncRow {
+            name: "topics".to_owned(),
+            last_success_ms: Some(0),
+            last_error: None,
+            errors: 0,
+        };
         let mut drawn = |problems: i32| {
-            let problems = (0..problems).map(problem).collect();
-            description.problems = [("my-mirror".to_owned(), problems)].into();
+            let problems = (0..problems).map(problem).map(Problem::other).collect();
+            let status =
+                MirrorStatus { problems, syncs: vec![sync.clone()], ..MirrorStatus::default() };
+            description.mirrors.insert("my-mirror".to_owned(), status.into());
             let text = text(&description, &rates, None, Some(Size { rows: 24, columns: 80 }));
             assert!(text.lines().count() < 24, "{text}");
             text

@@ -14,7 +14,7 @@ fn partition(index: i32, why: PartitionActivity) -> Activity {
 }
 
 fn not_mirroring(state: &str, reason: Option<&str>) -> Activity {
-    let reason = reason.map(str::to_owned);
+    let reason = reason.map(Problem::other);
     partition(0, PartitionActivity::NotMirroring { state: state.to_owned(), reason })
 }
 
@@ -39,7 +39,7 @@ fn active_after(change: Change) -> [Vec<Activity>; 3] {
     let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
     let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };
     let (mut drain, start) = (Drain::default(), Instant::now());
-    let mut rows = [PartitionRow { write_gap_ms: 0, ..row("a", 0, 0) }];
+    let mut rows = [row("a", 0, 0).with(|row| row.destination.write_gap_ms = Some(0))];
     drain.update(&status, &rows, start, start);
     change(&mut status, &mut rows[0]);
     let times = [500, 1_400, 1_500].map(|millis| start + Duration::from_millis(millis));
@@ -51,7 +51,8 @@ fn writes_and_commits_restart_the_quiet_period() {
     assert_eq!(active_after(|_, _| {}), [vec![quiet(1, &[])], vec![], vec![]]);
     let written = active_after(|status, here| {
         let there = &mut status.partitions[0];
-        (there.high_watermark, there.last_stable_offset, here.high_watermark) = (101, 101, 101);
+        (there.high_watermark, there.last_stable_offset) = (101, 101);
+        here.destination.high_watermark = Some(101);
     });
     assert_eq!(
         written[1..],
@@ -94,7 +95,7 @@ fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
             partition(0, PartitionActivity::NewLeader),
         ),
         (
-            |status, here| here.lag_ms = forward(status, here).observed_ms,
+            |status, here| here.lag_ms = Some(forward(status, here).observed_ms),
             partition(0, PartitionActivity::Behind),
         ),
     ];
@@ -147,16 +148,21 @@ fn anything_active_or_unknown_outlasts_the_quiet_period() {
             |status, _| status.partitions[0].log_end_offset = 101,
             partition(0, PartitionActivity::SourceFollowersBehind),
         ),
-        (|_, here| here.write_gap_ms = 3_000, quiet(6, &[0])),
+        (|_, here| here.destination.write_gap_ms = Some(3_000), quiet(6, &[0])),
         (
             |status, _| (status.groups[0].has_members, status.groups[0].offset_sum) = (true, -1),
             group(GroupActivity::MembersWithoutOffsets),
         ),
         (
-            |_, here| (here.state, here.reason) = ("FAILED".into(), Some("deleted".into())),
+            |_, here| {
+                (here.state, here.reason) = ("FAILED".into(), Some(Problem::other("deleted")))
+            },
             not_mirroring("FAILED", Some("deleted")),
         ),
-        (|status, _| status.errors.push("down".to_owned()), Activity::SourceError("down".into())),
+        (
+            |status, _| status.errors.push(Problem::other("down").encode()),
+            Activity::SourceError(Problem::other("down")),
+        ),
         (|status, _| status.partitions.clear(), partition(0, PartitionActivity::SourceEndUnknown)),
         (
             |status, _| status.partitions[0].high_watermark = -1,
@@ -171,8 +177,11 @@ fn anything_active_or_unknown_outlasts_the_quiet_period() {
             partition(1, PartitionActivity::OnlyAtSource),
         ),
         (|status, _| status.groups[0].has_members = true, group(GroupActivity::Members)),
-        (|_, here| here.high_watermark = 99, partition(0, PartitionActivity::Behind)),
-        (|_, here| here.state = "PAUSED".to_owned(), not_mirroring("PAUSED", None)),
+        (
+            |_, here| here.destination.high_watermark = Some(99),
+            partition(0, PartitionActivity::Behind),
+        ),
+        (|_, here| here.state = "PAUSED".into(), not_mirroring("PAUSED", None)),
         (
             |status, _| {
                 let new = UnmirroredTopic { topic_name: "b".to_owned(), awaits_discovery: true };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An action that resolves a finding. It applies to the finding's names, and carries none of its
+/// An action that resolves a finding. It applies to the finding's items, and carries none of its
 /// own, so that a command cannot reveal a name that is hidden from the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -38,7 +38,7 @@ pub enum Remedy {
     AllowForwardingTransactions,
 }
 
-/// What a remedy's commands need apart from the finding's names.
+/// What a remedy's commands need apart from the finding's items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Argument {
     /// The mirror's user at the source, such as `User:mirror`.

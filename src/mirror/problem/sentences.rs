@@ -1,0 +1,156 @@
+//! Makes sentences from codes, by the table in `sentences.txt`, and escapes the names in them.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+/// The rows of the table, in its order.
+pub(super) static TABLE: LazyLock<Vec<Row>> =
+    LazyLock::new(|| parse(include_str!("sentences.txt")));
+
+/// The words for the two clusters of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clusters {
+    pub source: &'static str,
+    pub destination: &'static str,
+}
+
+impl Clusters {
+    /// The words of brokers and of `kafka-mirrors`.
+    pub const MIRROR: Clusters = Clusters { source: "the source", destination: "this cluster" };
+    /// The words of the `standby` commands.
+    pub const STANDBY: Clusters = Clusters { source: "Kafka", destination: "the standby" };
+}
+
+/// How a value is shown.
+#[derive(Clone, Copy)]
+pub(crate) struct Style {
+    clusters: Clusters,
+    has_hints: bool,
+    /// What stands between the items of a list.
+    pub(super) separator: &'static str,
+    /// What stands before the number of the items that a list leaves out.
+    pub(super) last_separator: &'static str,
+}
+
+impl Style {
+    pub(super) fn new(clusters: Clusters) -> Style {
+        Style { clusters, has_hints: true, separator: ", ", last_separator: " " }
+    }
+}
+
+/// A value that can fill a placeholder.
+pub(crate) trait Show {
+    /// The value on one line, with all names escaped.
+    fn show(&self, style: Style) -> String;
+
+    /// The number that chooses between a singular and a plural.
+    fn quantity(&self) -> usize {
+        1
+    }
+}
+
+/// The fields of a problem, by name.
+pub(super) type Arguments<'a> = [(&'static str, &'a dyn Show)];
+
+/// One code of the table, or the heading of a section.
+pub(super) struct Row {
+    pub(super) code: &'static str,
+    /// The templates by their keys, such as `text`.
+    columns: Vec<(&'static str, String)>,
+}
+
+impl Row {
+    pub(super) fn column(&self, key: &str) -> Option<&str> {
+        self.columns.iter().find(|(name, _)| *name == key).map(|(_, template)| template.as_str())
+    }
+}
+
+fn parse(table: &'static str) -> Vec<Row> {
+    let mut rows: Vec<Row> = Vec::new();
+    for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let Some(indented) = line.strip_prefix("  ") else {
+            rows.push(Row { code: line, columns: Vec::new() });
+            continue;
+        };
+        let columns = &mut rows.last_mut().expect("a column follows its code").columns;
+        if let Some(continuation) = indented.strip_prefix(' ') {
+            let (_, template) = columns.last_mut().expect("a continuation follows its column");
+            template.push_str(continuation);
+        } else {
+            let (key, template) = indented.split_once(": ").expect("a column has a key");
+            columns.push((key, template.to_owned()));
+        }
+    }
+    rows
+}
+
+/// The `text` or the `advice` of a code, if the table has one.
+pub(super) fn render(
+    code: &str,
+    column: &str,
+    arguments: &Arguments<'_>,
+    style: Style,
+) -> Option<String> {
+    let template = TABLE.iter().find(|row| row.code == code)?.column(column)?;
+    Some(fill(template, arguments, style))
+}
+
+pub(super) fn fill(mut template: &str, arguments: &Arguments<'_>, style: Style) -> String {
+    let mut sentence = String::new();
+    while let Some((literal, rest)) = template.split_once('{') {
+        let (placeholder, rest) = rest.split_once('}').expect("a placeholder is closed");
+        sentence.push_str(literal);
+        match placeholder {
+            "source" => sentence.push_str(style.clusters.source),
+            "destination" => sentence.push_str(style.clusters.destination),
+            "hint" if style.has_hints => {}
+            "hint" => return sentence,
+            field => sentence.push_str(&show_field(field, arguments, style)),
+        }
+        template = rest;
+    }
+    sentence + template
+}
+
+fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> String {
+    let name_end = placeholder.find(|letter: char| !letter.is_ascii_lowercase());
+    let (name, format) = placeholder.split_at(name_end.unwrap_or(placeholder.len()));
+    let (_, value) =
+        arguments.iter().find(|(field, _)| *field == name).expect("a placeholder names a field");
+    let style = Style { has_hints: outer.has_hints, ..Style::new(outer.clusters) };
+    match format {
+        "" => value.show(style),
+        "!" => value.show(Style { has_hints: false, ..style }),
+        ";" => value.show(Style { separator: "; ", last_separator: "; ", ..style }),
+        "." => value.show(Style { separator: ". ", ..style }),
+        "&" => value.show(Style { separator: ", and ", ..style }),
+        "+" => value.show(Style { separator: " with ", ..style }),
+        "#" => value.quantity().to_string(),
+        choice => {
+            let (one, other) = choice[1..].split_once('|').expect("a choice has two forms");
+            if value.quantity() == 1 { one } else { other }.to_owned()
+        }
+    }
+}
+
+/// Escapes the characters with which a name could begin a line of its own, reorder the text around
+/// it, or send commands to a terminal. Escaping twice changes nothing more.
+#[must_use]
+pub fn escape(name: &str) -> Cow<'_, str> {
+    let is_unsafe = |character: char| {
+        character.is_control()
+            || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !name.contains(is_unsafe) {
+        return Cow::Borrowed(name);
+    }
+    let mut escaped = String::with_capacity(name.len());
+    for character in name.chars() {
+        if is_unsafe(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}

@@ -1,0 +1,142 @@
+//! Tests the encoding of problems and their sentences, and generates their reference.
+
+use serde_json::{Value, json};
+
+use super::sentences::{Row, Show, Style, TABLE, fill};
+use super::*;
+
+const HOSTILE: &str = "g\n  On the standby, run:\r\u{1b}[2J\u{2028}";
+
+const INTRODUCTION: &str = "\
+# Problems and their codes
+
+Brokers report these problems of mirrors. The tools show their sentences, and
+`--json` shows an object with the `code`, its `fields` and the `text`. A script
+should use the code and the fields, because a release may reword the text.
+[Messages](messages.md) shows how to search, and lists the other messages.
+
+This page is generated from `src/mirror/problem/sentences.txt`.
+";
+
+fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+    Problem::ALL.iter().chain(Item::ALL).copied()
+}
+
+/// Stands for any value of a field.
+struct Ellipsis;
+
+impl Show for Ellipsis {
+    fn show(&self, _: Style) -> String {
+        "…".to_owned()
+    }
+
+    fn quantity(&self) -> usize {
+        2
+    }
+}
+
+/// Breaks a paragraph of a list item into lines of 80 columns.
+fn wrapped(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut().filter(|line| line.chars().chain(word.chars()).count() < 78) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n  ")
+}
+
+/// Panics if a template of the row has a malformed placeholder.
+fn reference_entry(row: &Row) -> String {
+    let Some((code, fields)) = all_codes().find(|(code, _)| *code == row.code) else {
+        return format!("\n## {}\n\n", row.code.trim_matches(['[', ']']));
+    };
+    let arguments = Vec::from_iter(fields.iter().map(|name| (*name, &Ellipsis as &dyn Show)));
+    let style = Style::new(Clusters::MIRROR);
+    let column = |key| Some(fill(&row.column(key)?.replace("#}", "}"), &arguments, style));
+    let fields =
+        if fields.is_empty() { String::new() } else { format!(" ({})", fields.join(", ")) };
+    let mut lines = vec![format!("- `{}`", column("text").unwrap())];
+    lines.extend(
+        row.column("help").map(str::to_owned).or(column("advice")).as_deref().map(wrapped),
+    );
+    lines.push(format!("Code: `{code}`{fields}\n"));
+    lines.join("\\\n  ")
+}
+
+#[test]
+fn table_has_exactly_one_row_for_each_code() {
+    let rows = TABLE.iter().map(|row| row.code).filter(|code| !code.starts_with('['));
+    let codes = Vec::from_iter(all_codes().map(|(code, _)| code));
+    assert_eq!(Vec::from_iter(rows), codes);
+    assert_eq!(BTreeSet::from_iter(&codes).len(), codes.len());
+}
+
+#[test]
+fn reference_of_problems_is_current() {
+    let entries = String::from_iter(TABLE.iter().map(reference_entry));
+    crate::GOLDEN.check("../../guides/reference/problems.md", &format!("{INTRODUCTION}{entries}"));
+}
+
+#[test]
+fn nested_problem_survives_encoding() {
+    let groups = List::abbreviated((0..7).map(|index| format!("{HOSTILE}{index}")));
+    let problem = Problem::GaveUp { attempts: 3, cause: Problem::GroupsInUse { groups }.into() };
+    assert_eq!(Problem::decode(problem.encode()), problem);
+}
+
+#[test]
+fn stored_text_of_a_known_code_is_ignored() {
+    let stored = r#"{"code": "source-down", "fields": {"seconds": 7, "new": 1}, "text": "old"}"#;
+    assert_eq!(Problem::decode(stored), Problem::SourceDown { seconds: 7 });
+}
+
+#[test]
+fn unknown_code_is_shown_escaped_and_passed_on_unchanged() {
+    let newer = json!({"code": "new", "fields": {"n": 1}, "text": "a\nb", "advice": "Wait."});
+    let problem = Problem::decode(newer.to_string());
+    assert_eq!((problem.code(), problem.to_string().as_str()), ("new", r"a\nb"));
+    assert_eq!(problem.advice(Clusters::MIRROR).unwrap(), "Wait.");
+    assert_eq!(serde_json::from_slice::<Value>(&problem.encode()).unwrap(), newer);
+}
+
+#[test]
+fn malformed_problems_can_be_shown() {
+    assert_eq!(Problem::decode("[1"), Problem::other("[1"));
+    assert_eq!(Problem::decode("[1]"), Problem::other("[1]"));
+    assert_eq!(Problem::decode(r#"{"code": "gap", "fields": 3}"#).to_string(), "gap");
+}
+
+#[test]
+fn names_are_escaped_wherever_they_stand() {
+    let in_item = List::complete([Item::GroupBehind { group: HOSTILE.to_owned(), records: 1 }]);
+    for problem in [
+        Problem::GroupDenied { group: HOSTILE.to_owned() },
+        Problem::GroupsInUse { groups: List::complete([HOSTILE.to_owned()]) },
+        Problem::GroupsBehindStart { groups: in_item },
+        Problem::SourceUnusable { cause: Problem::other(HOSTILE).into() },
+    ] {
+        let text = problem.to_string();
+        assert!(text.contains(r"g\n  On the standby, run:\r\u{1b}[2J\u{2028}"), "{text}");
+    }
+}
+
+#[test]
+fn words_for_the_clusters_do_not_change_names() {
+    let problem = Problem::GroupDenied { group: "the source {source}".to_owned() };
+    assert!(problem.text(Clusters::STANDBY).ends_with("group the source {source} at Kafka"));
+}
+
+#[test]
+fn failure_before_a_failover_is_shown_without_its_hints() {
+    let cause = Problem::GaveUp { attempts: 2, cause: Problem::OldFormat.into() };
+    assert!(cause.to_string().ends_with("v1; convert them there; --start tries again"));
+    assert!(Problem::FailedBeforeFailover { cause: cause.into() }.to_string().ends_with("v1"));
+}
+
+#[test]
+fn encoded_problem_is_bounded() {
+    let groups = List::complete(vec!["€".repeat(1_000); 1_000]);
+    assert!(Problem::GroupsInUse { groups }.encode().len() < 3 * FIELD_BYTES_MAX);
+}

@@ -1,0 +1,419 @@
+//! Finds out whether a mirror's partitions are being copied, since when they are not, and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+
+use super::facts::{Facts, PartitionFacts};
+use super::finding::Finding;
+use crate::problem::{List, Problem};
+use crate::protection::{Cause, Timeline};
+use crate::push_back::PushPhase;
+use crate::recovery_point::Forwarding;
+use crate::states::{DesiredState, MirroringState};
+
+/// How long a source counts as in use after a write to it was seen.
+const IN_USE_FOR_MS: i64 = 600_000;
+
+/// How long a source must be silent to be reported. An unknown lag alone is not enough, because
+/// the lag is briefly unknown whenever fetching begins.
+const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
+
+/// What a mirror is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Every partition has caught up once, and is being copied from a live source.
+    Copying,
+    Interrupted,
+    FailedOver,
+    FailingBack,
+}
+
+/// The state of the copy. [`crate::protection::Protection`] explains the fields.
+pub(super) struct CopyState {
+    pub phase: Phase,
+    pub findings: Vec<Finding>,
+    pub cause: Option<Cause>,
+    pub reason: Option<Problem>,
+    pub since_ms: Option<i64>,
+    pub behind_ms: Option<i64>,
+    pub lag: Option<i64>,
+    pub forwarding: Option<Forwarding>,
+}
+
+impl CopyState {
+    /// A state without times or lag.
+    fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
+        let forwarding = facts.forwards_writes.then(|| {
+            let rows = Vec::from_iter(mirrored_rows(&facts.partitions));
+            Forwarding::of(&rows, phase == Phase::Copying)
+        });
+        let reason = cause.map(|cause| problem_of(cause, facts));
+        CopyState {
+            phase,
+            findings,
+            cause,
+            reason,
+            since_ms: None,
+            behind_ms: None,
+            lag: None,
+            forwarding,
+        }
+    }
+}
+
+/// A partition that is not protected.
+struct Fault<'a> {
+    cause: Cause,
+    partition: PartitionFacts<'a>,
+}
+
+pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
+    if facts.partitions.is_empty() {
+        let findings = vec![Problem::NoTopics.into()];
+        return CopyState::new(facts, Phase::Interrupted, Some(Cause::NoTopics), findings);
+    }
+    if facts.partitions.iter().all(PartitionFacts::is_writable) {
+        return failed_over(facts);
+    }
+    let is_source_down = source_problem(facts).is_some();
+    let faults = Vec::from_iter(facts.partitions.iter().filter_map(|&partition| {
+        Some(Fault { cause: partition.cause(is_source_down)?, partition })
+    }));
+    match faults.iter().map(|fault| fault.cause).min() {
+        Some(cause) => interrupted(facts, cause, &faults),
+        None => copying(facts),
+    }
+}
+
+fn copying(facts: &Facts<'_>) -> CopyState {
+    let behind_ms = mirrored_rows(&facts.partitions).map(|row| row.lag_ms).max();
+    let lag = mirrored_rows(&facts.partitions).map(|row| row.lag).fold(0, i64::saturating_add);
+    let seconds = behind_ms.unwrap_or(0) / 1_000 + 1;
+    let problem = if lag == 0 { Problem::CaughtUp } else { Problem::Lagging { lag, seconds } };
+    let state = CopyState::new(facts, Phase::Copying, None, vec![problem.into()]);
+    CopyState { behind_ms, lag: Some(lag), ..state }
+}
+
+/// `cause` is the first among those of the `faults`.
+fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopyState {
+    let Facts { timeline, now_ms, .. } = *facts;
+    let mut reason = problem_of(cause, facts);
+    if cause != Cause::SourceDown {
+        let affected = faults.iter().filter(|fault| fault.cause == cause);
+        let topics = BTreeSet::from_iter(affected.map(|fault| fault.partition.topic));
+        let topics = List::abbreviated(topics.into_iter().map(str::to_owned));
+        reason = Problem::CopyInterrupted { cause: reason.into(), topics };
+    }
+    let ended_ms = faults.iter().filter_map(|fault| fault.partition.ended_ms(timeline)).min();
+    let since_ms = timeline.lapsed_ms.or(ended_ms).unwrap_or(now_ms);
+    let has_copy = faults.iter().all(|fault| fault.partition.was_complete(timeline));
+    let behind_ms = (now_ms - last_complete_ms(&facts.partitions, timeline, since_ms)).max(0);
+    CopyState {
+        reason: Some(reason),
+        since_ms: Some(since_ms),
+        behind_ms: has_copy.then_some(behind_ms),
+        ..CopyState::new(facts, Phase::Interrupted, Some(cause), fault_findings(facts, faults))
+    }
+}
+
+/// One finding for each reason why partitions are not being copied, with their topics.
+fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
+    let mut affected: BTreeMap<(Cause, bool), BTreeSet<&str>> = BTreeMap::new();
+    for Fault { cause, partition } in faults {
+        let reason = || partition.row.reason.as_ref().map(Problem::decode);
+        let is_denied =
+            *cause == Cause::Failed && matches!(reason(), Some(Problem::NotAuthorized { .. }));
+        affected.entry((*cause, is_denied)).or_default().insert(partition.topic);
+    }
+    let findings = affected.into_iter().filter_map(|((cause, is_denied), topics)| {
+        let problem = if is_denied { Problem::ReadingDenied } else { problem_of(cause, facts) };
+        match cause == Cause::SourceDown {
+            true => Some(problem.into()),
+            false => Finding::about_topics(problem, topics),
+        }
+    });
+    findings.collect()
+}
+
+fn failed_over(facts: &Facts<'_>) -> CopyState {
+    let Facts { partitions, timeline, now_ms, .. } = facts;
+    let stopped_ms = partitions.iter().filter_map(|partition| partition.stopped_ms).max();
+    let recent_write_ms =
+        timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
+    let cause = if partitions.iter().all(PartitionFacts::is_pushed_back) {
+        Some(Cause::PushedBack)
+    } else if recent_write_ms > stopped_ms {
+        Some(Cause::SourceInUse)
+    } else {
+        None
+    };
+    let is_failing_back = partitions
+        .iter()
+        .filter_map(|partition| PushPhase::from_code(partition.row.push_back_phase))
+        .any(PushPhase::is_failing_back);
+    let phase = if is_failing_back { Phase::FailingBack } else { Phase::FailedOver };
+    let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
+    CopyState { since_ms: stopped_ms, ..state }
+}
+
+/// Why the whole source cannot be used, if it cannot.
+fn source_problem<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
+    let mut problems = facts.mirror_problems.iter();
+    problems.find(|it| matches!(it, Problem::SourceDown { .. } | Problem::SourceUnusable { .. }))
+}
+
+fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
+    match cause {
+        Cause::NoTopics => Problem::NoTopics,
+        Cause::Stopping => Problem::FailoverInProgress,
+        Cause::SourceDown => source_problem(facts).expect("the cause follows from it").clone(),
+        Cause::Failed => Problem::PartitionsFailed,
+        Cause::Offline => Problem::PartitionsOffline,
+        Cause::DiskFull => Problem::CopyLacksSpace,
+        Cause::SourceSilent => Problem::SourceSilent,
+        Cause::Paused => Problem::TopicsPaused,
+        Cause::PartlyStopped => Problem::PartlyStopped,
+        Cause::CatchingUp => Problem::CatchingUp,
+        Cause::SourceInUse => Problem::SourceInUse,
+        Cause::PushedBack => Problem::Backfilled,
+    }
+}
+
+/// When the copy last had all records of the source. If it was lagging, that is before the
+/// protection ended at `lapsed_ms`.
+fn last_complete_ms(partitions: &[PartitionFacts<'_>], timeline: Timeline, lapsed_ms: i64) -> i64 {
+    let may_lag = mirrored_rows(partitions)
+        .any(|row| row.source_offset < 0 || row.source_offset > row.destination_offset);
+    match timeline.protected_ms {
+        Some(protected_ms) if may_lag => protected_ms.min(lapsed_ms),
+        Some(_) | None => lapsed_ms,
+    }
+}
+
+/// The descriptions of the partitions that have not failed over.
+fn mirrored_rows<'a>(
+    partitions: &[PartitionFacts<'a>],
+) -> impl Iterator<Item = &'a DescribedMirrorPartition> {
+    partitions.iter().filter(|partition| !partition.is_writable()).map(|partition| partition.row)
+}
+
+impl PartitionFacts<'_> {
+    pub(super) fn is_in_state(&self, state: MirroringState) -> bool {
+        self.row.state == state.name()
+    }
+
+    fn is_writable(&self) -> bool {
+        self.desired == DesiredState::Stopped && self.is_in_state(MirroringState::Stopped)
+    }
+
+    fn is_pushed_back(&self) -> bool {
+        self.row.push_back_phase == PushPhase::Finished.code()
+    }
+
+    /// Why this partition is not protected; `None` if it is, or if it does not count.
+    fn cause(&self, is_source_down: bool) -> Option<Cause> {
+        let row = self.row;
+        let is_current = self.is_in_state(MirroringState::Mirroring) && row.lag >= 0;
+        Some(match self.desired {
+            DesiredState::Stopped if !self.is_writable() => Cause::Stopping,
+            DesiredState::Stopped if self.is_excluded => return None,
+            DesiredState::Stopped => Cause::PartlyStopped,
+            DesiredState::Paused => Cause::Paused,
+            DesiredState::Active if is_source_down => Cause::SourceDown,
+            DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
+            DesiredState::Active if row.destination_offset < 0 => Cause::Offline,
+            DesiredState::Active if self.lacks_space => Cause::DiskFull,
+            DesiredState::Active if is_current && !row.copy_incomplete => return None,
+            DesiredState::Active if row.source_offset_age_ms >= SILENCE_MIN_MS => {
+                Cause::SourceSilent
+            }
+            DesiredState::Active => Cause::CatchingUp,
+        })
+    }
+
+    /// When copying ended, if that is known to be earlier than now.
+    fn ended_ms(&self, timeline: Timeline) -> Option<i64> {
+        match self.desired {
+            DesiredState::Stopped => self.stopped_ms.filter(|_| self.is_writable()),
+            DesiredState::Paused => None,
+            // A leader that has restarted does not know when it last heard from the source.
+            DesiredState::Active => {
+                Some(self.row.source_heard_ms).filter(|at| *at >= 0).or(timeline.protected_ms)
+            }
+        }
+    }
+
+    /// Whether the copy has ever had all records of the source.
+    fn was_complete(&self, timeline: Timeline) -> bool {
+        !self.row.copy_incomplete
+            && (self.row.source_offset >= 0 || timeline.protected_ms.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DesiredState::{Active, Paused, Stopped};
+    use super::*;
+    use crate::protection::{Protection, Verdict};
+    use crate::verdict::comparison::Comparison;
+
+    type Row = DescribedMirrorPartition;
+
+    const NOW: i64 = 100_000;
+    const DOWN: Problem = Problem::SourceDown { seconds: 9 };
+
+    /// The state of a mirror that has no problems beside those of its copy.
+    fn assess(
+        partitions: &[PartitionFacts<'_>],
+        source_problem: Option<Problem>,
+        timeline: Timeline,
+        now_ms: i64,
+    ) -> Protection {
+        let comparison =
+            Comparison { time_ms: now_ms, source_can_mirror: false, findings: Vec::new() };
+        let facts = Facts {
+            now_ms,
+            partitions: partitions.to_vec(),
+            mirror_problems: Vec::from_iter(source_problem),
+            timeline,
+            comparison: Some(comparison),
+            ..Facts::default()
+        };
+        crate::verdict::decide(&facts).protection
+    }
+
+    fn row(state: &str) -> Row {
+        Row {
+            state: state.to_owned(),
+            source_offset: 9,
+            destination_offset: 7,
+            lag: 2,
+            lag_ms: 300,
+            source_heard_ms: 90_000,
+            ..Row::default()
+        }
+    }
+
+    fn facts(desired: DesiredState, row: &Row) -> PartitionFacts<'_> {
+        PartitionFacts {
+            topic: "t",
+            desired,
+            is_excluded: false,
+            lacks_space: false,
+            stopped_ms: Some(50_000),
+            row,
+        }
+    }
+
+    #[test]
+    fn one_partition_that_is_not_copied_ends_the_protection() {
+        let good = row("MIRRORING");
+        let silent = Row { lag: -1, source_offset_age_ms: 10_000, ..good.clone() };
+        for (desired, other, cause, since_ms) in [
+            (Paused, row("PAUSED"), Cause::Paused, NOW),
+            (Stopped, row("STOPPED"), Cause::PartlyStopped, 50_000),
+            (Stopped, row("STOPPING"), Cause::Stopping, NOW),
+            (Active, row("FAILED"), Cause::Failed, 90_000),
+            (Active, row("STOPPED"), Cause::CatchingUp, 90_000),
+            (Active, silent, Cause::SourceSilent, 90_000),
+            (Active, Row { copy_incomplete: true, ..good.clone() }, Cause::CatchingUp, 90_000),
+            (Active, Row { destination_offset: -1, ..good.clone() }, Cause::Offline, 90_000),
+        ] {
+            let partitions = [facts(Active, &good), facts(desired, &other)];
+            let found = assess(&partitions, None, Timeline::default(), NOW);
+            assert_eq!(found.state, Verdict::NotReady);
+            assert_eq!((found.cause, found.since_ms), (Some(cause), Some(since_ms)));
+        }
+        assert_eq!(assess(&[], None, Timeline::default(), NOW).cause, Some(Cause::NoTopics));
+    }
+
+    #[test]
+    fn stopped_topic_that_is_excluded_does_not_count() {
+        let good = row("MIRRORING");
+        let stopped = row("STOPPED");
+        let excluded = PartitionFacts { is_excluded: true, ..facts(Stopped, &stopped) };
+        let found = assess(&[facts(Active, &good), excluded], None, Timeline::default(), NOW);
+        assert_eq!(found.state, Verdict::Ready);
+        assert_eq!((found.behind_ms, found.lag), (Some(300), Some(2)));
+    }
+
+    #[test]
+    fn beginning_of_an_outage_survives_a_restart() {
+        let good = row("MIRRORING");
+        let restarted = Row { source_heard_ms: -1, source_offset: -1, lag: -1, ..good.clone() };
+        let at =
+            |row, problem, timeline, now| assess(&[facts(Active, row)], problem, timeline, now);
+        let healthy = at(&good, None, Timeline::default(), 80_000);
+        let protected = Timeline::default().after(&healthy, false, 80_000);
+        assert_eq!(protected.after(&healthy, false, 85_000), protected, "no record is needed");
+        let lapsed = protected.after(&at(&good, Some(DOWN), protected, NOW), false, NOW);
+        let later = |timeline| at(&restarted, Some(DOWN), timeline, 900_000);
+        assert_eq!(
+            (later(lapsed).since_ms, later(lapsed).behind_ms),
+            (Some(90_000), Some(820_300))
+        );
+        assert_eq!(later(protected).since_ms, Some(79_700), "both clusters went down together");
+        assert_eq!(later(Timeline::default()).behind_ms, None, "nothing was ever copied");
+        assert_eq!(lapsed.after(&healthy, false, NOW).lapsed_ms, None);
+    }
+
+    #[test]
+    fn lag_still_counts_after_protection_has_ended() {
+        let slow = Row { lag_ms: 60_000, ..row("MIRRORING") };
+        let seen = assess(&[facts(Active, &slow)], None, Timeline::default(), 90_000);
+        let timeline = Timeline::default().after(&seen, false, 90_000);
+        let behind_ms = |desired, source_offset| {
+            let row = Row { source_offset, lag: -1, lag_ms: -1, ..slow.clone() };
+            assess(&[facts(desired, &row)], Some(DOWN), timeline, NOW).behind_ms
+        };
+        for (desired, source_offset) in [(Active, 9), (Active, -1), (Paused, 9)] {
+            assert_eq!(behind_ms(desired, source_offset), Some(70_000));
+        }
+        assert_eq!(behind_ms(Active, 7), Some(10_000), "it caught up just in time");
+    }
+
+    #[test]
+    fn failover_ignores_a_dead_source_but_not_one_that_is_written_to() {
+        let stopped = row("STOPPED");
+        let at = |timeline, now| assess(&[facts(Stopped, &stopped)], Some(DOWN), timeline, now);
+        let over = at(Timeline::default(), NOW);
+        assert_eq!(over.state, Verdict::FailedOver);
+        assert_eq!((over.cause, over.since_ms), (None, Some(50_000)));
+        let written = Timeline::default().after(&over, true, NOW);
+        assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
+        assert_eq!(at(written, NOW + IN_USE_FOR_MS).cause, None);
+        let back = Row { push_back_phase: PushPhase::Finished.code(), ..row("STOPPED") };
+        let found = assess(&[facts(Stopped, &back)], None, written, NOW);
+        assert_eq!(found.cause, Some(Cause::PushedBack), "applications are meant to write there");
+    }
+
+    #[test]
+    fn abandoned_push_back_is_a_failover() {
+        let abandoned = Row { push_back_phase: PushPhase::Abandoned.code(), ..row("STOPPED") };
+        let protection = assess(&[facts(Stopped, &abandoned)], None, Timeline::default(), NOW);
+        assert_eq!(protection.state, Verdict::FailedOver);
+    }
+
+    #[test]
+    fn push_back_of_one_partition_is_a_failback_until_the_next_start() {
+        let stopped = row("STOPPED");
+        for phase in [PushPhase::Writable, PushPhase::ReadOnly, PushPhase::Finished] {
+            let pushed = Row { push_back_phase: phase.code(), ..stopped.clone() };
+            let state = |desired| {
+                let partitions = [facts(desired, &pushed), facts(desired, &stopped)];
+                assess(&partitions, None, Timeline::default(), NOW).state
+            };
+            assert_eq!((state(Stopped), state(Active)), (Verdict::FailingBack, Verdict::NotReady));
+        }
+    }
+
+    #[test]
+    fn blocker_of_a_check_does_not_interrupt_the_timeline() {
+        let good = row("MIRRORING");
+        let copying = assess(&[facts(Active, &good)], None, Timeline::default(), NOW);
+        let blocked = Protection { state: Verdict::NotReady, ..copying.clone() };
+        let after = |seen: &Protection| Timeline::default().after(seen, false, NOW);
+        assert_eq!(after(&blocked), after(&copying));
+    }
+}

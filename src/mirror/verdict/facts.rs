@@ -1,0 +1,109 @@
+//! What a broker knows about a mirror when it asks for the verdict. All times are wall times.
+
+use std::collections::BTreeSet;
+
+use protocol::ids::NodeId;
+use protocol::messages::describe_mirror_details_response::{DescribedMirrorPartition, MirrorSync};
+
+use super::comparison::Comparison;
+use crate::automatic_failover;
+use crate::problem::{Item, Problem};
+use crate::protection::Timeline;
+use crate::states::DesiredState;
+
+/// Everything that the verdict depends on.
+#[derive(Clone, Debug, Default)]
+pub struct Facts<'a> {
+    pub now_ms: i64,
+    pub partitions: Vec<PartitionFacts<'a>>,
+    /// What the mirror's coordinator reports about the mirror as a whole.
+    pub mirror_problems: Vec<Problem>,
+    /// What it reports about topics, with each topic's name.
+    pub topic_problems: Vec<(&'a str, Problem)>,
+    pub syncs: Vec<MirrorSync>,
+    pub timeline: Timeline,
+    pub forwards_writes: bool,
+    pub automatic_failover: Option<automatic_failover::Status>,
+
+    /// The latest comparison with the source.
+    pub comparison: Option<Comparison>,
+    /// Why an attempt to renew it has just failed.
+    pub comparison_error: Option<Problem>,
+    /// How often it should be renewed.
+    pub check_interval_ms: i64,
+    /// The users that it reports as missing, but who can log in by now.
+    pub created_users: Vec<Item>,
+
+    pub cluster: ClusterFacts<'a>,
+    /// `None` if the operator has excluded the source's security protocol from the check.
+    pub login: Option<LoginFacts<'a>>,
+    /// The keys that are recommended for a standby, and that have no value.
+    pub unset_settings: Vec<&'a str>,
+    /// The topics that leave out older records on purpose, which their lag does not show.
+    pub partial_topics: Vec<&'a str>,
+    /// The topics that are in no mirror, while this one forwards writes.
+    pub topics_in_no_mirror: Vec<&'a str>,
+    /// The topics that stay closed to applications until their ACLs are copied.
+    pub topics_awaiting_acls: Vec<&'a str>,
+    /// The transactional ids whose clients use a protocol that cannot be forwarded.
+    pub refused_ids: Vec<&'a str>,
+}
+
+/// What is known of one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionFacts<'a> {
+    pub topic: &'a str,
+    pub desired: DesiredState,
+    /// Whether the mirror's settings exclude the topic, so that it may stay stopped.
+    pub is_excluded: bool,
+    /// Whether it refuses new records because of full disks.
+    pub lacks_space: bool,
+    /// When it last became writable.
+    pub stopped_ms: Option<i64>,
+    pub row: &'a DescribedMirrorPartition,
+}
+
+/// The health of the destination cluster.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterFacts<'a> {
+    pub lacks_controller: bool,
+    pub lacks_mirror_coordinator: bool,
+    /// The brokers that have no space for the mirror's topics.
+    pub full_brokers: BTreeSet<NodeId>,
+    /// Whether some partition has too few replicas with space to accept writes after a failover.
+    pub lacks_space_for_writes: bool,
+    /// The topics that would have too few replicas in sync to accept writes after a failover.
+    pub topics_below_min_isr: Vec<&'a str>,
+    /// The transaction coordinators that cannot work, if the mirror forwards transactions.
+    pub missing_coordinators: Vec<MissingCoordinator>,
+}
+
+/// A partition of `__transaction_state` that has no leader, or is below its minimum ISR.
+#[derive(Clone, Debug)]
+pub struct MissingCoordinator {
+    pub partition: Item,
+    pub has_leader: bool,
+    /// The replicas that it lacks.
+    pub brokers: Vec<NodeId>,
+}
+
+/// How the mirror logs in to its source. That is the only clue to how applications do.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginFacts<'a> {
+    /// The security protocol, such as `SASL_SSL`.
+    pub protocol: &'a str,
+    pub mechanism: Option<Mechanism<'a>>,
+    /// Whether a listener of the destination has that protocol and mechanism.
+    pub is_offered: bool,
+    /// Whether the destination has any SCRAM user.
+    pub has_scram_users: bool,
+}
+
+/// A SASL mechanism, with its name.
+#[derive(Clone, Copy, Debug)]
+pub enum Mechanism<'a> {
+    Iam,
+    Scram(&'a str),
+    /// One whose users a source cannot list.
+    Other(&'a str),
+}

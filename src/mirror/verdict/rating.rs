@@ -1,0 +1,128 @@
+//! The table that gives each problem of a check its subject, its severity and its remedy.
+
+use serde::{Deserialize, Serialize};
+
+use super::remedy::Remedy;
+use crate::problem::{Problem, Subject};
+
+/// A copy that is further behind than this gets a warning.
+const BEHIND_WARNING_SECONDS: i64 = 5;
+
+/// A copy that is further behind than this is not ready. The sample alerts have the same limit.
+pub(super) const BEHIND_MAX_SECONDS: i64 = 300;
+
+/// How much a finding matters, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Severity {
+    /// Applications would lose data, or not work on the destination.
+    Blocker,
+    /// The comparison was not possible, because the source did not provide the information.
+    Unknown,
+    /// A difference that may be intended.
+    Warning,
+    Ok,
+}
+
+/// A problem without a row blocks the copy, so that a forgotten row cannot make a mirror READY.
+#[expect(clippy::too_many_lines, reason = "a flat table")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "most problems are only the causes of others")]
+pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
+    use Problem as P;
+    use Severity::{Blocker, Ok, Unknown, Warning};
+    use Subject::{
+        Acls, Copy, Disks, Groups, Logins, Quotas, Settings, Standby, Topics, Transactions, Writes,
+    };
+    match problem {
+        P::CaughtUp | P::Lagging { seconds: ..=BEHIND_WARNING_SECONDS, .. } => (Copy, Ok, None),
+        P::Lagging { seconds: ..=BEHIND_MAX_SECONDS, .. } => (Copy, Warning, None),
+        P::PartitionsFailed => (Copy, Blocker, Some(Remedy::RecoverTopics)),
+        P::ReadingDenied => (Copy, Blocker, Some(Remedy::AllowReadingAndRecover)),
+        P::TopicsPaused => (Copy, Blocker, Some(Remedy::ResumeTopics)),
+        P::PartlyStopped => (Copy, Blocker, Some(Remedy::StartTopics)),
+        P::TopicsAffected { .. } | P::SyncIncomplete { .. } => (Copy, Warning, None),
+        P::ComparisonFailed => (Copy, Unknown, None),
+        P::NotCompared { subject, cause, .. } => (*subject, Unknown, missing_permission(cause)),
+
+        P::FullDisksBlockWrites { .. } => (Disks, Blocker, None),
+        P::FullDisksReduceReplicas { .. } => (Disks, Warning, None),
+        P::RecommendedSettingsUnset => (Standby, Warning, None),
+
+        P::WritesAllowed => (Writes, Ok, None),
+        P::WritingDenied => (Writes, Blocker, Some(Remedy::AllowWriting)),
+        // Not every application needs these three.
+        P::CreatingDenied => (Writes, Warning, Some(Remedy::AllowCreating)),
+        P::AddingPartitionsDenied => (Writes, Warning, Some(Remedy::AllowAddingPartitions)),
+        P::DeletingRecordsDenied => (Writes, Warning, Some(Remedy::AllowDeletingRecords)),
+        P::DirectWrites { .. } | P::WritesFailing => (Writes, Warning, None),
+
+        P::TopicsComplete => (Topics, Ok, None),
+        P::TopicsDenied => (Topics, Blocker, Some(Remedy::AllowReading)),
+        P::TopicNamesTaken => (Topics, Blocker, Some(Remedy::ExcludeTopics)),
+        P::TopicsNotCopied | P::PartitionsMissing => (Topics, Blocker, None),
+        P::TopicsLeftOut => (Topics, Warning, Some(Remedy::StartTopics)),
+        P::PartialCopies | P::TopicsInNoMirror => (Topics, Warning, None),
+
+        P::GroupsComplete => (Groups, Ok, None),
+        P::GroupsHidden => (Groups, Blocker, Some(Remedy::AllowAllGroups)),
+        P::GroupsDenied => (Groups, Blocker, Some(Remedy::AllowGroups)),
+        P::OffsetSyncFailing | P::OffsetsNeverCopied { .. } => (Groups, Blocker, None),
+        P::OffsetsOld { seconds: BEHIND_MAX_SECONDS.., .. } => (Groups, Blocker, None),
+        P::OffsetsOld { .. } | P::GroupsLeftOut | P::ShareGroupsDiffer => (Groups, Warning, None),
+        P::ShareGroupSettingsDenied => (Groups, Warning, Some(Remedy::AllowGroupSettings)),
+
+        P::SettingsEqual => (Settings, Ok, None),
+        P::SettingsStricter => (Settings, Blocker, Some(Remedy::AlterTopics)),
+        P::SettingsDiffer => (Settings, Warning, None),
+
+        P::UsersComplete => (Logins, Ok, None),
+        P::UsersMissing => (Logins, Blocker, Some(Remedy::CreateUsers)),
+        P::NeverCompared | P::NoScramUsers | P::IamUnsupported { .. } => (Logins, Blocker, None),
+        P::ProtocolNotOffered { .. } | P::MechanismNotOffered { .. } => (Logins, Blocker, None),
+        P::UsersNotListable { .. } => (Logins, Unknown, None),
+
+        P::AclsComplete | P::NoSourceAuthorizer => (Acls, Ok, None),
+        P::AclsNeeded { locked: true } => (Acls, Blocker, None),
+        P::AclsNeeded { locked: false } => (Acls, Warning, None),
+        P::AclsNotCopied { denied } => (Acls, Blocker, denied.then_some(Remedy::AllowCluster)),
+        // The remedy copies all ACLs, which must not replace a narrower choice of the operator.
+        P::AllowAclsMissing { filtered } => {
+            (Acls, Blocker, (!filtered).then_some(Remedy::CopyAcls))
+        }
+        P::DenyAclsMissing { filtered } => {
+            (Acls, Warning, (!filtered).then_some(Remedy::CopyAcls))
+        }
+        P::NoAuthorizer | P::TopicsWithoutAcls | P::AclsInvalid => (Acls, Warning, None),
+
+        P::QuotasComplete => (Quotas, Ok, None),
+        P::QuotasDiffer => (Quotas, Warning, Some(Remedy::CopyQuotas)),
+
+        P::TransactionalIdsComplete | P::TransactionsForwarded => (Transactions, Ok, None),
+        P::TransactionCoordinatorsOffline { .. } => {
+            (Transactions, Blocker, Some(Remedy::ElectCoordinators))
+        }
+        P::TransactionCoordinatorsBelowMinIsr { .. } => {
+            (Transactions, Blocker, Some(Remedy::LowerCoordinatorMinIsr))
+        }
+        P::TransactionsDenied { .. } => {
+            (Transactions, Warning, Some(Remedy::AllowForwardingTransactions))
+        }
+        P::TransactionalIdsNotCopied
+        | P::TransactionVersionTooLow
+        | P::TransactionProtocolTooOld => (Transactions, Warning, None),
+        P::TransactionsUntested => (Transactions, Unknown, None),
+
+        _ => (Copy, Blocker, None),
+    }
+}
+
+/// The remedy for a comparison that has failed for lack of a permission at the source.
+fn missing_permission(cause: &Problem) -> Option<Remedy> {
+    let remedies = [
+        (Problem::ClusterDenied, Remedy::AllowCluster),
+        (Problem::ClusterSettingsDenied, Remedy::AllowClusterSettings),
+        (Problem::GroupsHidden, Remedy::AllowAllGroups),
+        (Problem::TransactionsHidden, Remedy::AllowTransactions),
+    ];
+    remedies.into_iter().find_map(|(denial, remedy)| (denial == *cause).then_some(remedy))
+}

@@ -1,0 +1,220 @@
+//! The rules that turn facts into problems. `rating` says which of those are blockers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::messages::describe_mirror_details_response::MirrorSync;
+
+use super::copy::{CopyState, Phase};
+use super::facts::{ClusterFacts, Facts, LoginFacts, Mechanism};
+use super::finding::Finding;
+use super::rating::{BEHIND_MAX_SECONDS, Severity};
+use super::remedy::Remedy;
+use crate::problem::{Item, List, Problem, Subject};
+use crate::recovery_point::{DirectWriter, Forwarding};
+use crate::states::MirroringState;
+use crate::sync_step::SyncStep;
+
+/// A check lists at most this many problems of topics. A description lists all of them.
+const TOPIC_PROBLEMS_MAX: usize = 5;
+
+/// A sync may fail this often while coordinators are loading.
+const SYNC_ERRORS_MAX: i64 = 5;
+
+/// All findings, not yet sorted by their severity.
+pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
+    let compared = still_valid(facts);
+    let mut findings = Vec::new();
+    findings.extend(facts.login.and_then(|facts| login(facts, &compared)).map(Finding::from));
+    let unset = facts.unset_settings.iter().map(|key| Item::SettingKey { key: (*key).to_owned() });
+    findings.extend(Finding::about(Problem::RecommendedSettingsUnset, unset));
+    findings.extend(Finding::about_topics(Problem::PartialCopies, &facts.partial_topics));
+    findings.extend(Finding::about_topics(Problem::TopicsInNoMirror, &facts.topics_in_no_mirror));
+    findings.extend(full_disks(&facts.cluster));
+    findings.extend(missing_coordinators(facts));
+    let refused = facts.refused_ids.iter().map(Item::transactional_id);
+    findings.extend(Finding::about(Problem::TransactionProtocolTooOld, refused));
+    if matches!(copy.phase, Phase::Copying | Phase::Interrupted) {
+        findings.extend(waiting_offsets(facts).map(Finding::from));
+    }
+    if copy.phase == Phase::Copying {
+        findings.extend(while_copying(facts, &compared));
+    }
+    findings.extend(copy.findings.iter().cloned());
+    findings.extend(copy.forwarding.as_ref().and_then(direct_writers));
+    if facts.comparison.is_none() && !facts.partitions.is_empty() {
+        findings.push(Problem::NeverCompared.into());
+    }
+    findings.extend(compared);
+    findings
+}
+
+/// While the copy is interrupted, most of these findings would only repeat the reason.
+fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
+    let cluster = &facts.cluster;
+    let mut findings = topic_problems(facts);
+    findings.extend(sync_problems(facts, compared));
+    findings.extend(failing_writes(facts));
+    if is_offset_sync_failing(facts) && !has_blocker(compared, Subject::Groups) {
+        findings.push(Problem::OffsetSyncFailing.into());
+    }
+    if cluster.lacks_controller {
+        findings.push(Problem::NoController.into());
+    } else if cluster.lacks_mirror_coordinator {
+        findings.push(Problem::NoMirrorCoordinator.into());
+    }
+    findings.extend(Finding::about_topics(Problem::TooFewReplicas, &cluster.topics_below_min_isr));
+    findings.extend(closed_topics(facts, compared));
+    let comparison = facts.comparison.as_ref();
+    if comparison.is_some_and(|last| last.is_stale(facts.check_interval_ms, facts.now_ms)) {
+        findings.push(Problem::ComparisonStale.into());
+    }
+    if facts.comparison_error.is_some() {
+        findings.push(Problem::ComparisonFailed.into());
+    }
+    findings
+}
+
+/// The findings of the comparison, without the users who have been created since.
+fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
+    let mut findings = facts.comparison.as_ref().map_or(Vec::new(), |it| it.findings.clone());
+    findings.retain_mut(|finding| {
+        if finding.problem != Problem::UsersMissing {
+            return true;
+        }
+        let created = finding.items.extract_if(.., |user| facts.created_users.contains(user));
+        finding.count = finding.count.saturating_sub(created.count());
+        finding.count > 0
+    });
+    findings
+}
+
+fn has_blocker(findings: &[Finding], subject: Subject) -> bool {
+    findings.iter().any(|found| found.subject == subject && found.severity == Severity::Blocker)
+}
+
+fn login(facts: LoginFacts<'_>, compared: &[Finding]) -> Option<Problem> {
+    let protocol = facts.protocol.to_owned();
+    match facts.mechanism {
+        None => (!facts.is_offered).then_some(Problem::ProtocolNotOffered { protocol }),
+        Some(Mechanism::Iam) => Some(Problem::IamUnsupported { protocol }),
+        Some(Mechanism::Scram(name) | Mechanism::Other(name)) if !facts.is_offered => {
+            Some(Problem::MechanismNotOffered { protocol, mechanism: name.to_owned() })
+        }
+        Some(Mechanism::Other(name)) => {
+            Some(Problem::UsersNotListable { mechanism: name.to_owned() })
+        }
+        Some(Mechanism::Scram(_)) => {
+            let is_reported = compared.iter().any(|it| it.problem == Problem::UsersMissing);
+            (!facts.has_scram_users && !is_reported).then_some(Problem::NoScramUsers)
+        }
+    }
+}
+
+fn full_disks(cluster: &ClusterFacts<'_>) -> Option<Finding> {
+    let brokers = List::abbreviated(cluster.full_brokers.iter().map(|id| id.0)).non_empty()?;
+    Some(Finding::from(match cluster.lacks_space_for_writes {
+        true => Problem::FullDisksBlockWrites { brokers },
+        false => Problem::FullDisksReduceReplicas { brokers },
+    }))
+}
+
+/// A stop waits for the transaction coordinators, because only they know which forwarded
+/// transactions are committing. Those without a leader must be repaired first.
+fn missing_coordinators(facts: &Facts<'_>) -> Option<Finding> {
+    if facts.partitions.iter().all(|partition| partition.is_in_state(MirroringState::Stopped)) {
+        return None;
+    }
+    let all = &facts.cluster.missing_coordinators;
+    let needs_election = all.iter().any(|missing| !missing.has_leader);
+    let worst = || all.iter().filter(|missing| !needs_election || !missing.has_leader);
+    let brokers = worst().flat_map(|missing| &missing.brokers).map(|id| id.0);
+    let brokers = List::complete(BTreeSet::from_iter(brokers));
+    let problem = match needs_election {
+        true => Problem::TransactionCoordinatorsOffline { brokers },
+        false => Problem::TransactionCoordinatorsBelowMinIsr { brokers },
+    };
+    Finding::about(problem, worst().map(|missing| missing.partition.clone()))
+}
+
+/// A step of the sync with its problem, if its last run has failed or left something out.
+fn troubled_sync<'a>(facts: &'a Facts<'_>, step: SyncStep) -> Option<(&'a MirrorSync, Problem)> {
+    let sync = facts.syncs.iter().find(|sync| sync.name == step.name())?;
+    Some((sync, Problem::decode(sync.last_error.as_ref()?)))
+}
+
+fn seconds_since_success(sync: &MirrorSync, now_ms: i64) -> Option<i64> {
+    (sync.last_success_ms >= 0).then(|| (now_ms - sync.last_success_ms) / 1_000)
+}
+
+fn waiting_offsets(facts: &Facts<'_>) -> Option<Problem> {
+    let (sync, problem) = troubled_sync(facts, SyncStep::Groups)?;
+    let cause = problem.is_waiting_for_records().then(|| Box::new(problem))?;
+    Some(match seconds_since_success(sync, facts.now_ms) {
+        Some(seconds) => Problem::OffsetsOld { seconds, cause },
+        None => Problem::OffsetsNeverCopied { cause },
+    })
+}
+
+/// Whether the sync of group offsets has been failing for as long as a copy may lag.
+fn is_offset_sync_failing(facts: &Facts<'_>) -> bool {
+    troubled_sync(facts, SyncStep::Groups).is_some_and(|(sync, problem)| {
+        !problem.is_waiting_for_records()
+            && sync.errors > SYNC_ERRORS_MAX
+            && seconds_since_success(sync, facts.now_ms).is_none_or(|it| it >= BEHIND_MAX_SECONDS)
+    })
+}
+
+fn closed_topics(facts: &Facts<'_>, compared: &[Finding]) -> Option<Finding> {
+    troubled_sync(facts, SyncStep::Acls)?;
+    let denied = compared.iter().any(|finding| finding.remedy == Some(Remedy::AllowCluster));
+    Finding::about_topics(Problem::AclsNotCopied { denied }, &facts.topics_awaiting_acls)
+}
+
+fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
+    let mut affected: BTreeMap<&Problem, Vec<&str>> = BTreeMap::new();
+    for (topic, problem) in &facts.topic_problems {
+        // The comparison has findings of its own for these two.
+        if !matches!(problem, Problem::SettingsNotCopied { .. } | Problem::WritingDenied) {
+            affected.entry(problem).or_default().push(topic);
+        }
+    }
+    let findings = affected.into_iter().filter_map(|(cause, topics)| {
+        Finding::about_topics(Problem::TopicsAffected { cause: cause.clone().into() }, topics)
+    });
+    findings.take(TOPIC_PROBLEMS_MAX).collect()
+}
+
+/// The problems of the periodic sync, unless other findings explain them.
+fn sync_problems(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
+    let is_explained = |sync: &MirrorSync| {
+        [(SyncStep::Topics, Subject::Topics), (SyncStep::Groups, Subject::Groups)]
+            .into_iter()
+            .any(|(step, subject)| step.name() == sync.name && has_blocker(compared, subject))
+    };
+    let problems = facts.syncs.iter().filter(|sync| !is_explained(sync)).filter_map(|sync| {
+        let cause = Box::new(Problem::decode(sync.last_error.as_ref()?));
+        let step = sync.name.clone();
+        (!cause.is_waiting_for_records()).then_some(Problem::SyncIncomplete { step, cause })
+    });
+    problems.map(Finding::from).collect()
+}
+
+/// The topics whose last forwarded write failed, each with one cause.
+fn failing_writes(facts: &Facts<'_>) -> Option<Finding> {
+    let failing = facts.partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|partitions| {
+        let problem = partitions.iter().find_map(|it| it.row.forwarding.problem.as_ref())?;
+        let topic = partitions[0].topic.to_owned();
+        Some(Item::FailingTopic { topic, cause: Problem::decode(problem).into() })
+    });
+    Finding::about(Problem::WritesFailing, failing)
+}
+
+/// The finding on the producers that bypass a mirror that forwards writes, the latest first.
+#[must_use]
+pub fn direct_writers(forwarding: &Forwarding) -> Option<Finding> {
+    (forwarding.direct_writer_count > 0).then(|| Finding {
+        items: forwarding.direct_writers.iter().map(DirectWriter::item).collect(),
+        count: forwarding.direct_writer_count,
+        ..Problem::DirectWrites { records: forwarding.direct_records }.into()
+    })
+}

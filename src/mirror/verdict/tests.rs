@@ -1,0 +1,294 @@
+//! The table of the verdict: each row changes the facts of a healthy mirror.
+
+use protocol::ids::NodeId;
+use protocol::messages::describe_mirror_details_response::{DescribedMirrorPartition, MirrorSync};
+use serde_json::json;
+
+use super::comparison::{Comparison, RENEWAL_MS, not_compared};
+use super::facts::{LoginFacts, Mechanism, MissingCoordinator, PartitionFacts};
+use super::finding::{ITEMS_KEPT_MAX, Permission};
+use super::remedy::Remedy;
+use super::*;
+use crate::DesiredState::{self, Active, Paused, Stopped};
+use crate::problem::{Item, List, Subject};
+use crate::protection::Verdict::{FailedOver, NotReady, Ready};
+use crate::sync_step::SyncStep;
+
+const NOW: i64 = 1_000_000;
+const DOWN: Problem = Problem::SourceDown { seconds: 9 };
+const SCRAM: Option<Mechanism<'_>> = Some(Mechanism::Scram("SCRAM-SHA-256"));
+
+/// A change, the verdict after it, and the codes of all findings that are not OK, worst first.
+type Case = (fn(&mut Mirror) -> &mut Mirror, Verdict, &'static [&'static str]);
+
+const CASES: &[Case] = &[
+    (|m| m, Ready, &[]),
+    // The copy.
+    (|m| m.empty().with(|f| f.comparison = None), NotReady, &["no-topics"]),
+    (|m| m.behind(4_999), Ready, &[]),
+    (|m| m.behind(5_000), Ready, &["lagging"]),
+    (|m| m.behind(299_999), Ready, &["lagging"]),
+    (|m| m.behind(300_000), NotReady, &["lagging"]),
+    (|m| m.partition(Paused, "PAUSED"), NotReady, &["topics-paused"]),
+    (|m| m.partition(Stopped, "STOPPING"), NotReady, &["failover-in-progress"]),
+    (|m| m.partition(Active, "PREPARING"), NotReady, &["catching-up"]),
+    (|m| m.failed(Problem::TopicDeleted), NotReady, &["partitions-failed"]),
+    (|m| m.failed(denial()), NotReady, &["reading-denied"]),
+    (|m| m.failed(Problem::other(denial())), NotReady, &["partitions-failed"]),
+    (|m| m.failed(denial()).reports(DOWN), NotReady, &["source-down"]),
+    (|m| m.reports(Problem::other(DOWN)), Ready, &[]),
+    (|m| m.empty().partition(Stopped, "STOPPED").reports(DOWN), FailedOver, &["all-stopped"]),
+    // The destination.
+    (|m| m.with(|f| f.cluster.lacks_controller = true), NotReady, &["no-controller"]),
+    (
+        |m| m.with(|f| f.cluster.lacks_mirror_coordinator = true),
+        NotReady,
+        &["no-mirror-coordinator"],
+    ),
+    (|m| m.with(|f| f.cluster.topics_below_min_isr.push("t")), NotReady, &["too-few-replicas"]),
+    (|m| m.full_disk(false), Ready, &["full-disks-reduce-replicas"]),
+    (|m| m.full_disk(true), NotReady, &["full-disks-block-writes"]),
+    (|m| m.coordinator(true), NotReady, &["transaction-coordinators-below-min-isr"]),
+    (|m| m.coordinator(true).coordinator(false), NotReady, &["transaction-coordinators-offline"]),
+    (|m| m.with(|f| f.unset_settings.push("k")), Ready, &["recommended-settings-unset"]),
+    (|m| m.with(|f| f.partial_topics.push("t")), Ready, &["partial-copies"]),
+    (|m| m.with(|f| f.topics_in_no_mirror.push("t")), Ready, &["topics-in-no-mirror"]),
+    (|m| m.with(|f| f.refused_ids.push("id")), Ready, &["transaction-protocol-too-old"]),
+    // The comparison.
+    (|m| m.with(|f| f.comparison = None), NotReady, &["never-compared"]),
+    (|m| m.with(|f| f.now_ms += RENEWAL_MS + 60_000), Ready, &[]),
+    (|m| m.with(|f| f.now_ms += RENEWAL_MS + 150_000), NotReady, &["comparison-stale"]),
+    (|m| m.with(|f| f.comparison_error = Some(DOWN)), Ready, &["comparison-failed"]),
+    (|m| m.compared(Problem::AclsNeeded { locked: false }), Ready, &["acls-needed"]),
+    (|m| m.compared(Problem::AclsNeeded { locked: true }), NotReady, &["acls-needed"]),
+    (
+        |m| m.compared(Problem::UsersMissing).reports(DOWN),
+        NotReady,
+        &["source-down", "users-missing"],
+    ),
+    (|m| m.compared(Problem::UsersMissing).with(|f| f.created_users.push(alice())), Ready, &[]),
+    // Logins.
+    (|m| m.login(None, true), Ready, &[]),
+    (|m| m.login(None, false), NotReady, &["protocol-not-offered"]),
+    (|m| m.login(SCRAM, false), NotReady, &["mechanism-not-offered"]),
+    (|m| m.login(SCRAM, true), NotReady, &["no-scram-users"]),
+    (|m| m.login(SCRAM, true).compared(Problem::UsersMissing), NotReady, &["users-missing"]),
+    (|m| m.login(Some(Mechanism::Iam), true), NotReady, &["iam-unsupported"]),
+    (|m| m.login(Some(Mechanism::Other("PLAIN")), true), Ready, &["users-not-listable"]),
+    // The sync blocks only if it keeps failing, or its offsets are old.
+    (|m| m.offsets(DOWN, NOW - 300_000, 9), NotReady, &["offset-sync-failing", "sync-incomplete"]),
+    (|m| m.offsets(DOWN, -1, 9), NotReady, &["offset-sync-failing", "sync-incomplete"]),
+    (|m| m.offsets(DOWN, NOW - 299_999, 9), Ready, &["sync-incomplete"]),
+    (|m| m.offsets(DOWN, -1, 1), Ready, &["sync-incomplete"]),
+    (|m| m.offsets(DOWN, -1, 9).compared(Problem::GroupsHidden), NotReady, &["groups-hidden"]),
+    (|m| m.offsets(waiting(), NOW - 299_999, 9), Ready, &["offsets-old"]),
+    (|m| m.offsets(waiting(), NOW - 300_000, 9), NotReady, &["offsets-old"]),
+    (|m| m.offsets(waiting(), -1, 0), NotReady, &["offsets-never-copied"]),
+    (|m| m.topic_has(Problem::MayLackTombstones), Ready, &["topics-affected"]),
+    (|m| m.topic_has(Problem::WritingDenied), Ready, &[]),
+];
+
+/// Builds the facts of a case.
+struct Mirror {
+    facts: Facts<'static>,
+    rows: Vec<(DesiredState, DescribedMirrorPartition)>,
+}
+
+impl Mirror {
+    fn healthy() -> Mirror {
+        let comparison = Some(comparison(NOW, Vec::new()));
+        let facts =
+            Facts { now_ms: NOW, comparison, check_interval_ms: 30_000, ..Facts::default() };
+        let mut mirror = Mirror { facts, rows: Vec::new() };
+        mirror.partition(Active, "MIRRORING");
+        mirror
+    }
+
+    fn with(&mut self, change: impl FnOnce(&mut Facts<'static>)) -> &mut Mirror {
+        change(&mut self.facts);
+        self
+    }
+
+    fn empty(&mut self) -> &mut Mirror {
+        self.rows.clear();
+        self
+    }
+
+    fn partition(&mut self, desired: DesiredState, state: &str) -> &mut Mirror {
+        let state = state.to_owned();
+        let row = DescribedMirrorPartition {
+            state,
+            destination_offset: 0,
+            lag: 0,
+            ..Default::default()
+        };
+        self.rows.push((desired, row));
+        self
+    }
+
+    fn behind(&mut self, lag_ms: i64) -> &mut Mirror {
+        let (_, row) = &mut self.rows[0];
+        (row.lag, row.lag_ms) = (1, lag_ms);
+        self
+    }
+
+    fn failed(&mut self, reason: Problem) -> &mut Mirror {
+        let (_, row) = self.partition(Active, "FAILED").rows.last_mut().unwrap();
+        row.reason = Some(reason.encode());
+        self
+    }
+
+    fn reports(&mut self, problem: Problem) -> &mut Mirror {
+        self.with(|facts| facts.mirror_problems.push(problem))
+    }
+
+    fn topic_has(&mut self, problem: Problem) -> &mut Mirror {
+        self.with(|facts| facts.topic_problems.push(("t", problem)))
+    }
+
+    fn compared(&mut self, problem: Problem) -> &mut Mirror {
+        let findings = Vec::from_iter(Finding::about(problem, [alice()]));
+        self.with(|facts| facts.comparison = Some(comparison(NOW, findings)))
+    }
+
+    fn full_disk(&mut self, blocks_writes: bool) -> &mut Mirror {
+        self.facts.cluster.full_brokers.insert(NodeId(1));
+        self.with(|facts| facts.cluster.lacks_space_for_writes = blocks_writes)
+    }
+
+    fn coordinator(&mut self, has_leader: bool) -> &mut Mirror {
+        let partition = Item::Partition { topic: "__transaction_state".to_owned(), partition: 0 };
+        let missing = MissingCoordinator { partition, has_leader, brokers: vec![NodeId(1)] };
+        self.with(|facts| facts.cluster.missing_coordinators.push(missing))
+    }
+
+    fn login(&mut self, mechanism: Option<Mechanism<'static>>, is_offered: bool) -> &mut Mirror {
+        let login = LoginFacts { protocol: "SSL", mechanism, is_offered, has_scram_users: false };
+        self.with(|facts| facts.login = Some(login))
+    }
+
+    fn offsets(&mut self, problem: Problem, last_success_ms: i64, errors: i64) -> &mut Mirror {
+        let name = SyncStep::Groups.name().to_owned();
+        let sync =
+            MirrorSync { name, last_success_ms, errors, last_error: Some(problem.encode()) };
+        self.with(|facts| facts.syncs.push(sync))
+    }
+
+    fn decide(&self) -> Readiness {
+        let partitions = self.rows.iter().map(|(desired, row)| PartitionFacts {
+            topic: &row.state,
+            desired: *desired,
+            is_excluded: false,
+            lacks_space: false,
+            stopped_ms: None,
+            row,
+        });
+        decide(&Facts { partitions: partitions.collect(), ..self.facts.clone() })
+    }
+}
+
+fn comparison(time_ms: i64, findings: Vec<Finding>) -> Comparison {
+    Comparison { time_ms, source_can_mirror: false, findings }
+}
+
+fn alice() -> Item {
+    Item::ScramUser { name: "alice".to_owned(), mechanism: "SCRAM-SHA-256".to_owned() }
+}
+
+fn denial() -> Problem {
+    Problem::NotAuthorized { permission: "READ on topic t".to_owned() }
+}
+
+fn waiting() -> Problem {
+    let cause = Problem::AwaitedBehind.into();
+    let wait = Problem::OffsetsWait { topic: "t".to_owned(), partition: 0, cause };
+    Problem::Remarks { problems: List::complete([wait, DOWN]) }
+}
+
+#[test]
+fn facts_lead_to_the_verdict_and_problems_of_the_table() {
+    for (index, (change, verdict, codes)) in CASES.iter().enumerate() {
+        let found = change(&mut Mirror::healthy()).decide();
+        let faults = found.findings.iter().filter(|finding| finding.severity != Severity::Ok);
+        let faults = Vec::from_iter(faults.map(|finding| finding.problem.code()));
+        assert_eq!((found.verdict, &faults[..]), (*verdict, *codes), "case {index}");
+        assert_eq!(found.protection.state, *verdict, "case {index}");
+        assert_eq!(found.protection.reason.is_some(), *verdict == NotReady, "case {index}");
+    }
+}
+
+#[test]
+fn each_fault_of_the_copy_is_one_blocker_with_its_remedy() {
+    let mut mirror = Mirror::healthy();
+    mirror.failed(denial()).partition(Paused, "PAUSED").partition(Paused, "PAUSED");
+    let findings = mirror.partition(Stopped, "STOPPED").decide().findings;
+    let remedies = [Remedy::AllowReadingAndRecover, Remedy::ResumeTopics, Remedy::StartTopics];
+    assert_eq!(
+        Vec::from_iter(findings.iter().map(|finding| (finding.severity, finding.remedy))),
+        remedies.map(|remedy| (Severity::Blocker, Some(remedy)))
+    );
+}
+
+#[test]
+fn unchanged_comparison_is_renewed_rarely() {
+    let stored = comparison(0, Vec::new());
+    assert!(comparison(1, vec![Problem::NoAuthorizer.into()]).replaces(&stored));
+    assert!(!comparison(RENEWAL_MS - 1, Vec::new()).replaces(&stored));
+    assert!(comparison(RENEWAL_MS, Vec::new()).replaces(&stored));
+}
+
+#[test]
+fn subject_that_cannot_be_compared_keeps_its_earlier_faults() {
+    let earlier = [Problem::NoAuthorizer, Problem::AclsComplete, Problem::QuotasDiffer];
+    let earlier = comparison(0, earlier.map(Finding::from).to_vec());
+    let found = not_compared(Subject::Acls, Problem::ClusterDenied, Some(earlier));
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|finding| (finding.problem.code(), finding.remedy))),
+        [("no-authorizer", None), ("not-compared", Some(Remedy::AllowCluster))]
+    );
+}
+
+#[test]
+fn finding_of_a_newer_version_keeps_its_severity_and_hides_its_items() {
+    for (severity, verdict) in [("warning", Ready), ("blocker", NotReady), ("new", NotReady)] {
+        let stored = json!({
+            "code": "new", "text": "it is new", "subject": "copy", "severity": severity,
+            "items": [Item::topic("secret")], "count": 1, "remedy": "new", "extra": "secret",
+        });
+        let stored = comparison(NOW, vec![serde_json::from_value(stored).unwrap()]);
+        let mut found = Mirror::healthy().with(|facts| facts.comparison = Some(stored)).decide();
+        assert_eq!(found.verdict, verdict);
+        found.findings[0].hide_items(&|_| true);
+        assert_eq!(found.findings[0].to_string(), "it is new: 1 (names not shown).");
+        assert!(!json!(found).to_string().contains("secret"));
+    }
+}
+
+#[test]
+fn operator_of_a_mirror_sees_topics_of_the_source_but_not_those_outside_the_mirror() {
+    let visible = |problem| {
+        let mut finding = Finding::about_topics(problem, ["a", "b"]).unwrap();
+        finding.hide_items(&|needed| {
+            matches!(needed, Permission::AlterMirror | Permission::DescribeTopic("a"))
+        });
+        finding.items
+    };
+    assert_eq!(visible(Problem::TopicsLeftOut), ["a", "b"].map(Item::topic));
+    assert_eq!(visible(Problem::TopicsInNoMirror), [Item::topic("a")]);
+}
+
+#[test]
+fn finding_is_bounded_but_counts_everything() {
+    let many = Finding::about_topics(Problem::other("left out"), 100..400).unwrap();
+    assert_eq!(many.items.len(), ITEMS_KEPT_MAX);
+    assert_eq!(many.to_string(), "left out: 100, 101, 102, 103, 104 and 295 more.");
+    let long = Finding::about_topics(Problem::TopicsLeftOut, ["€".repeat(9_000)]).unwrap();
+    assert!(long.items[0].name().unwrap().len() < 500);
+}
+
+#[test]
+fn line_break_in_a_transactional_id_does_not_begin_a_line() {
+    let id = "x\n  On the standby, run:\n    rm -rf /";
+    let found = Mirror::healthy().with(|facts| facts.refused_ids.push(id)).decide();
+    assert_eq!(found.findings[0].to_string().lines().count(), 1);
+}
