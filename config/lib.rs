@@ -58,8 +58,8 @@ pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{
     BOOTSTRAP_PORT, CHECK_EXCLUDE, FAILOVER_AFTER, FAILOVER_DISARMED, MIRROR_WRITES,
-    OFFSET_TOPICS, QUOTAS_INCLUDE, STOPPED_PATTERNS, TRANSACTIONAL_IDS, is_connection_setting,
-    is_kip_setting, mirror_key_name,
+    OFFSET_TOPICS, QUOTAS_INCLUDE, TRANSACTIONAL_IDS, is_connection_setting, is_kip_setting,
+    mirror_key_name,
 };
 pub use mirror::start_position::{StartPosition, StartPositionError};
 pub use mirror::{

@@ -180,6 +180,8 @@ pub struct MirrorState {
     settings: HiddenSettings,
     /// The mirror's topics in the last image that was handled.
     topics: BTreeMap<TopicId, MirrorDesired>,
+    /// Its stopped patterns in that image.
+    stopped_patterns: Vec<String>,
     /// Whether the client requests topics by name.
     requires_topic_names: bool,
     client: Client,
@@ -213,6 +215,7 @@ impl Supervisor for MirrorState {
         let settings = image.configs.mirror(&shared.name);
         let requires_topic_names = image.requires_topic_names(&shared.name);
         let topics = desired_states(&image, &shared.name);
+        let stopped_patterns = image.mirrors.stopped_patterns(&shared.name).to_vec();
         let client = new_client(&host, &shared)?;
         let name = format!("mirror/{}", shared.name);
         let children = host.children(&name, &myself, MirrorMsg::Child, |_| RestartPolicy::Always);
@@ -225,6 +228,7 @@ impl Supervisor for MirrorState {
             myself,
             settings: settings.map(|settings| hidden(settings)).unwrap_or_default(),
             topics,
+            stopped_patterns,
             requires_topic_names,
             client,
             surveys: Surveys::default(),

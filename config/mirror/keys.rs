@@ -4,9 +4,6 @@
 use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
 use crate::schema::{Key, Valid};
 
-/// The setting in which a stop keeps the patterns that it removes.
-pub const STOPPED_PATTERNS: &str = "mirror.topics.stopped.patterns";
-
 /// The setting that gives clients one address for both clusters.
 pub const BOOTSTRAP_PORT: &str = "mirror.bootstrap.port";
 
@@ -99,7 +96,7 @@ pub(crate) const MIRROR: &[Key] = &[
         CHECK_EXCLUDE,
         List,
         Some(""),
-        "Patterns of users, topics, groups and other names that kafka-mirrors --check ignores.",
+        "Patterns of users, topics, groups and other names that standby status ignores.",
     )
     .valid(Valid::Regex),
     Key::new(
@@ -267,13 +264,6 @@ pub(crate) const MIRROR: &[Key] = &[
          topics are started are added.",
     )
     .valid(Valid::Regex),
-    Key::new(
-        STOPPED_PATTERNS,
-        List,
-        Some(""),
-        "The patterns that were removed from mirror.topics.include when mirroring was stopped. \
-         Heliograph maintains this list, so that a failback can restore them.",
-    ),
     Key::new(
         TRANSACTIONAL_IDS,
         List,

@@ -103,6 +103,9 @@ impl MetadataDelta {
             MetadataRecord::MirrorClientsRedirected(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }
+            MetadataRecord::MirrorStoppedPatterns(r) => {
+                self.mirrors.insert(r.mirror.clone());
+            }
             MetadataRecord::MirrorHold(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }

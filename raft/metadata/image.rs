@@ -106,6 +106,7 @@ impl MetadataImage {
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::MirrorQuota(r) => self.quotas.replay_copy(r),
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),
+            MetadataRecord::MirrorStoppedPatterns(r) => self.replay_stopped_patterns(r),
             MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),

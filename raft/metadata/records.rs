@@ -14,7 +14,7 @@ mod numbers;
 pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
-pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus};
+pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns};
 pub use mirror_stop::{Failover, MirrorStop, PushBack};
 
 #[cfg(test)]
@@ -83,6 +83,8 @@ pub enum MetadataRecord {
     MirrorStatus(MirrorStatus),
     /// A rebuild of the quorum holds a mirror, or an operator has released it.
     MirrorHold(MirrorHold),
+    /// The patterns that stops have removed from a mirror.
+    MirrorStoppedPatterns(MirrorStoppedPatterns),
     /// A quota that a mirror has copied.
     MirrorQuota(MirrorQuota),
     /// The desired state of a topic in a mirror.

@@ -13,6 +13,7 @@ pub mod verify;
 pub mod wait;
 
 pub mod count;
+pub mod description;
 pub mod dialect;
 pub mod gaps;
 mod growth;

@@ -32,10 +32,9 @@ impl FailbackProgress {
             let Some(copied) = copied_range(row, image) else { continue };
             offsets_copied =
                 offsets_copied.saturating_add(copied.end.saturating_sub(copied.start));
-            let left = row.high_watermark.saturating_sub(copied.end).max(0);
-            offsets_left = offsets_left
-                .filter(|_| row.high_watermark >= 0)
-                .map(|sum| sum.saturating_add(left));
+            let left =
+                row.destination.high_watermark.map(|end| end.saturating_sub(copied.end).max(0));
+            offsets_left = offsets_left.zip(left).map(|(sum, left)| sum.saturating_add(left));
         }
         Some(FailbackProgress { phase, offsets_copied, offsets_left })
     }

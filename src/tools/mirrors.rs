@@ -2,18 +2,17 @@
 //! and columns of KIP-1279. The operations themselves are in `client::mirrors`.
 
 mod arguments;
-mod check;
 mod dry_run;
-pub(crate) mod export;
+mod export;
+mod list;
 mod plan;
-pub(crate) mod printout;
-pub(crate) mod push_back;
+mod printout;
 mod recover;
 mod render;
 mod source;
 mod stop;
-pub mod verify;
-pub mod wait;
+mod verify;
+mod wait;
 mod watch;
 
 use std::io::Write;
@@ -21,7 +20,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use client::mirrors::admin::{Description, MirrorAdmin};
+use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::selection::Filter;
 use client::mirrors::{bootstrap, pause, resume, start};
@@ -36,7 +35,7 @@ use crate::interrupt::Interrupt;
 use crate::layout::{fit, paragraph};
 use crate::{cluster, terminal_width};
 
-/// The exit code if `--verify` finds a difference, or `--check` a blocker.
+/// The exit code if `--verify` finds a difference.
 const DIFFERENT: u8 = 2;
 
 /// Validates the arguments, runs the action, prints the result, and returns the exit code.
@@ -111,10 +110,10 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
             Box::pin(recover::run(&admin, mirror, topics.as_ref())).await
         }
         Action::Delete { mirror } => delete(&admin, mirror).await,
-        Action::List => check::list(&admin).await,
-        Action::Check { mirror } => check::run(&admin, mirror).await,
-        Action::PushBack(options) => Box::pin(push_back::run(&admin, options)).await,
-        Action::Export(options, file) => Box::pin(push_back::export(&admin, options, file)).await,
+        Action::List => list::run(&admin).await,
+        Action::Export { mirror, config, topics, file } => {
+            Box::pin(export::from_source(&admin, mirror, config, topics.clone(), file)).await
+        }
         Action::Describe { mirror, topics, json, watch } => {
             let filter = Filter {
                 mirror: mirror.as_deref(),
@@ -143,7 +142,6 @@ fn explain(error: &anyhow::Error, arguments: &Arguments) -> String {
         Arguments { from: Some(_), .. } => "--from",
         Arguments { dry_run: true, .. } => "--dry-run",
         Arguments { export: Some(_), .. } => "--export",
-        Arguments { push_back: true, .. } => "--push-back",
         Arguments { drain: true, .. } => "--drain",
         Arguments { redirect_clients: true, .. } => "--redirect-clients",
         Arguments { .. } => "This command",
@@ -216,7 +214,8 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     client::mirrors::gaps::add_groups(admin, &mut description.rows).await;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
-        let Description { rows, mut problems, .. } = description;
+        let mut problems = description.problems();
+        let rows = description.rows;
         problems.retain(|mirror, _| !rows.iter().any(|row| row.mirror == *mirror));
         let notes = problems::lines(&[], &problems);
         return Ok(Printout { notes, failures, ..success(render::json(&rows)?) });
@@ -230,7 +229,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     let terminal = terminal_width();
     let mut text = render::table(&description.rows, terminal);
     let mut states = description.protection();
-    if states.len() < description.problems.len() && filter.topics.is_none() {
+    if states.len() < description.mirrors.len() && filter.topics.is_none() {
         // A mirror without topics has no rows.
         states = admin.protection(filter.mirror).await?;
     }
@@ -238,7 +237,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         wording::check::lines(&states),
         wording::bootstrap::lines(&description),
         render::round_trips(&description.rows),
-        syncs::lines(&description.syncs),
+        syncs::lines(&description),
         syncs::offset_copies(&description.rows),
         problems::all(&description),
     ]

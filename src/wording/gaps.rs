@@ -11,7 +11,7 @@ const PARTITIONS_MAX: usize = 10;
 
 /// A few sentences for each partition that has a gap.
 pub fn lines(rows: &[PartitionRow]) -> Vec<String> {
-    let mut with_gaps = rows.iter().filter_map(|row| Some((row, row.gaps.as_ref()?)));
+    let mut with_gaps = rows.iter().filter_map(|row| Some((row, row.destination.gaps.as_ref()?)));
     let first = with_gaps.by_ref().take(PARTITIONS_MAX);
     let mut lines = Vec::from_iter(first.map(|(row, gaps)| line(row, gaps)));
     let others = Vec::from_iter(with_gaps.map(|(row, _)| row));
@@ -55,7 +55,7 @@ mod tests {
 
     fn with_gaps(partition: i32, offsets: i64, groups: Option<Vec<String>>) -> PartitionRow {
         let gaps = Gaps { offsets, first_offset: 10, last_offset: 19, groups };
-        PartitionRow { gaps: Some(gaps), ..row("a", partition, 0) }
+        row("a", partition, 0).with(|row| row.destination.gaps = Some(gaps))
     }
 
     #[test]

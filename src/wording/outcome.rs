@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn patterns_match_only_the_mirrors_own_topics() {
-        let stopped = PartitionRow { state: "STOPPED".to_owned(), ..row("old-1", 0, 0) };
+        let stopped = PartitionRow { state: "STOPPED".into(), ..row("old-1", 0, 0) };
         let rows = [row("new-1", 0, 0), row("new-1", 1, 0), row("new-2", 0, 0), stopped];
         let select =
             |list: &str, scope| select(&TopicSelector::parse(list), scope, &rows).unwrap();

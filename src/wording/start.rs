@@ -1,6 +1,7 @@
 //! Says which records a start would discard, and why a start is refused.
 
 use client::mirrors::admin::TopicPreview;
+use client::mirrors::count::Count;
 use client::mirrors::request::LocalRecordsPolicy;
 use client::mirrors::start::is_incomparable;
 use client::text::plural;
@@ -51,24 +52,22 @@ pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
 fn local_records(preview: &TopicPreview) -> Option<String> {
     let topic = &preview.outcome.topic;
     let records = preview.records_to_truncate;
-    let (first, last) = preview.timestamps;
-    let at_least = if preview.is_minimum { "at least " } else { "" };
-    let when = match (first, last) {
-        (..0, _) | (_, ..0) => String::new(),
-        _ if preview.is_minimum => format!(" from {} on", utc(first)),
-        _ if utc(first) == utc(last) => format!(" from {}", utc(first)),
-        _ => format!(" from {} to {}", utc(first), utc(last)),
+    let is_minimum = matches!(records, Count::AtLeast(_));
+    let when = match preview.timestamps {
+        None => String::new(),
+        Some((first, _)) if is_minimum => format!(" from {} on", utc(first)),
+        Some((first, last)) if utc(first) == utc(last) => format!(" from {}", utc(first)),
+        Some((first, last)) => format!(" from {} to {}", utc(first), utc(last)),
     };
     let what = "that the source does not have";
-    (records > 0).then(|| {
-        format!("Topic {topic} has {at_least}{}{when} {what}.", plural(records, "record"))
-    })
+    (records.minimum() > 0)
+        .then(|| format!("Topic {topic} has {}{when} {what}.", plural(records, "record")))
 }
 
 fn ways_out() -> Vec<String> {
     [
         "Nothing was started, because that would discard these records. Your choices are:",
-        "  --push-back                            copy the new records to the source",
+        "  heliograph standby failback            copy the new records to the source",
         "  --discard-local-records                start, and discard them",
         "  --discard-local-records --export FILE  first save those that the source lacks",
         "  --stop                                 make a FAILED topic writable again",
@@ -80,7 +79,6 @@ fn ways_out() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use client::mirrors::admin::NOT_COMPARABLE_NOW;
-    use client::mirrors::count::Count;
     use client::mirrors::start::{is_blocked, needs_consent};
     use protocol::error_code::ErrorCode;
     use protocol::messages::preview_mirror_start_response::StartPreview;
@@ -89,8 +87,14 @@ mod tests {
 
     fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
         let name = "orders".to_owned();
-        let result = StartPreview { name, records_to_truncate, ..Default::default() };
-        TopicPreview { timestamps, ..result.into() }
+        let (first_timestamp, last_timestamp) = timestamps;
+        TopicPreview::from(StartPreview {
+            name,
+            records_to_truncate,
+            first_timestamp,
+            last_timestamp,
+            ..Default::default()
+        })
     }
 
     #[test]
@@ -102,7 +106,8 @@ mod tests {
             "Topic orders has 3 records from 2026-12-23T21:04:05Z to 2026-12-23T21:05:00Z that \
              the source does not have."
         );
-        let many = TopicPreview { is_minimum: true, ..preview(3, (from, to)) };
+        let many =
+            TopicPreview { records_to_truncate: Count::AtLeast(3), ..preview(3, (from, to)) };
         let expected = "Topic orders has at least 3 records from 2026-12-23T21:04:05Z on that";
         assert!(in_the_way(&many).unwrap().starts_with(expected));
         assert!(needs_consent(&many));

@@ -103,6 +103,10 @@ async fn describe_cluster(
             Some(readiness::readiness(&context.broker, mirror, None).protection.into_wire());
         let (access, kind) = (context.access(), ResourceType::TransactionalId);
         mirror.refused_ids.retain(|id| access.allows(Operation::Describe, kind, id));
+        let name = &mirror.mirror_name;
+        if context.access().allows(Operation::DescribeConfigs, ResourceType::ClusterMirror, name) {
+            mirror.stopped_patterns = host.image().mirrors.stopped_patterns(name).to_vec();
+        }
         if only_protection {
             mirror.topics.clear();
         }

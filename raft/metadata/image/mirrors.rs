@@ -12,7 +12,7 @@ use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorHold, MirrorSourceClusterId,
-    MirrorSourceTopicId, MirrorStatus, MirrorTopicListing, ResourceKind,
+    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicListing, ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -31,6 +31,8 @@ pub struct MirrorImage {
     pub source_cluster_id: Option<Arc<str>>,
     /// Topics that discovery treats by name, before any pattern.
     pub listings: OrdMap<TopicName, Listing>,
+    /// The patterns that stops have removed from `mirror.topics.include`.
+    pub stopped_patterns: Vec<String>,
     /// Whether its bootstrap port leads to this cluster instead of the source.
     pub port_leads_here: bool,
     /// See [`MetadataImage::is_mirror_held`].
@@ -55,6 +57,11 @@ impl MirrorsImage {
     /// Whether a stop has redirected a mirror's clients to this cluster.
     pub fn port_leads_here(&self, mirror: &str) -> bool {
         self.get(mirror).is_some_and(|image| image.port_leads_here)
+    }
+
+    /// The patterns that stops have removed from a mirror, and that a failback restores.
+    pub fn stopped_patterns(&self, mirror: &str) -> &[String] {
+        self.get(mirror).map_or(&[], |image| &image.stopped_patterns)
     }
 
     /// When a mirror was protected.
@@ -128,6 +135,15 @@ impl MirrorsImage {
         *last = deleted.last_leader_epoch.max(*last);
     }
 
+    /// Changes a mirror's entry. An empty one is removed, because a snapshot has no record for it.
+    fn update(&mut self, mirror: &MirrorName, change: impl FnOnce(&mut MirrorImage)) {
+        let image = Arc::make_mut(self.mirrors.entry(mirror.clone()).or_default());
+        change(image);
+        if *image == MirrorImage::default() {
+            self.forget(mirror);
+        }
+    }
+
     pub(super) fn forget(&mut self, mirror: &str) {
         self.mirrors.remove(mirror);
     }
@@ -177,31 +193,25 @@ impl MetadataImage {
     }
 
     pub(super) fn replay_clients_redirected(&mut self, record: &MirrorClientsRedirected) {
-        let mirror = self.mirrors.mirrors.entry(record.mirror.clone()).or_default();
-        Arc::make_mut(mirror).port_leads_here = record.leads_here;
-        // A snapshot has no record for an empty entry.
-        if **mirror == MirrorImage::default() {
-            self.mirrors.forget(&record.mirror);
-        }
+        self.mirrors.update(&record.mirror, |mirror| mirror.port_leads_here = record.leads_here);
     }
 
     pub(super) fn replay_mirror_hold(&mut self, record: &MirrorHold) {
-        let mirror = Arc::make_mut(self.mirrors.mirrors.entry(record.mirror.clone()).or_default());
-        mirror.has_hold = record.is_held;
-        if *mirror == MirrorImage::default() {
-            self.mirrors.forget(&record.mirror);
-        }
+        self.mirrors.update(&record.mirror, |mirror| mirror.has_hold = record.is_held);
+    }
+
+    pub(super) fn replay_stopped_patterns(&mut self, record: &MirrorStoppedPatterns) {
+        self.mirrors
+            .update(&record.mirror, |mirror| mirror.stopped_patterns.clone_from(&record.patterns));
     }
 
     pub(super) fn replay_mirror_status(&mut self, record: &MirrorStatus) {
-        let mirror = Arc::make_mut(self.mirrors.mirrors.entry(record.mirror.clone()).or_default());
-        mirror.timeline = record.timeline.unwrap_or(mirror.timeline);
-        if let Some(comparison) = &record.comparison {
-            mirror.comparison = Some(Arc::from(comparison.as_slice()));
-        }
-        if *mirror == MirrorImage::default() {
-            self.mirrors.forget(&record.mirror);
-        }
+        self.mirrors.update(&record.mirror, |mirror| {
+            mirror.timeline = record.timeline.unwrap_or(mirror.timeline);
+            if let Some(comparison) = &record.comparison {
+                mirror.comparison = Some(Arc::from(comparison.as_slice()));
+            }
+        });
     }
 
     pub(super) fn replay_topic_listing(&mut self, record: &MirrorTopicListing) {

@@ -5,8 +5,9 @@ use crate::metadata::error::ReplayError;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
     MirrorClientsRedirected, MirrorHistory, MirrorHold, MirrorPartitionStarted,
-    MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorTopicListing,
-    MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds, TopicRecord,
+    MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorStoppedPatterns,
+    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
+    TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -67,6 +68,12 @@ impl MetadataImage {
                 records.push(MetadataRecord::MirrorSourceClusterId(MirrorSourceClusterId {
                     mirror: mirror.clone(),
                     cluster_id: cluster_id.to_string(),
+                }));
+            }
+            if !image.stopped_patterns.is_empty() {
+                records.push(MetadataRecord::MirrorStoppedPatterns(MirrorStoppedPatterns {
+                    mirror: mirror.clone(),
+                    patterns: image.stopped_patterns.clone(),
                 }));
             }
             if image.has_hold {

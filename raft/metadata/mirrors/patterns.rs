@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use config::STOPPED_PATTERNS;
 use config::schema::{Valid, split_list};
 use mirror::patterns::{PatternSet, ends_discovery};
 use protocol::reader::STRING_BYTES_MAX;
 
 use crate::metadata::acl::{ACL_INCLUDE, AclRules};
+use crate::metadata::configs::config_changes;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{MetadataRecord, MirrorStoppedPatterns, ResourceKind};
 
 const INCLUDE: &str = "mirror.topics.include";
 const EXCLUDE: &str = "mirror.topics.exclude";
@@ -64,27 +66,57 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
     Patterns::new(&split_list(value)).map(|_| ())
 }
 
-/// A mirror's settings after a Stop of these patterns, which then discover no more topics. They
-/// are kept in another setting, so that a failback from any machine can restore them.
-pub(super) fn without_included(before: &ExplicitSettings, stopped: &[String]) -> ExplicitSettings {
-    let included = before.get(INCLUDE).map(|list| split_list(list)).unwrap_or_default();
-    let (removed, kept): (Vec<String>, Vec<String>) =
-        included.into_iter().partition(|pattern| ends_discovery(stopped, pattern));
-    let mut after = before.clone();
-    if !removed.is_empty() {
-        after.insert(INCLUDE.to_owned(), kept.join(","));
-        let earlier =
-            before.get(STOPPED_PATTERNS).map(|list| split_list(list)).unwrap_or_default();
-        let mut stopped = removed.clone();
-        stopped.extend(earlier.into_iter().filter(|pattern| !removed.contains(pattern)));
-        // A stop must not fail, so a list that has become too long forgets the earlier stops.
-        let stopped = if check_length(&stopped).is_ok() { stopped } else { removed };
-        after.insert(STOPPED_PATTERNS.to_owned(), stopped.join(","));
-    }
-    after
-}
-
 impl MetadataImage {
+    /// The records for a Stop of these patterns, which then discover no more topics.
+    pub(super) fn stop_patterns(
+        &self,
+        mirror: &MirrorName,
+        patterns: &[String],
+    ) -> Vec<MetadataRecord> {
+        let before = self.configs.settings(ResourceKind::Mirror, mirror);
+        let included = before.get(INCLUDE).map(|list| split_list(list)).unwrap_or_default();
+        let (removed, kept): (Vec<String>, Vec<String>) =
+            included.into_iter().partition(|pattern| ends_discovery(patterns, pattern));
+        if removed.is_empty() {
+            return Vec::new();
+        }
+        let mut after = before.clone();
+        after.insert(INCLUDE.to_owned(), kept.join(","));
+        let mut records = config_changes(ResourceKind::Mirror, mirror, before, &after);
+
+        let mut stopped = removed.clone();
+        stopped.extend(self.stopped_patterns_except(mirror, &removed));
+        // A stop must not fail, so a list that no start could restore forgets the earlier stops.
+        let stopped = if check_length(&stopped).is_ok() { stopped } else { removed };
+        records.extend(self.stopped_patterns_change(mirror, stopped));
+        records
+    }
+
+    /// The record for a Start of these patterns, if one of them was stopped.
+    pub(super) fn restart_patterns(
+        &self,
+        mirror: &MirrorName,
+        patterns: &[String],
+    ) -> Option<MetadataRecord> {
+        self.stopped_patterns_change(mirror, self.stopped_patterns_except(mirror, patterns))
+    }
+
+    fn stopped_patterns_except(&self, mirror: &str, omitted: &[String]) -> Vec<String> {
+        let omitted = BTreeSet::from_iter(omitted);
+        let stopped = self.mirrors.stopped_patterns(mirror).iter();
+        stopped.filter(|pattern| !omitted.contains(pattern)).cloned().collect()
+    }
+
+    fn stopped_patterns_change(
+        &self,
+        mirror: &MirrorName,
+        patterns: Vec<String>,
+    ) -> Option<MetadataRecord> {
+        let is_change = self.mirrors.stopped_patterns(mirror) != patterns;
+        let record = MirrorStoppedPatterns { mirror: mirror.clone(), patterns };
+        is_change.then_some(MetadataRecord::MirrorStoppedPatterns(record))
+    }
+
     /// The mirror's settings with the patterns of a Start merged in: include patterns are added to
     /// the include list and removed from the exclude list, and vice versa. The default exclude
     /// list applies until a request changes it.
@@ -100,11 +132,7 @@ impl MetadataImage {
             let keys = config::mirror_keys().iter();
             keys.filter(|key| key.name == name).find_map(|key| key.default).unwrap_or_default()
         };
-        for (name, added, removed) in [
-            (INCLUDE, include, exclude),
-            (EXCLUDE, exclude, include),
-            (STOPPED_PATTERNS, &[][..], include),
-        ] {
+        for (name, added, removed) in [(INCLUDE, include, exclude), (EXCLUDE, exclude, include)] {
             let stored = settings.get(name).map_or_else(|| default(name), String::as_str);
             let before = split_list(stored);
             let removed: BTreeSet<&String> = removed.iter().collect();
@@ -117,5 +145,37 @@ impl MetadataImage {
             }
         }
         settings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::{BrokerEpoch, NodeId};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::metadata::rebuild::RebuildArgs;
+
+    #[test]
+    fn stopped_patterns_survive_a_rebuild_and_a_snapshot_but_not_their_mirror() {
+        let mut image = MetadataImage::default();
+        let none = ExplicitSettings::new();
+        let settings = ExplicitSettings::from_iter([(INCLUDE.to_owned(), "a.*,b.*".to_owned())]);
+        image.replay_batch(&config_changes(ResourceKind::Mirror, "m", &none, &settings)).unwrap();
+        let stop = image.stop_patterns(&MirrorName::from("m"), &["a.*".to_owned()]);
+        image.replay_batch(&stop).unwrap();
+        let rebuild = image.decide_rebuild(&RebuildArgs {
+            survivor: NodeId(1),
+            logs: BTreeSet::new(),
+            lost_voters: BTreeSet::new(),
+            instance_id: Uuid::from_u128(1),
+            broker_epoch: BrokerEpoch(1),
+        });
+        image.replay_batch(&rebuild.records).unwrap();
+        let mut image = MetadataImage::try_from(image.to_records()).unwrap();
+        assert_eq!(image.mirrors.stopped_patterns("m"), ["a.*"]);
+
+        image.replay_batch(&config_changes(ResourceKind::Mirror, "m", &settings, &none)).unwrap();
+        assert!(image.mirrors.stopped_patterns("m").is_empty());
     }
 }

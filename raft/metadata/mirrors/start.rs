@@ -113,6 +113,7 @@ impl MetadataImage {
             patterns::check_setting(name, value)?;
         }
         let mut records = config_changes(ResourceKind::Mirror, &mirror, before, &after);
+        records.extend(self.restart_patterns(&mirror, &request.include_patterns));
         let config = self.mirror_config(&mirror)?;
         let start = StartContext {
             mirror: &mirror,

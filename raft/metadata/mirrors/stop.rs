@@ -13,12 +13,11 @@ use protocol::messages::{
 
 use super::patterns::{self, Patterns};
 use super::topic_name;
-use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorTopic, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorDesired, MirrorTopicState, ResourceKind};
+use crate::metadata::records::{MetadataRecord, MirrorDesired, MirrorTopicState};
 
 /// The outcome for each topic: its name, and why it was refused.
 type Outcomes = Vec<(String, Result<(), Error>)>;
@@ -73,13 +72,11 @@ impl MetadataImage {
             records.extend(topic.reopening_records());
             records.extend(topic.records_confirming_survivors());
         }
-        let before = self.configs.settings(ResourceKind::Mirror, &mirror);
-        let after = match moves_transactions {
+        records.extend(match moves_transactions {
             // A topic that is discovered later would send all transactions back to the source.
-            true => patterns::without_included(before, &[".*".to_owned()]),
-            false => patterns::without_included(before, &request.patterns),
-        };
-        records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
+            true => self.stop_patterns(&mirror, &[".*".to_owned()]),
+            false => self.stop_patterns(&mirror, &request.patterns),
+        });
         if request.redirect_clients {
             let codes =
                 outcomes.iter().map(|(_, it)| it.as_ref().map_or_else(Error::code, |()| 0));

@@ -37,6 +37,7 @@ numbered!(MetadataRecord {
     35 => MirrorStatus(record),
     36 => MirrorQuota(record),
     37 => MirrorHold(record),
+    38 => MirrorStoppedPatterns(record),
 });
 
 numbered!(ResourceKind {

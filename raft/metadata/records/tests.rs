@@ -99,6 +99,10 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             next_producer_id: ProducerId(1000),
         }),
         MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: true }),
+        MetadataRecord::MirrorStoppedPatterns(MirrorStoppedPatterns {
+            mirror: mirror.clone(),
+            patterns: vec![".*".to_owned()],
+        }),
         MetadataRecord::MirrorClientsRedirected(MirrorClientsRedirected {
             mirror: mirror.clone(),
             leads_here: true,

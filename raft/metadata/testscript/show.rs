@@ -55,6 +55,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
             format!("ProducerIds broker={} next={}", r.broker, r.next_producer_id)
         }
         MetadataRecord::Scram(r) => format!("{r:?}"),
+        MetadataRecord::MirrorStoppedPatterns(r) => format!("{r:?}"),
         MetadataRecord::MirrorHold(r) => format!("{r:?}"),
         MetadataRecord::MirrorClientsRedirected(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceClusterId(r) => {

@@ -37,7 +37,7 @@ pub struct Failover {
 impl Failover {
     /// The last mirrored offset of each partition, as the standby reports it.
     pub fn last_mirrored(&self) -> BTreeMap<i32, i64> {
-        self.rows.iter().map(|row| (row.partition, row.last_mirrored_offset)).collect()
+        self.rows.iter().map(|row| (row.partition, row.stop.mirrored_end() - 1)).collect()
     }
 }
 

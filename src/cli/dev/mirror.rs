@@ -273,12 +273,12 @@ pub async fn bootstrap_ports(
             host.wait_for_image(RETRY_PAUSE, |it| it.bootstrap_port(MIRROR) == Some(port)).await;
         }
     }
-    let ports =
-        admin.describe_with_ports(None).await.context("cannot describe the mirrors")?.ports;
-    if let Some(problem) = port.and_then(|_| ports.get(MIRROR)?.problems.first()) {
+    let description =
+        admin.describe_with_ports(None).await.context("cannot describe the mirrors")?;
+    if let Some(problem) = port.and_then(|_| description.port(MIRROR)?.problems.first()) {
         bail!("--bootstrap-port is not usable on {problem}");
     }
-    Ok(ports.into_iter().map(|(mirror, port)| (mirror, port.servers)).collect())
+    Ok(description.ports().map(|(mirror, port)| (mirror.clone(), port.servers.clone())).collect())
 }
 
 #[cfg(test)]

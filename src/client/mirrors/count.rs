@@ -23,6 +23,11 @@ impl Count {
         }
     }
 
+    /// From a figure that may be unknown.
+    pub fn of(number: Option<i64>, is_exact: bool) -> Count {
+        number.map_or(Count::Unknown, |number| Count::new(number, is_exact))
+    }
+
     /// The smallest possible value.
     pub fn minimum(self) -> i64 {
         match self {

@@ -21,13 +21,13 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// Adds to each row with gaps the groups whose committed offsets are not past those gaps yet. If
 /// the groups cannot be read, the rows are left unchanged.
 pub async fn add_groups(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
-    if rows.iter().all(|row| row.gaps.is_none()) {
+    if rows.iter().all(|row| row.destination.gaps.is_none()) {
         return;
     }
     let lookup = tokio::time::timeout(DEADLINE, Box::pin(positions(admin)));
     let Ok(Ok(groups)) = lookup.await else { return };
     for row in rows {
-        let Some(gaps) = &mut row.gaps else { continue };
+        let Some(gaps) = &mut row.destination.gaps else { continue };
         let partition = TopicPartition::new(row.topic.as_str(), row.partition);
         let behind = groups.iter().filter(|(_, commits)| {
             commits.get(&partition).is_some_and(|commit| commit.offset <= gaps.last_offset)

@@ -11,7 +11,7 @@ use super::min_isr::TIMEOUT_MS;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 
-/// Sets `source_growth` in the affected rows.
+/// Sets `source.growth` in the affected rows.
 pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
     join_all(rows.chunk_by_mut(|a, b| a.mirror == b.mirror).map(|rows| mark_mirror(admin, rows)))
         .await;
@@ -20,12 +20,12 @@ pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 /// The source's end as far as it was known at the stop. Other brokers than Heliograph's report no
 /// high watermark, and cannot query the source. A push-back is meant to make it grow.
 fn end_at_stop(row: &PartitionRow) -> Option<i64> {
-    let is_known = row.source_offset >= 0 || row.last_mirrored_offset >= 0;
+    let is_known = row.source.end_offset.is_some() || row.stop.last_mirrored_offset.is_some();
     (row.is(MirroringState::Stopped)
-        && row.high_watermark >= 0
+        && row.destination.high_watermark.is_some()
         && is_known
         && row.push_back.is_none())
-    .then(|| row.source_offset.max(row.last_mirrored_offset + 1))
+    .then(|| row.source.end_offset.unwrap_or(0).max(row.stop.mirrored_end()))
 }
 
 async fn mark_mirror(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
@@ -47,6 +47,6 @@ async fn mark_mirror(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
         .collect();
     for row in rows {
         let ends = ends.get(&(row.topic.as_str(), row.partition)).zip(end_at_stop(row));
-        row.source_growth = ends.map(|(now, then)| now - then).filter(|growth| *growth > 0);
+        row.source.growth = ends.map(|(now, then)| now - then).filter(|growth| *growth > 0);
     }
 }

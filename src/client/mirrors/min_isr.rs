@@ -9,7 +9,7 @@ use protocol::messages::check_mirror_source_response::SourceStatus;
 
 use super::admin::MirrorAdmin;
 use super::request::{TopicRequest, TopicSelector};
-use super::rows::PartitionRow;
+use super::rows::{MinIsr, PartitionRow, known};
 
 /// An operator is waiting for the description.
 pub(super) const TIMEOUT_MS: i32 = 850;
@@ -22,7 +22,7 @@ pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 
 /// A silent source is not waited for. Other brokers than Heliograph's report no high watermark.
 fn is_current(row: &PartitionRow) -> bool {
-    row.lag >= 0 && row.high_watermark >= 0 && !row.has_left_source()
+    row.lag.is_some() && row.destination.high_watermark.is_some() && !row.has_left_source()
 }
 
 async fn mark_mirror(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
@@ -48,11 +48,15 @@ fn mark_rows(status: &SourceStatus, rows: &mut [PartitionRow]) {
         .collect();
     for row in rows.iter_mut().filter(|row| is_current(row)) {
         if let Some(&there) = found.get(&(row.topic.as_str(), row.partition)) {
-            let end = there.log_end_offset;
-            row.source_offset = row.source_offset.max(end);
-            row.lag = row.lag.max(end - row.destination_offset);
-            row.source_below_min_isr = there.is_below_min_isr;
-            row.source_min_isr_unknown = there.is_min_isr_unknown;
+            let end = known(there.log_end_offset);
+            let lag = end.zip(row.destination.end_offset).map(|(end, copied)| end - copied);
+            row.source.end_offset = row.source.end_offset.max(end);
+            row.lag = row.lag.max(lag);
+            row.source.min_isr = match (there.is_below_min_isr, there.is_min_isr_unknown) {
+                (true, _) => MinIsr::Below,
+                (false, true) => MinIsr::Unknown,
+                (false, false) => MinIsr::Met,
+            };
         }
     }
 }
@@ -74,7 +78,7 @@ mod tests {
         }];
         let mut rows = [row("a", 0, 0)];
         mark_rows(&SourceStatus { partitions, ..SourceStatus::default() }, &mut rows);
-        assert_eq!((rows[0].lag, rows[0].is_lag_exact()), (7, false));
-        assert!(rows[0].source_min_isr_unknown && !rows[0].source_below_min_isr);
+        assert_eq!((rows[0].lag, rows[0].is_lag_exact()), (Some(7), false));
+        assert_eq!(rows[0].source.min_isr, MinIsr::Unknown);
     }
 }

@@ -1,84 +1,56 @@
-//! Fails back to a source that cannot mirror. A push-back produces to the source the records that
-//! were written to the destination since the mirror stopped, and then moves the groups to the
-//! source. It is a client of both clusters, and deletes nothing in either.
+//! Produces to the source the records that were written to the destination since the mirror
+//! stopped, and then moves the groups to the source. A push-back is a client of both clusters, and
+//! deletes nothing in either. [`crate::standby::failback`] calls its steps, in this order:
 //!
-//! 1. Take over the checkpoints of earlier runs (`store`).
-//! 2. Compare the clusters, and find the reasons to refuse the run (`plan`).
-//! 3. Save the records that only the source has (`exports`).
-//! 4. Push the committed records (`pass`); in a drain, until the topics are read-only (`drain`).
-//!    `steps` plans the writes of each partition, `writer` sends them, and `window` checks them.
-//!    The records of transactions that only this cluster has committed go first (`stranded`).
-//! 5. Commit the groups' translated offsets at the source (`group_moves`).
+//! 1. [`PushBack::begin`] takes over from earlier runs (`checkpoint`), compares the clusters, and
+//!    saves the records that only the source has (`plan`).
+//! 2. [`PushBack::copy`] pushes the committed records (`records`). Those of transactions that only
+//!    the destination has committed go first.
+//! 3. [`PushBack::drain`] goes on pushing until the topics are read-only.
+//! 4. [`PushBack::hand_over`] commits the groups' translated offsets at the source (`groups`).
 //!
-//! Steps 4 and 5 move the positions of applications, so both are refused if a topic would stay
-//! behind on the destination (`unmirrored`).
-//! A dry run makes the same plans, and reports them instead of executing them.
+//! Records can be the positions of applications too, so every step fails if a changed topic would
+//! stay behind. A dry run makes the same plans, and reports them instead of executing them.
 
-mod activity;
-mod catch_up;
 mod checkpoint;
 mod concurrency;
-mod drain;
 mod error;
 mod event;
-mod exports;
-mod group;
-mod group_moves;
-mod group_search;
-mod known_offsets;
-mod log_offsets;
-mod mapping;
-mod meter;
+mod groups;
 mod options;
-mod partition;
-mod pass;
-mod placement;
 mod plan;
 mod records;
-mod refusal;
 mod report;
-mod requests;
-mod source_offsets;
-mod steps;
-mod store;
-mod stranded;
-mod survey;
-mod topic_pair;
 mod topics;
-mod translate;
-pub(crate) mod unmirrored;
-mod window;
-mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
 use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
-pub use self::activity::Activity;
-use self::catch_up::AskOperator;
-pub use self::catch_up::{BacklogChoice, GrowingBacklog};
+pub use self::checkpoint::mapping::MappedRange;
+use self::checkpoint::store::Store;
 use self::checkpoint::{Fillers, ProducerIds};
 pub use self::checkpoint::{Shift, pushed_offsets};
 use self::error::Result;
 pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, Stage};
-pub use self::exports::Exported;
-pub use self::group::{BlockedGroups, Group, Obstacle};
-use self::group_search::PendingOffsets;
-use self::log_offsets::log_offsets;
-pub use self::mapping::MappedRange;
+pub use self::groups::placement::Placement;
+use self::groups::search::PendingOffsets;
+pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
-use self::partition::Partition;
-pub use self::partition::Totals;
-pub use self::placement::Placement;
-pub use self::refusal::{OffsetConflict, Refusal, Right, StayingTopics};
+pub use self::plan::exports::{Exported, export_source_records};
+pub use self::plan::refusal::{OffsetConflict, Refusal, Right, StayingTopics};
+pub(crate) use self::plan::unmirrored;
+pub use self::records::activity::Activity;
+pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
 pub use self::report::{Ending, PartitionReport, Report, TopicReport, Warning};
-use self::store::Store;
+use self::topics::log_offsets::log_offsets;
+use self::topics::partition::Partition;
+pub use self::topics::partition::Totals;
 use super::admin::MirrorAdmin;
 use super::export::sink::OpenSink;
 use super::source::check_cluster;
@@ -95,7 +67,6 @@ const TRANSACTION_PATIENCE_MAX: Duration = Duration::from_secs(930);
 pub struct PushBack<'a> {
     options: &'a Options,
     events: Events<'a>,
-    ask_operator: Option<AskOperator<'a>>,
     admin: &'a MirrorAdmin,
     store: Store<'a>,
     /// A client of the destination cluster.
@@ -113,8 +84,6 @@ pub struct PushBack<'a> {
     /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
-    /// Whether the mirror has a bootstrap port that leads clients to the destination.
-    port_leads_here: bool,
     forwards_transactions: bool,
     records_exported: u64,
     warnings: Vec<Warning>,
@@ -124,6 +93,22 @@ impl<'a> PushBack<'a> {
     /// Opens the selected topics on both clusters and reads their checkpoints. Changes nothing.
     /// `now` is needed to find the records that the source would refuse as too old.
     pub async fn open(
+        admin: &'a MirrorAdmin,
+        source: Admin,
+        options: &'a Options,
+        now: TimestampMs,
+        on_event: &'a dyn Fn(Event<'_>),
+    ) -> Result<PushBack<'a>> {
+        let opening = PushBack::open_topics(admin, source, options, now, on_event);
+        let mut push_back = Box::pin(opening).await?;
+        push_back.set_finished_topics_aside();
+        Box::pin(push_back.check_logs_here(|_| true)).await?;
+        push_back.warn_of_unmirrored_topics().await?;
+        push_back.warn_of_expired_tombstones().await?;
+        Ok(push_back)
+    }
+
+    async fn open_topics(
         admin: &'a MirrorAdmin,
         source: Admin,
         options: &'a Options,
@@ -145,11 +130,9 @@ impl<'a> PushBack<'a> {
         store.load(&mut partitions).await?;
         let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
         let settings = here.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
-        let mut ports = rows.iter().flat_map(|row| &row.bootstrap);
         Ok(PushBack {
             options,
             events: Events::new(on_event),
-            ask_operator: None,
             admin,
             store,
             here,
@@ -160,46 +143,26 @@ impl<'a> PushBack<'a> {
             unselected: unmirrored::unselected(&all_rows, &rows),
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
-            port_leads_here: ports.any(|port| port.leads_to == BootstrapTarget::Here),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
             warnings: Vec::new(),
         })
     }
 
-    /// Reports what [`PushBack::run`] would do, and changes nothing. `will_export` says whether
-    /// that run would be given a sink.
-    pub async fn dry_run(mut self, will_export: bool) -> Result<Report> {
-        Box::pin(self.prepare()).await?;
-        if self.partitions.is_empty() {
-            return Ok(self.into_report(Ending::Complete));
-        }
-        let ending = Box::pin(self.preview(will_export)).await?;
-        Ok(self.into_report(ending))
+    /// Whether earlier runs have finished all selected topics. No step may then be taken.
+    pub fn is_finished(&self) -> bool {
+        self.partitions.is_empty()
     }
 
-    /// Pushes the records and moves the groups. If the source has records of its own, the run
-    /// saves them to a sink first, and is refused without one.
-    ///
-    /// An error means that nothing was changed. Later failures are in [`Report::ending`].
-    pub async fn run(mut self, open_sink: Option<OpenSink<'_>>) -> Result<Report> {
-        Box::pin(self.prepare()).await?;
-        if self.partitions.is_empty() {
-            return Ok(self.into_report(Ending::Complete));
-        }
-        let ending = Box::pin(self.execute(open_sink)).await.unwrap_or_else(Ending::Failed);
-        Ok(self.into_report(ending))
+    /// The number of records that [`PushBack::begin`] has saved.
+    pub fn records_exported(&self) -> u64 {
+        self.records_exported
     }
 
-    async fn prepare(&mut self) -> Result<()> {
-        self.set_finished_topics_aside();
-        let mut left_behind = self.options.left_behind.iter();
-        if let Some(topic) = left_behind.find(|topic| self.topic_names.contains(topic)) {
-            return Err(SelectionError::AlsoLeftBehind { topic: topic.clone() }.into());
-        }
-        Box::pin(self.check_logs_here(|_| true)).await?;
-        self.warn_of_unmirrored_topics().await?;
-        self.warn_of_expired_tombstones().await
+    /// Reports what the steps would do, and changes nothing.
+    pub async fn dry_run(mut self) -> Report {
+        let result = if self.is_finished() { Ok(()) } else { Box::pin(self.preview()).await };
+        self.into_report(result)
     }
 
     /// Finished topics must be left alone, because their applications may run on the source again.
@@ -226,11 +189,11 @@ impl<'a> PushBack<'a> {
         Ok(())
     }
 
-    async fn preview(&mut self, will_export: bool) -> Result<Ending> {
+    async fn preview(&mut self) -> Result<()> {
         let mut plan = self.plan(Duration::ZERO).await?;
         // An open transaction is only a warning here, because the real run waits for it.
         self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
-        let mut refusals = plan.refusals(will_export);
+        let mut refusals = plan.refusals();
         plan.apply_to(&mut self.partitions);
         self.count_all().await?;
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
@@ -239,10 +202,12 @@ impl<'a> PushBack<'a> {
             Box::pin(self.preview_moves(&mut groups)).await?;
         }
         self.groups = groups;
-        Ok(if refusals.is_empty() { self.success() } else { Ending::Refused(refusals) })
+        if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }
     }
 
-    async fn execute(&mut self, open_sink: Option<OpenSink<'_>>) -> Result<Ending> {
+    /// Fences earlier runs, saves the records that only the source has, and stores the first
+    /// checkpoints. The sink is opened only if there are such records.
+    pub async fn begin(&mut self, open_sink: OpenSink<'_>) -> Result<()> {
         let producer_ids = self.new_producer_ids().await?;
         // The source hands out each producer id once, so the id can identify this run too.
         let run_id = producer_ids.records;
@@ -251,30 +216,20 @@ impl<'a> PushBack<'a> {
         let patience = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
         let patience = patience.clamp(TRANSACTION_PATIENCE, TRANSACTION_PATIENCE_MAX);
         let plan = self.plan(patience).await?;
-        let mut refusals = plan.refusals(open_sink.is_some());
-        if let Some(open_sink) = open_sink
-            && plan.records_to_export > 0
-            && refusals.is_empty()
-        {
+        let mut refusals = plan.refusals();
+        if plan.records_to_export > 0 && refusals.is_empty() {
             self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
         }
         plan.apply_to(&mut self.partitions);
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         refusals.extend(self.compare_offsets(&mut groups).await?);
         if !refusals.is_empty() {
-            return Ok(Ending::Refused(refusals));
+            return Err(Error::Refused(refusals));
         }
 
         Box::pin(self.wait_for_pending_offsets(&groups, patience)).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
-        self.save_first_checkpoints(run_id, producer_ids).await?;
-        if let Some(drain) = self.options.drain {
-            Box::pin(self.catch_up()).await?;
-            Box::pin(self.drain(drain)).await?;
-        } else {
-            self.push_all().await?;
-        }
-        Box::pin(self.hand_over()).await
+        self.save_first_checkpoints(run_id, producer_ids).await
     }
 
     async fn new_producer_ids(&self) -> Result<ProducerIds> {
@@ -299,12 +254,12 @@ impl<'a> PushBack<'a> {
     }
 
     /// Moves the groups once the records are pushed, and finishes a drain.
-    async fn hand_over(&mut self) -> Result<Ending> {
+    pub async fn hand_over(&mut self) -> Result<()> {
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;
         if let Some(refusal) = self.compare_offsets(&mut groups).await? {
-            return Ok(Ending::Refused(vec![refusal]));
+            return Err(Error::Refused(vec![refusal]));
         }
         Box::pin(self.check_logs_here(|_| true)).await?;
         // Check only after reading the offsets, so that the check covers every write that was made
@@ -320,27 +275,28 @@ impl<'a> PushBack<'a> {
         if is_drained {
             self.finish_drain().await?;
         }
-        Ok(self.success())
+        Ok(())
     }
 
-    fn success(&self) -> Ending {
-        if self.options.drain.is_some() { Ending::Complete } else { Ending::Undrained }
-    }
-
-    fn into_report(self, ending: Ending) -> Report {
+    /// Sums up the run. `result` is that of its last step.
+    pub fn into_report(self, result: Result<()>) -> Report {
+        let ending = match result {
+            Ok(()) if self.options.drain.is_some() || self.is_finished() => Ending::Complete,
+            Ok(()) => Ending::Undrained,
+            Err(Error::Refused(refusals)) => Ending::Refused(refusals),
+            Err(error) => Ending::Failed(error),
+        };
         let lacks_filler_right = topics::of(&self.partitions)
             .chain(topics::of(&self.finished))
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoRight));
         Report {
             ending,
             lacks_filler_right,
-            topic_names: self.topic_names,
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             finished: self.finished.iter().map(PartitionReport::new).collect(),
             groups: self.groups,
             records_exported: self.records_exported,
-            port_leads_here: self.port_leads_here,
             warnings: self.warnings,
         }
     }

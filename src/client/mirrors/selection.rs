@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 
-use super::admin::{Description, MirrorAdmin};
+use super::admin::MirrorAdmin;
+use super::description::Description;
 use super::outcome::OperationError;
 use super::request::TopicSelector;
 use super::rows::PartitionRow;

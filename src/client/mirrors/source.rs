@@ -65,7 +65,7 @@ pub fn check_same_topic(
     let at_source = source.id();
     let here = here.id();
     // Sources before Kafka 2.8 have no topic ids, and get them in an upgrade.
-    let mirrored = row.source_topic_id.unwrap_or(here);
+    let mirrored = row.source.topic_id.unwrap_or(here);
     if !at_source.is_zero() && !mirrored.is_zero() && at_source != mirrored && at_source != here {
         return Err(OtherTopic { at_source, here });
     }

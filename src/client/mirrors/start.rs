@@ -172,7 +172,7 @@ pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<No
 
 /// Whether a start would remove records, and so needs the operator's consent.
 pub fn needs_consent(preview: &TopicPreview) -> bool {
-    preview.records_to_truncate > 0
+    preview.records_to_truncate.minimum() > 0
         || preview.deleted_at_source.minimum() > 0
         || preview.copied_again.minimum() > 0
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::admin::{Description, MirrorAdmin};
+use super::admin::MirrorAdmin;
 use super::count::Count;
+use super::description::Description;
 use super::rows::PartitionRow;
 use crate::{Error, Result};
 

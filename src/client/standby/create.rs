@@ -157,7 +157,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
 /// wrong with the copy, there are none, because a wait for them might never end.
 pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> crate::Result<Vec<String>> {
     let is_copying = |row: &PartitionRow| {
-        let cause = row.protection.as_ref().and_then(|protection| protection.cause);
+        let cause = row.mirror_status.protection.as_ref().and_then(|protection| protection.cause);
         !row.has_left_source() && matches!(cause, None | Some(Cause::CatchingUp))
     };
     let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);

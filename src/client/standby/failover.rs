@@ -72,7 +72,7 @@ impl Standby {
 
     /// The request that stops all topics, and turns the bootstrap port if there is one.
     pub fn stop_request(&self) -> TopicRequest<'_> {
-        let redirect_clients = self.rows.iter().any(|row| row.bootstrap.is_some());
+        let redirect_clients = self.rows.iter().any(|row| row.mirror_status.bootstrap.is_some());
         TopicRequest { redirect_clients, ..TopicRequest::new(&self.mirror, &self.everything) }
     }
 
@@ -93,7 +93,7 @@ impl Standby {
 
     /// Whether there is a bootstrap port that no stop has turned to the standby.
     pub fn port_leads_to_source(&self) -> bool {
-        let mut ports = self.rows.iter().flat_map(|row| &row.bootstrap);
+        let mut ports = self.rows.iter().flat_map(|row| &row.mirror_status.bootstrap);
         ports.any(|port| port.leads_to != BootstrapTarget::Here)
     }
 
@@ -146,19 +146,21 @@ impl Standby {
         let until = Instant::now() + FETCH_PATIENCE;
         let mut fetched = Vec::new();
         let seems_current =
-            |row: &&PartitionRow| row.is(MirroringState::Mirroring) && row.lag >= 0;
+            |row: &&PartitionRow| row.is(MirroringState::Mirroring) && row.lag.is_some();
         while silent.iter().any(seems_current) && Instant::now() < until {
             sleep(POLL_PAUSE).await;
             let rows = source::rows_now(admin, &self.mirror).await;
             let current = rows.iter().filter(seems_current);
             let heard_ms: BTreeMap<_, _> =
-                current.map(|row| ((&row.topic, row.partition), row.source_heard_ms)).collect();
+                current.map(|row| ((&row.topic, row.partition), row.source.heard_ms)).collect();
             if !silent.iter().any(|row| heard_ms.contains_key(&(&row.topic, row.partition))) {
                 break;
             }
             fetched.extend(silent.extract_if(.., |row| {
-                let heard_ms = heard_ms.get(&(&row.topic, row.partition));
-                heard_ms.is_some_and(|heard_ms| heard_ms - row.source_heard_ms > JITTER_MS)
+                let latest = heard_ms.get(&(&row.topic, row.partition)).copied().flatten();
+                latest.is_some_and(|latest| {
+                    row.source.heard_ms.is_none_or(|earlier| latest - earlier > JITTER_MS)
+                })
             }));
         }
         fetched

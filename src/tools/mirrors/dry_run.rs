@@ -92,7 +92,8 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
 }
 
 fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
-    let records = if exists { preview.records_to_truncate } else { 0 };
+    let records = if exists { preview.records_to_truncate } else { Count::Exact(0) };
+    let (first_ms, last_ms) = preview.timestamps.unzip();
     let rewound = preview.rewinds.as_ref().ok().map(|rewinds| {
         let rewinds = rewinds.iter();
         Vec::from_iter(rewinds.map(|one| json!({"group": one.group_id, "offsets": one.distance})))
@@ -100,11 +101,11 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
     json!({
         "topic": preview.outcome.topic,
         "exists": exists,
-        "localRecords": Count::new(records, !preview.is_minimum).json(),
+        "localRecords": records.json(),
         "recordsDeletedAtSource": preview.deleted_at_source.json(),
         "recordsCopiedAgain": preview.copied_again.json(),
-        "firstTimestampMs": preview.timestamps.0,
-        "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
+        "firstTimestampMs": first_ms,
+        "lastTimestampMs": last_ms.filter(|_| matches!(records, Count::Exact(_))),
         "truncationOffsets": preview.truncations,
         "rewoundGroups": rewound,
         "offsetsToCopy": preview.offsets_to_copy,
@@ -140,7 +141,7 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             let size = size(&[preview]).map(|size| format!(": {size}")).unwrap_or_default();
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
         }
-        None if preview.records_to_truncate < 0 => Ok(format!(
+        None if preview.records_to_truncate == Count::Unknown => Ok(format!(
             "Topic {topic} already exists on this cluster, and would be mirrored. It is not known \
              yet whether the topic has records that the source lacks. If it does, mirroring it \
              requires --discard-local-records, which deletes those records from this cluster."
@@ -166,9 +167,8 @@ mod tests {
                 failure: failure.map(str::to_owned),
                 ..TopicOutcome::default()
             },
-            records_to_truncate: records,
-            is_minimum: false,
-            timestamps: (-1, -1),
+            records_to_truncate: Count::new(records, true),
+            timestamps: None,
             truncations: [].into(),
             deleted_at_source: Count::Exact(0),
             deletions: [].into(),

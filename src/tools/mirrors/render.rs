@@ -37,10 +37,10 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
             row.mirror.clone(),
             row.topic.clone(),
             row.partition.to_string(),
-            figure(row.source_offset),
-            figure(row.destination_offset),
+            figure(row.source.end_offset),
+            figure(row.destination.end_offset),
             lag(row),
-            row.state.clone(),
+            row.state.to_string(),
         ]
     };
     let cells: Vec<_> = sorted(rows).iter().map(cells).collect();
@@ -70,8 +70,8 @@ fn lag(row: &PartitionRow) -> String {
         "-".to_owned()
     } else if row.is_silent() {
         "?".to_owned()
-    } else if !row.is_lag_exact() && row.lag >= 0 {
-        format!(">={}", row.lag)
+    } else if !row.is_lag_exact() && row.lag.is_some() {
+        format!(">={}", figure(row.lag))
     } else {
         figure(row.lag)
     }
@@ -80,7 +80,7 @@ fn lag(row: &PartitionRow) -> String {
 /// A line for each mirror that fetches: the longest round trip to a broker of its source.
 pub fn round_trips(rows: &[PartitionRow]) -> Vec<String> {
     let line = |rows: &[&PartitionRow]| {
-        let time = match rows.iter().filter_map(|row| row.round_trip_ms).max()? {
+        let time = match rows.iter().filter_map(|row| row.source.round_trip_ms).max()? {
             0 => "under 1".to_owned(),
             longest => longest.to_string(),
         };
@@ -105,14 +105,13 @@ fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
-/// Servers send -1 for unknown numbers.
-fn figure(number: i64) -> String {
-    if number == -1 { "-".to_owned() } else { number.to_string() }
+fn figure(number: Option<i64>) -> String {
+    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::rows::row;
+    use client::mirrors::rows::{MinIsr, row};
 
     use super::*;
 
@@ -142,7 +141,7 @@ mod tests {
 
     #[test]
     fn describe_is_sorted_and_unknown_figures_are_dashes() {
-        let unknown = PartitionRow { source_offset_age_ms: -1, ..row("a", 2, -1) };
+        let unknown = row("a", 2, -1).with(|row| row.source.age_ms = None);
         let text = table(&[row("b", 0, 0), row("a", 10, 3), unknown], None);
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["my-mirror", "a", "2", "100", "101", "-", "MIRRORING"]);
@@ -152,26 +151,26 @@ mod tests {
 
     #[test]
     fn lag_is_one_word_in_every_state() {
-        let in_state = |state: &str| PartitionRow { state: state.to_owned(), ..row("t", 0, 7) };
+        let in_state = |state: &str| PartitionRow { state: state.into(), ..row("t", 0, 7) };
         for (row, expected) in [
             (in_state("MIRRORING"), "7"),
             (in_state("STOPPING"), "-"),
             (in_state("STOPPED"), "-"),
             (in_state("PAUSING"), "-"),
             (in_state("PAUSED"), "-"),
-            (PartitionRow { source_below_min_isr: true, ..row("t", 0, 7) }, ">=7"),
-            (PartitionRow { source_offset_age_ms: 27_400, ..row("t", 0, -1) }, "?"),
+            (row("t", 0, 7).with(|row| row.source.min_isr = MinIsr::Below), ">=7"),
+            (row("t", 0, -1).with(|row| row.source.age_ms = Some(27_400)), "?"),
         ] {
             let text = table(std::slice::from_ref(&row), None);
             let cells = Vec::from_iter(text.lines().last().unwrap().split_whitespace());
-            assert_eq!(cells[5..], [expected, &row.state]);
+            assert_eq!(cells[5..], [expected, row.state.name()]);
         }
     }
 
     #[test]
     fn long_names_and_large_offsets_fit_80_columns_in_full() {
         let topic = "t".repeat(249);
-        let long = PartitionRow { source_offset: 1 << 50, ..row(&topic, 0, 1 << 30) };
+        let long = row(&topic, 0, 1 << 30).with(|row| row.source.end_offset = Some(1 << 50));
         let text = table(&[long, row("short", 0, 0)], Some(80));
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert!(text.replace("\n  ", "").contains(&topic), "{text}");

@@ -1,8 +1,5 @@
 //! `--verify`: shows the progress and the result of comparing a mirror's topics with their source.
 
-mod difference;
-
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -17,11 +14,12 @@ use client::mirrors::source;
 use client::mirrors::verify::{self, Findings, PartitionReport, Verifier};
 use client::text::plural;
 use mirror::MirroringState;
-use net::Client;
 use serde_json::{Value, json};
+use wording::difference;
 
 use super::printout::Printout;
 use super::source::{other_cluster_text, source_client};
+use crate::comparison::show_on;
 use crate::layout::{columns, paragraph};
 use crate::progress::Progress;
 use crate::terminal_width;
@@ -61,40 +59,6 @@ pub(super) async fn run(
     Ok(report(&found.partitions, failures, terminal_width()))
 }
 
-/// Compares partitions of a topic with the source's, each below its end offset, and returns the
-/// number of equal offsets. A difference is an error.
-pub async fn equal_offsets(
-    admin: &MirrorAdmin,
-    source: &Client,
-    topic: &str,
-    end_offsets: &BTreeMap<i32, i64>,
-    rate_mb: u32,
-    bar: &mut Progress,
-) -> Result<i64> {
-    let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(bar) };
-    let mut equal = 0;
-    for (partition, findings) in verifier.compare_topic(topic, end_offsets).await {
-        let findings = findings?;
-        if let Some(difference) = &findings.difference {
-            bail!(difference::line(topic, partition, difference));
-        }
-        equal += findings.equal.iter().map(|range| range.end - range.start).sum::<i64>();
-    }
-    Ok(equal)
-}
-
-/// A callback that shows the progress of a comparison on `bar`.
-fn show_on(bar: &mut Progress) -> impl Fn(verify::Progress<'_>) {
-    let bar = RefCell::new(bar);
-    move |progress| {
-        let done = i64::try_from(progress.partitions_done).unwrap_or(i64::MAX);
-        let total = i64::try_from(progress.partitions_total).unwrap_or(i64::MAX);
-        let verify::Progress { topic, partition, remaining: Range { start, end }, .. } = progress;
-        let text = format!("{done} of {total} partitions; {topic}-{partition}: {start} of {end}");
-        bar.borrow_mut().show(done, total, &text);
-    }
-}
-
 /// A row per partition, and a line for each difference and failure.
 fn report(
     verified: &[PartitionReport],
@@ -118,8 +82,10 @@ fn report(
             }
             (Ok(_), Some(difference)) => {
                 let mut line = difference::line(topic, *partition, difference);
-                let last = row.last_mirrored_offset;
-                if row.is(MirroringState::Stopped) && (0..difference.offset).contains(&last) {
+                if row.is(MirroringState::Stopped)
+                    && let Some(last) = row.stop.last_mirrored_offset
+                    && last < difference.offset
+                {
                     line.push_str(&format!(" (mirroring stopped after offset {last})"));
                 }
                 differences.push_str(&paragraph(&line, terminal));
@@ -240,11 +206,9 @@ mod tests {
         };
         let different =
             Findings { equal: one(0..90), difference: Some(difference), ..Findings::default() };
-        let stopped = PartitionRow {
-            state: "STOPPED".to_owned(),
-            last_mirrored_offset: 89,
-            ..row("orders", 1, 0)
-        };
+        let mut stopped = row("orders", 1, 0);
+        stopped.state = MirroringState::Stopped.into();
+        stopped.stop.last_mirrored_offset = Some(89);
         let rows = [row("orders", 0, 0), stopped, row("orders", 2, 0)];
         let findings =
             [Ok(equal), Ok(different), Err(client::Error::Failed("no leader".into()).into())];

@@ -8,7 +8,8 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use client::mirrors::admin::{Description, MirrorAdmin};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::description::Description;
 use client::mirrors::selection::Filter;
 use terminal::Term;
 use wording::timestamp::utc;

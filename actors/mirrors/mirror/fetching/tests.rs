@@ -103,6 +103,22 @@ async fn pattern_that_a_start_adds_does_not_reconnect() {
     assert!(has_fetcher(&mirror));
 }
 
+#[tokio::test]
+async fn stop_and_restart_of_a_pattern_without_topics_do_not_reconnect() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let (myself, _messages) = record().await;
+    let mut mirror = fetching(&mut nodes, myself).await;
+    for (included, patterns) in [("", vec!["new.*".to_owned()]), ("new.*", Vec::new())] {
+        let stopped = raft::MirrorStoppedPatterns { mirror: "m".into(), patterns };
+        nodes.agree(&[
+            setting("mirror.topics.include", included),
+            MetadataRecord::MirrorStoppedPatterns(stopped),
+        ]);
+        mirror.on_image_changed();
+        assert!(has_fetcher(&mirror), "{included}");
+    }
+}
+
 /// Otherwise the source would be surveyed every second for ever.
 #[tokio::test]
 async fn broker_without_fetched_partitions_is_not_reported_down() {

@@ -86,8 +86,9 @@ impl<'a> Saver<'a> {
         let topic = Topic::open(self.client, &row.topic).await?;
         let truncation = preview.and_then(|preview| preview.truncations.get(&partition));
         // If the preview found nothing to truncate, only later writes can have blocked the start.
-        let from = truncation.copied().unwrap_or(row.last_mirrored_offset + 1);
-        let end = topic.end(partition, Isolation::Uncommitted).await?.max(row.destination_offset);
+        let from = truncation.copied().unwrap_or(row.stop.mirrored_end());
+        let end = topic.end(partition, Isolation::Uncommitted).await?;
+        let end = end.max(row.destination.end_offset.unwrap_or(0));
         let start = Position {
             partitions_done: self.partitions_done,
             topic: &row.topic,

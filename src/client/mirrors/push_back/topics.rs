@@ -1,17 +1,21 @@
 //! Selects the stopped topics of a mirror, and opens them on both clusters.
 
+pub(super) mod log_offsets;
+pub(super) mod partition;
+pub(super) mod topic_pair;
+
 use std::rc::Rc;
 
 use mirror::MirroringState;
 use protocol::ids::{TimestampMs, TopicPartition};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
+use self::partition::Partition;
+use self::topic_pair::{Side, TopicPair};
 use super::checkpoint::{Fillers, Shift};
 use super::concurrency::concurrently;
 use super::error::{Error, Result, SelectionError};
 use super::options::Options;
-use super::partition::Partition;
-use super::topic_pair::{Side, TopicPair};
 use crate::admin::Admin;
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::selection::{Scope, Selection, select};
@@ -38,7 +42,7 @@ pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<Pa
     }
     if let Some(row) = rows.iter().find(|row| !row.is(MirroringState::Stopped)) {
         let partition = TopicPartition::new(&row.topic, row.partition);
-        return Err(SelectionError::NotStopped { partition, state: row.state.clone() }.into());
+        return Err(SelectionError::NotStopped { partition, state: row.state.to_string() }.into());
     }
     rows.sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
     Ok(rows)

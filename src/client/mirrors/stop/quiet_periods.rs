@@ -50,12 +50,13 @@ impl QuietPeriods {
         let mut earlier = std::mem::take(&mut self.partitions);
         for row in rows.filter(|_| self.chosen.is_none()) {
             let key = (row.topic.clone(), row.partition);
-            let end = Some(row.high_watermark);
+            let end = row.destination.high_watermark;
             let mut gap = earlier.remove(&key).unwrap_or_default();
             // In the log, forwarded writes would hide the gaps of direct ones.
             let forwarding = row.forwarding.as_ref().filter(|status| status.forwarded_records > 0);
-            let gap_ms = forwarding.map_or(row.write_gap_ms, |status| status.direct_gap_ms);
-            if let Ok(millis) = u64::try_from(gap_ms) {
+            let gap_ms = forwarding
+                .map_or(row.destination.write_gap_ms, |status| Some(status.direct_gap_ms));
+            if let Some(Ok(millis)) = gap_ms.map(u64::try_from) {
                 (gap.length, gap.measured_at) = (Some(Duration::from_millis(millis)), end);
             }
             gap.is_due =
@@ -105,10 +106,12 @@ impl QuietPeriods {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirrors::rows::row;
+    use crate::mirrors::rows::{known, row};
 
     fn sample(periods: &mut QuietPeriods, high_watermark: i64, write_gap_ms: i64) -> u64 {
-        let row = PartitionRow { high_watermark, write_gap_ms, ..row("a", 0, 0) };
+        let mut row = row("a", 0, 0);
+        row.destination.high_watermark = Some(high_watermark);
+        row.destination.write_gap_ms = known(write_gap_ms);
         periods.update([row].iter());
         periods.of("a", 0).as_secs()
     }

@@ -49,7 +49,9 @@ impl Rates {
         {
             self.samples.pop_front();
         }
-        let ends = rows.iter().map(|row| (key(row), (row.source_offset, row.destination_offset)));
+        let ends = rows.iter().filter_map(|row| {
+            Some((key(row), (row.source.end_offset?, row.destination.end_offset?)))
+        });
         let sample = (now, ends.collect::<BTreeMap<Key, Ends>>());
         if self.slow.back().is_none_or(|(at, _)| *at + SLOW_PERIOD <= now) {
             while self.slow.front().is_some_and(|(at, _)| *at + SLOW_WINDOW <= now) {
@@ -63,17 +65,14 @@ impl Rates {
     /// The rate of a partition; `None` until there are two samples of both of its ends.
     pub fn of(&self, row: &PartitionRow) -> Option<Rate> {
         let latest = self.since(&self.samples, row)?;
-        let is_slow = latest.copied <= 0.0 && row.lag > 0;
+        let is_slow = latest.copied <= 0.0 && row.lag.is_some_and(|lag| lag > 0);
         Some(if is_slow { self.since(&self.slow, row).unwrap_or(latest) } else { latest })
     }
 
     /// The average since the first of these samples.
     fn since(&self, samples: &VecDeque<Sample>, row: &PartitionRow) -> Option<Rate> {
         let key = key(row);
-        let known = |(at, ends): &Sample| {
-            let ends = *ends.get(&key)?;
-            (ends.0 >= 0 && ends.1 >= 0).then_some((*at, ends))
-        };
+        let known = |(at, ends): &Sample| Some((*at, *ends.get(&key)?));
         let (first, old) = samples.iter().find_map(known)?;
         let (last, new) = self.samples.iter().rev().find_map(known)?;
         let seconds = last.duration_since(first).as_secs_f64();
@@ -98,7 +97,10 @@ mod tests {
     use super::*;
 
     fn at(source_offset: i64, destination_offset: i64) -> PartitionRow {
-        PartitionRow { source_offset, destination_offset, ..row("t", 0, 0) }
+        row("t", 0, 0).with(|row| {
+            row.source.end_offset = Some(source_offset);
+            row.destination.end_offset = Some(destination_offset);
+        })
     }
 
     #[test]
@@ -106,7 +108,7 @@ mod tests {
         let (mut rates, start) = (Rates::default(), Instant::now());
         let second = Duration::from_secs(1);
         assert_eq!(rates.of(&at(0, 0)), None);
-        rates.add(start, &[at(-1, -1)]);
+        rates.add(start, &[at(0, 0).with(|row| row.source.end_offset = None)]);
         rates.add(start + second, &[at(1_000, 0)]);
         assert_eq!(rates.of(&at(0, 0)), None);
         rates.add(start + 3 * second, &[at(1_200, 800)]);
@@ -121,7 +123,7 @@ mod tests {
     #[test]
     fn a_copy_that_advances_once_a_minute_still_has_a_rate() {
         let (mut rates, start) = (Rates::default(), Instant::now());
-        let at = |copied| PartitionRow { lag: 1_000 - copied, ..at(1_000, copied) };
+        let at = |copied| PartitionRow { lag: Some(1_000 - copied), ..at(1_000, copied) };
         for index in 0..900 {
             let now = start + Duration::from_secs(2 * index);
             rates.add(now, &[at(i64::try_from(index).unwrap() / 30 * 10)]);

@@ -25,7 +25,7 @@ pub(super) async fn create(
     let mut stored = StoredSettings::default();
     if connection.listed.is_some() {
         stored = StoredSettings::of(admin, mirror).await?;
-        skip_after_intervention(&admin.describe(Some(mirror)).await?, &stored)?;
+        skip_after_intervention(&admin.describe(Some(mirror)).await?)?;
     }
     let topics = admin.admin.all_topics().await?.into_iter().map(|topic| topic.name);
     let topics = Vec::from_iter(topics.filter(|name| !name.starts_with("__")));
@@ -61,9 +61,10 @@ pub(super) async fn create(
 }
 
 /// Single stopped topics are no reason to skip, because no plan starts them again.
-fn skip_after_intervention(rows: &[PartitionRow], stored: &StoredSettings) -> Step {
+fn skip_after_intervention(rows: &[PartitionRow]) -> Step {
     let stopped = rows.iter().filter(|row| row.has_left_source()).count();
-    let has_stopped_patterns = !stored.list(config::STOPPED_PATTERNS).is_empty();
+    let has_stopped_patterns =
+        rows.iter().any(|row| !row.mirror_status.stopped_patterns.is_empty());
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
