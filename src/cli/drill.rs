@@ -1,4 +1,4 @@
-//! `heliograph drill`: rehearses a failover on a temporary cluster that mirrors the standby. This
+//! `standby drill`: rehearses a failover on a temporary cluster that mirrors the standby. This
 //! file has the options and starts and deletes that cluster; [`rehearsal`] has the steps.
 
 mod groups;
@@ -8,17 +8,19 @@ mod report;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, FromArgMatches};
 use config::StartPosition;
 use embedded::cluster::{Cluster, main_runtime};
 use embedded::directory::remove_at_once;
 use embedded::temporary::{TemporaryDir, remove_abandoned};
-use tools::cluster::read_settings;
+use tools::cluster::{block_on, read_settings};
 use tools::interrupt::Interrupt;
 use tools::layout::paragraph;
+use tools::standby::connection::{self, Connection};
+use tools::standby::machine::LocalMachine;
 use tools::{say, terminal_width};
 
 use self::rehearsal::Rehearsal;
@@ -27,11 +29,9 @@ use crate::{dev, logging};
 
 const EXAMPLES: &str = "\
 Examples:
-  heliograph drill --bootstrap-server standby:9092 --mirror main
-  heliograph drill --bootstrap-server standby:9093 --mirror main \\
-      --command-config admin.properties --from 1h --report drill.html
-  heliograph drill --bootstrap-server standby:9092 --mirror main \\
-      --topics 'orders.*' --keep --port 19092
+  heliograph standby drill
+  heliograph standby drill --since 1h --report drill.html
+  heliograph standby drill --topics 'orders.*' --keep --port 19092
 
 The drill copies the standby's topics to a temporary cluster on this machine,
 and performs a failover on that cluster. It then compares records and group
@@ -41,41 +41,32 @@ and keeps mirroring. See `heliograph guide standby`.
 Exit codes:
   0    the drill passed; also --dry-run and --help
   1    it could not begin: invalid usage, no response, too little disk space
-  2    it failed, or the standby is not ready; the report says why
+  2    it failed, or the standby is NOT READY; the report says why
   130  interrupted; the temporary cluster is deleted, and there is no report";
 
 const FAILED: u8 = 2;
 const INTERRUPTED: u8 = 130;
 
-/// Rehearse a failover without touching the standby, and write a report.
+/// Rehearse a failover on a temporary copy, and write a report
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
-    /// Bootstrap servers of the standby, HOST:PORT[,HOST:PORT…]
-    #[arg(long, value_name = "SERVERS")]
-    bootstrap_server: String,
-    /// Client properties for the connection to the standby
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<PathBuf>,
-    /// The standby's mirror whose failover is rehearsed
-    #[arg(long, value_name = "NAME")]
-    mirror: String,
     /// Topic names or regular expressions, comma-separated
     #[arg(long, value_name = "LIST", default_value = ".*")]
     topics: String,
     /// Where to begin copying: earliest, latest, a duration such as 1h, or a time such as
     /// 2026-12-23T21:00:00Z. Compacted topics are copied whole
     #[arg(long, value_name = "POSITION", default_value_t)]
-    pub(crate) from: StartPosition,
+    since: StartPosition,
     /// Only say how much disk space the drill needs
     #[arg(long, conflicts_with_all = ["keep", "report", "json"])]
-    pub(crate) dry_run: bool,
-    /// The HTML report; the JSON is saved beside it [default: drill-MIRROR-TIME.html]
+    dry_run: bool,
+    /// The HTML report; the JSON is saved beside it [default: drill-NAME-TIME.html]
     #[arg(long, value_name = "FILE")]
-    pub(crate) report: Option<PathBuf>,
+    report: Option<PathBuf>,
     /// Print the report as one line of JSON, and everything else on standard error
     #[arg(long)]
-    pub(crate) json: bool,
+    json: bool,
     /// MB per second to read from the standby [default: no limit]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -93,24 +84,17 @@ pub struct Arguments {
     #[arg(long, value_name = "PORT", requires = "keep")]
     port: Option<u16>,
     /// Add a PLAIN and SCRAM user to the temporary cluster; can be repeated. With --keep and no
-    /// user, anybody on this machine can read the data. Required if --command-config has a login
+    /// user, anybody on this machine can read the data. Required if --on has a login
     #[arg(long = "user", value_name = "NAME:PASSWORD", requires = "keep")]
     users: Vec<String>,
+    /// Has no effect, because a drill never asks for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    connection: connection::Options,
 }
 
 impl Arguments {
-    /// The arguments for all topics of a mirror, with every option at its default.
-    pub(crate) fn of_all_topics(
-        bootstrap_server: String,
-        command_config: Option<PathBuf>,
-        mirror: String,
-    ) -> Arguments {
-        let command = Arguments::augment_args(clap::Command::new("drill"));
-        let required = command.get_matches_from(["drill", "--bootstrap-server=", "--mirror="]);
-        let defaults = Arguments::from_arg_matches(&required).expect("the defaults are valid");
-        Arguments { bootstrap_server, command_config, mirror, ..defaults }
-    }
-
     /// Prints a paragraph, on standard error if standard output is reserved for JSON.
     fn print(&self, text: &str) {
         let text = paragraph(text, terminal_width());
@@ -124,7 +108,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if !arguments.dry_run {
         check_report_path(arguments.report.as_deref().unwrap_or(Path::new("drill.html")))?;
     }
-    check_users(arguments)?;
+    let standby = &block_on(Box::pin(arguments.connection.connect(Arc::new(LocalMachine))))?;
+    check_users(arguments, standby)?;
     let parent = arguments.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
     remove_abandoned(&parent);
     let directory = TemporaryDir::create(&parent, "drill").with_context(|| {
@@ -145,7 +130,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
                 arguments.print("Interrupted. Deleting the temporary cluster.");
                 return Ok(ExitCode::from(INTERRUPTED));
             }
-            report = Box::pin(rehearse(arguments, &cluster, &parent)) => report?,
+            report = Box::pin(rehearse(arguments, standby, &cluster, &parent)) => report?,
         };
         let Some(report) = report else { return Ok(ExitCode::SUCCESS) };
         publish(arguments, &report)?;
@@ -169,9 +154,9 @@ fn check_report_path(page: &Path) -> Result<()> {
 
 /// Refuses `--keep` without `--user` if the connection to the standby has a login. During the
 /// copy, anybody who can use the temporary cluster can also use that login through its mirror.
-fn check_users(arguments: &Arguments) -> Result<()> {
+fn check_users(arguments: &Arguments, standby: &Connection) -> Result<()> {
     if arguments.keep && arguments.users.is_empty() {
-        let security = read_settings(arguments.command_config.as_deref(), "drill")?.security;
+        let security = read_settings(standby.command_config(), "drill")?.security;
         ensure!(
             !security.has_login(),
             "--keep would let anybody on this machine use your login to the standby: add --user \
@@ -200,10 +185,11 @@ fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {
 /// returns no report.
 async fn rehearse(
     arguments: &Arguments,
+    standby: &Connection,
     cluster: &Cluster,
     disk: &Path,
 ) -> Result<Option<Report>> {
-    let rehearsal = Box::pin(Rehearsal::prepare(arguments, cluster)).await?;
+    let rehearsal = Box::pin(Rehearsal::prepare(arguments, standby, cluster)).await?;
     Box::pin(rehearsal.check_space(disk)).await?;
     Ok(if arguments.dry_run { None } else { Some(Box::pin(rehearsal.run()).await) })
 }

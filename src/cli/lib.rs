@@ -48,7 +48,6 @@ enum Command {
     Dev(dev::Arguments),
     Server(server::Arguments),
     Demo(demo::Arguments),
-    Drill(drill::Arguments),
     Chaos(chaos::Arguments),
     Rebalance(rebalance::Arguments),
     RebuildQuorum(rebuild_quorum::Arguments),
@@ -133,9 +132,6 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::Dev(arguments) => exit_code("dev", dev::run(&arguments, started)),
         Command::Server(arguments) => server::run(&arguments, started),
         Command::Demo(arguments) => exit_code("demo", demo::run(&arguments)),
-        Command::Drill(arguments) => {
-            drill::run(&arguments).unwrap_or_else(|error| exit_code("drill", Err(error)))
-        }
         Command::Chaos(arguments) => chaos::run(arguments),
         Command::Rebalance(arguments) => rebalance::run(&arguments),
         Command::RebuildQuorum(arguments) => {
@@ -236,7 +232,8 @@ mod tests {
         assert!(hint_for(&["heliograph", "failover"]).unwrap().ends_with("standby failover"));
         assert!(hint_for(&["kafka-mirrors", "--status"]).unwrap().ends_with("standby status"));
         assert_eq!(hint_for(&["heliograph", "nonsense"]), None);
-        assert_eq!(hint_for(&["heliograph", "drill"]), None);
+        assert!(hint_for(&["heliograph", "drill"]).unwrap().ends_with("standby drill"));
+        assert_eq!(hint_for(&["heliograph", "server", "--nonsense"]), None);
     }
 
     #[test]

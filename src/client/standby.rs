@@ -7,6 +7,5 @@ pub mod create;
 pub mod failback;
 pub mod failover;
 pub mod inventory;
-pub mod new_topics;
 pub mod settings;
 pub mod switchover;

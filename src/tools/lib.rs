@@ -20,10 +20,14 @@ pub mod standby;
 pub mod topics;
 
 pub mod cluster;
+pub mod comparison;
 pub mod interrupt;
 pub mod layout;
 pub mod progress;
 pub mod properties;
+pub mod waiting;
+
+mod export;
 
 use std::io::Write;
 use std::time::SystemTime;

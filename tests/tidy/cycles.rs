@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{is_comment, is_test_path, metadata, regex, tree, without_tests};
+use super::{File, is_comment, is_test_path, metadata, regex, tree, without_tests};
 
 const CYCLE_FILES_MAX: usize = 8;
 
@@ -23,10 +23,10 @@ const RE_EXPORTS_MAX: usize = 8;
 const USE: &str = r"\buse ([\w:{},*\s]+);";
 
 /// A module's path within its crate; empty for lib.rs.
-type Module<'a> = Vec<&'a str>;
+pub type Module<'a> = Vec<&'a str>;
 
 /// The code of a crate's modules.
-type Sources<'a> = BTreeMap<Module<'a>, String>;
+pub type Sources<'a> = BTreeMap<Module<'a>, String>;
 
 /// One name that a `use` brings into a module.
 struct Import<'a> {
@@ -125,13 +125,15 @@ impl<'a> Crate<'a> {
     }
 }
 
+/// For each module, the files that it uses.
+pub fn edges<'a>(sources: &'a Sources<'a>) -> BTreeMap<Module<'a>, BTreeSet<Module<'a>>> {
+    let whole = Crate::new(sources);
+    sources.iter().map(|(module, code)| (module.clone(), whole.used_by(module, code))).collect()
+}
+
 /// The modules of each import cycle.
 fn cycles<'a>(sources: &'a Sources<'a>) -> BTreeSet<Vec<String>> {
-    let whole = Crate::new(sources);
-    let edges: BTreeMap<_, _> = sources
-        .iter()
-        .map(|(module, code)| (module.clone(), whole.used_by(module, code)))
-        .collect();
+    let edges = edges(sources);
     let reach: BTreeMap<_, _> =
         edges.keys().map(|module| (module, reachable(&edges, module))).collect();
     let cycles = reach.iter().map(|(module, others)| {
@@ -141,7 +143,7 @@ fn cycles<'a>(sources: &'a Sources<'a>) -> BTreeSet<Vec<String>> {
     cycles.filter(|cycle| !cycle.is_empty()).collect()
 }
 
-fn reachable<'a, T: Ord>(edges: &'a BTreeMap<T, BTreeSet<T>>, from: &'a T) -> BTreeSet<&'a T> {
+pub fn reachable<'a, T: Ord>(edges: &'a BTreeMap<T, BTreeSet<T>>, from: &'a T) -> BTreeSet<&'a T> {
     let (mut seen, mut pending) = (BTreeSet::new(), vec![from]);
     while let Some(next) = pending.pop() {
         pending.extend(edges[next].iter().filter(|target| seen.insert(*target)));
@@ -150,7 +152,7 @@ fn reachable<'a, T: Ord>(edges: &'a BTreeMap<T, BTreeSet<T>>, from: &'a T) -> BT
 }
 
 /// The directories with the lib.rs or main.rs of our crates, each with a slash at its end.
-fn crate_directories(metadata: &Value) -> BTreeSet<String> {
+pub fn crate_directories(metadata: &Value) -> BTreeSet<String> {
     let root = metadata["workspace_root"].as_str().expect("cargo names the workspace");
     let packages = metadata["packages"].as_array().into_iter().flatten();
     packages
@@ -162,9 +164,11 @@ fn crate_directories(metadata: &Value) -> BTreeSet<String> {
         .collect()
 }
 
-#[test]
-fn import_cycles_are_small_in_every_crate() {
-    let (files, directories) = (tree(), crate_directories(&metadata()));
+/// The production code of each crate, by its directory.
+pub fn crates<'a>(
+    files: &'a [File],
+    directories: &'a BTreeSet<String>,
+) -> BTreeMap<&'a str, Sources<'a>> {
     let mut crates: BTreeMap<&str, Sources<'_>> = BTreeMap::new();
     for file in files.iter().filter(|file| !is_test_path(&file.path)) {
         let (Some(path), Some(text)) = (file.path.strip_suffix(".rs"), &file.text) else {
@@ -180,6 +184,13 @@ fn import_cycles_are_small_in_every_crate() {
         crates.entry(directory.as_str()).or_default().insert(module.collect(), code.join("\n"));
     }
     assert!(["actors/", "src/", "src/storage/"].iter().all(|known| crates.contains_key(known)));
+    crates
+}
+
+#[test]
+fn import_cycles_are_small_in_every_crate() {
+    let (files, directories) = (tree(), crate_directories(&metadata()));
+    let crates = crates(&files, &directories);
     let mut large = Vec::new();
     for (directory, sources) in &crates {
         for cycle in cycles(sources) {
@@ -197,7 +208,7 @@ fn import_cycles_are_small_in_every_crate() {
     );
 }
 
-fn example(files: &[(&'static str, &str)]) -> Sources<'static> {
+pub fn example(files: &[(&'static str, &str)]) -> Sources<'static> {
     let module = |path: &'static str| path.split_terminator('/').collect::<Module<'static>>();
     files.iter().map(|&(path, code)| (module(path), code.to_owned())).collect()
 }

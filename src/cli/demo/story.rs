@@ -8,6 +8,7 @@ use client::admin::topics::new_topic;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::bootstrap;
 use client::topic::Topic;
+use wording::failback::STOP_APPLICATIONS;
 use wording::text::thousands;
 
 use super::application::Application;
@@ -32,8 +33,6 @@ const STEADY: Duration = Duration::from_secs(1);
 const BEFORE_THE_LOSS: Duration = Duration::from_millis(200);
 /// How long the load continues after the standby has lost the source.
 const AFTER_THE_LOSS: Duration = Duration::from_millis(100);
-/// The words with which `failback` tells the operator that it is waiting for the clients to leave.
-const STOP_APPLICATIONS: &str = "Stop your applications";
 
 /// What the steps share.
 pub struct Story<'a> {

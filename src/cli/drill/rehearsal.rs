@@ -22,12 +22,13 @@ use indicatif::DecimalBytes;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use storage::disk::Disk;
-use tools::cluster::{bootstrap_servers, read_settings};
-use tools::mirrors::verify::equal_offsets;
-use tools::mirrors::wait::with_progress;
+use tools::cluster::read_settings;
+use tools::comparison::equal_offsets;
 use tools::now;
 use tools::progress::Progress;
 use tools::properties::Properties;
+use tools::standby::connection::Connection;
+use tools::waiting::with_progress;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
@@ -58,12 +59,14 @@ pub struct Rehearsal<'a> {
 
 impl<'a> Rehearsal<'a> {
     /// Selects the topics, reads the standby's state, and creates the mirror. Copies nothing yet.
-    pub async fn prepare(arguments: &'a Arguments, cluster: &'a Cluster) -> Result<Self> {
-        let mirror = &arguments.mirror;
-        let servers =
-            bootstrap_servers(&arguments.bootstrap_server).map_err(anyhow::Error::msg)?;
-        let settings = read_settings(arguments.command_config.as_deref(), NAME)?;
-        let standby = MirrorAdmin::new(settings.client(&servers.join(",")));
+    pub async fn prepare(
+        arguments: &'a Arguments,
+        connection: &Connection,
+        cluster: &'a Cluster,
+    ) -> Result<Self> {
+        let Connection { mirror, servers, .. } = connection;
+        let settings = read_settings(connection.command_config(), NAME)?;
+        let standby = MirrorAdmin::new(settings.client(servers));
         let rows = standby.describe(Some(mirror)).await?;
         let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
         let selection =
@@ -89,9 +92,9 @@ impl<'a> Rehearsal<'a> {
             mirror: mirror.clone(),
             started_at: utc(now().0),
             version: env!("CARGO_PKG_VERSION"),
-            standby: servers.join(","),
+            standby: servers.clone(),
             source: listed.map(|row| row.source_bootstrap).unwrap_or_default(),
-            from: arguments.from.to_string(),
+            from: arguments.since.to_string(),
             recovery_point: check.protection.clone(),
             check,
             failover_ms: None,
@@ -113,31 +116,30 @@ impl<'a> Rehearsal<'a> {
             groups: GroupOffsets::new(),
             report,
         };
-        rehearsal.create_mirror().await.context("cannot mirror the standby")?;
+        rehearsal.create_mirror(connection).await.context("cannot mirror the standby")?;
         Ok(rehearsal)
     }
 
-    async fn create_mirror(&self) -> Result<()> {
-        let Arguments { command_config, mirror, rate, .. } = self.arguments;
-        let mut settings = Properties::read(command_config.as_deref(), &[])?.into_map();
+    async fn create_mirror(&self, connection: &Connection) -> Result<()> {
+        let mut settings = Properties::read(connection.command_config(), &[])?.into_map();
         let mut set = |key: &str, value: &str| settings.insert(key.to_owned(), value.to_owned());
         set("bootstrap.servers", &self.report.standby);
         // Applications should find the topics as they are on the standby, but on one node.
         set("mirror.topic.properties.exclude", "min.insync.replicas,.*throttled.replicas");
-        if let Some(rate) = rate {
+        if let Some(rate) = self.arguments.rate {
             set("mirror.replication.throttled.replicas", "*");
-            let bytes = (u64::from(*rate) * 1_000_000).to_string();
+            let bytes = (u64::from(rate) * 1_000_000).to_string();
             let change = ("mirror.replication.throttled.rate".to_owned(), Some(bytes));
             self.copy.admin.ensure_configs(&[(Resource::broker(1), vec![change])]).await?;
         }
-        let mirror = Resource { kind: configs::MIRROR, name: mirror.clone() };
+        let mirror = Resource { kind: configs::MIRROR, name: connection.mirror.clone() };
         let stop_settings = self.standby.admin.settings(&mirror, &["mirror.pid.reset"]).await;
         settings.extend(stop_settings.unwrap_or_default());
         Ok(self.copy.create(NAME, &settings).await.map(drop)?)
     }
 
     fn request(&self) -> TopicRequest<'_> {
-        TopicRequest { from: Some(self.arguments.from), ..TopicRequest::new(NAME, &self.topics) }
+        TopicRequest { from: Some(self.arguments.since), ..TopicRequest::new(NAME, &self.topics) }
     }
 
     /// Says how much will be copied to `disk`, and fails if that does not fit.
@@ -160,7 +162,7 @@ impl<'a> Rehearsal<'a> {
         ));
         ensure!(
             bytes.unwrap_or(0) < free / 10 * 9,
-            "the drill would fill the disk: copy less with --topics or --from, or use --temp-dir"
+            "the drill would fill the disk: copy less with --topics or --since, or use --temp-dir"
         );
         Ok(())
     }
@@ -277,7 +279,7 @@ impl<'a> Rehearsal<'a> {
             0 => format!("{all} would resume as on the standby."),
             skipping => format!(
                 "{all} would resume. In the drill's copy, {skipping} of them would skip the \
-                 records before --from, which the standby has."
+                 records before --since, which the standby has."
             ),
         };
         self.report.groups = groups;

@@ -97,10 +97,10 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
              every topic can fail over."
         ));
     }
-    if arguments.from != StartPosition::Earliest {
-        let from = arguments.from;
+    if arguments.since != StartPosition::Earliest {
+        let from = arguments.since;
         lines.push(format!(
-            "The drill ran with --from {from}, so it does not prove that the standby's older \
+            "The drill ran with --since {from}, so it does not prove that the standby's older \
              records can be read."
         ));
     }

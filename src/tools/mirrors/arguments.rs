@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::push_back::command::ClusterName;
-
 const SHORT_EXAMPLES: &str = "\
 Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
@@ -28,8 +26,6 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --describe --mirror standby --watch
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --check --mirror standby
-  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics orders --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics '.*' --drain --timeout 10m
@@ -38,8 +34,6 @@ Examples:
       --discard-local-records --export orders.jsonl
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --verify --mirror standby --mirror-config source.properties
-  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
-      --push-back --mirror standby --mirror-config source.properties --drain
 
 A mirror copies topics from a source cluster to a destination cluster.
 source.properties needs at least bootstrap.servers, the source's addresses. For
@@ -62,9 +56,8 @@ nothing is deleted until the file is complete. Both options also work for a
 partition that is FAILED because the source has lost records.
 
 Checking a mirror:
---check compares the topics, groups, settings, users, ACLs and quotas of both
-clusters, using the mirror's login. The brokers repeat this every 30 seconds. If
-the source is down, --check and --stop --dry-run show the last result.
+`heliograph standby status` says whether applications could fail over now. It
+works on any mirror.
 
 --verify compares the records of both clusters, batch by batch. The column
 EXPIRED counts offsets that one cluster has already deleted. A copy that only
@@ -104,22 +97,19 @@ source stay there. --describe shows whether they still write to it.
 
 Going back:
 Do not --delete a mirror if you may want to go back to the source. The mirror
-stores the offsets up to which both clusters have the same records. --push-back
+stores the offsets up to which both clusters have the same records. A failback
 needs those offsets. A mirror in the opposite direction needs them too, or else
 it must discard its records and copy everything again.
 
---push-back copies new records to a source that cannot mirror, such as Apache
-Kafka. It deletes nothing on the source. If it is interrupted, run it again on
-any machine: no record is copied twice. With --drain, the topics stay read-only
-on the destination. Run --start to mirror them again, or --stop to allow writes.
-A dry run exits with 1 if the real run would be refused.
+To go back to a source that cannot mirror, such as Apache Kafka, run
+`heliograph standby failback`.
 
 Other implementations of KIP-1279:
 If the destination is not Heliograph, the tool refuses --dry-run, --export,
 --from, --drain and --redirect-clients. To mirror a topic that already exists on
 such a destination, you must add --discard-local-records.
 
-See also `heliograph guide kafka-mirrors`, `heliograph guide push-back` and
+See also `heliograph guide kafka-mirrors`, `heliograph guide failback` and
 `heliograph guide migrate`.
 
 Exit codes:
@@ -130,7 +120,7 @@ Exit codes:
      - --wait was interrupted; the cluster continues the work
      - --drain was interrupted or timed out; the topics are still mirrored
      - a client wrote to the source just after --drain had finished waiting
-  2  --verify found a difference, or --check found a blocker";
+  2  --verify found a difference";
 
 /// Create cluster mirrors and manage mirrored topics.
 #[derive(clap::Args, Default)]
@@ -170,32 +160,14 @@ pub struct Arguments {
     /// Show state, offsets and lag of each mirrored partition
     #[arg(long)]
     pub(super) describe: bool,
-    /// Check whether applications could fail over now
-    #[arg(long, hide_short_help = true)]
-    pub(super) check: bool,
     /// Compare mirrored topics with their source
     #[arg(long, hide_short_help = true)]
     pub(super) verify: bool,
-    /// Copy the records that were written since the failover back to the source, together with the
-    /// groups' offsets
-    #[arg(long, hide_short_help = true)]
-    pub(super) push_back: bool,
-    /// With --push-back: allow records to get different offsets on the source. This is much faster
-    /// with many small transactions
-    #[arg(long, hide_short_help = true)]
-    pub(super) shift_offsets: bool,
-    /// With --push-back: the cluster whose offsets are kept if a group has committed on both
-    #[arg(long, hide_short_help = true, value_name = "CLUSTER")]
-    pub(super) prefer_offsets: Option<ClusterName>,
-    /// With --push-back: continue without these topics (names, comma-separated). Use it for topics
-    /// that have changed since the failover, but are not in a mirror or not in --topics
-    #[arg(long, hide_short_help = true, value_name = "LIST")]
-    pub(super) leave_behind: Option<String>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     pub(super) mirror: Option<String>,
-    /// Properties of the connection to the source. Required with --create, --verify and
-    /// --push-back, and when --export is the only action
+    /// Properties of the connection to the source. Required with --create and --verify, and
+    /// when --export is the only action
     #[arg(long, value_name = "FILE")]
     pub(super) mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
@@ -206,7 +178,7 @@ pub struct Arguments {
     /// pattern has already added such a topic to the mirror, its mirroring stops
     #[arg(long, value_name = "LIST")]
     pub(super) exclude: Option<String>,
-    /// Print the result of --describe, --check, --verify, --stop or --dry-run as one line of JSON
+    /// Print the result of --describe, --verify, --stop or --dry-run as one line of JSON
     #[arg(long)]
     pub(super) json: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
@@ -226,7 +198,7 @@ pub struct Arguments {
     /// With --start: delete records that only the destination has. Use --dry-run to see how many
     #[arg(long, hide_short_help = true)]
     pub(super) discard_local_records: bool,
-    /// Save the records that only the source has to this new file (alone or with --push-back).
+    /// Save the records that only the source has to this new file, if no action is given.
     /// With --start, save the records that --discard-local-records deletes
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     pub(super) export: Option<PathBuf>,
@@ -235,8 +207,7 @@ pub struct Arguments {
     #[arg(long, hide_short_help = true)]
     pub(super) wait: bool,
     /// With --stop: first wait until clients have stopped using the source and everything is
-    /// copied; implies --wait. With --push-back: wait until clients have stopped using the
-    /// destination, and make its topics read-only
+    /// copied; implies --wait
     #[arg(long, hide_short_help = true)]
     pub(super) drain: bool,
     /// Make the mirror's bootstrap port send clients to the destination (with --stop), or to the
@@ -244,7 +215,7 @@ pub struct Arguments {
     #[arg(long, hide_short_help = true)]
     pub(super) redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
-    /// twice the longest gap between its latest batches, from 1s to 1m; 5s for --push-back]
+    /// twice the longest gap between its latest batches, from 1s to 1m]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true)]
     pub(super) quiet_period: Option<Duration>,
@@ -255,8 +226,7 @@ pub struct Arguments {
     /// With --verify: report offsets that only the source has as a difference
     #[arg(long, hide_short_help = true)]
     pub(super) complete: bool,
-    /// MB per second that --verify reads from each cluster [default: 20], or that --push-back
-    /// writes [default: no limit]
+    /// MB per second that --verify reads from each cluster [default: 20]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(hide_short_help = true)]
     pub(super) rate: Option<u32>,

@@ -1,28 +1,25 @@
-//! `--start --discard-local-records --export FILE`: saves the records that a start discards.
+//! `--export FILE`: saves the records that a start discards, or those that only the source has.
 
 use std::cell::RefCell;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use client::mirrors::admin::{MirrorAdmin, TopicOutcome};
+use client::admin::{Admin, TIMEOUT};
+use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::export::file::ExportFile;
-use client::mirrors::export::{
-    self, Event, Export, Position, Rollback, Saved, StartError, StopFailure, Truncation,
-};
-use client::mirrors::request::TopicRequest;
-use client::mirrors::rows::PartitionRow;
-use client::text::plural;
+use client::mirrors::export::{self, Event};
+use client::mirrors::push_back::{Error, SelectionError, export_source_records};
+use client::mirrors::request::{TopicRequest, TopicSelector};
 
 use super::printout::Printout;
+use super::source::{other_cluster_text, source_client};
+use crate::cluster::warn;
+use crate::export::{View, explain, failures, notes, saved_line};
 use crate::interrupt::Interrupt;
-use crate::progress::Progress;
-
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_secs(10);
+use crate::progress::with_spinner;
 
 /// Saves the records to a new file, and starts the topics.
-pub(crate) async fn start(
+pub(super) async fn start(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     path: &Path,
@@ -35,126 +32,70 @@ pub(crate) async fn start(
     let report = Box::pin(started).await.map_err(explain)?;
     let mut printout = Printout::new(request.mirror, report.outcome);
     if let Some(export) = report.export {
-        add_export(&mut printout, &export, path);
+        printout.output.insert_str(0, &saved_line(export.saved.records, path));
+        printout.notes.extend(notes(&export));
+        printout.failures.extend(failures(&export));
     }
     Ok(printout)
 }
 
-/// The line that says how many records are in an export file.
-pub(super) fn saved_line(records: u64, path: &Path) -> String {
-    format!("Saved {} to {}\n", plural(records, "record"), path.display())
-}
-
-fn add_export(printout: &mut Printout, export: &Export, path: &Path) {
-    let Saved { records, in_open_transactions } = export.saved;
-    printout.output.insert_str(0, &saved_line(records, path));
-    if in_open_transactions > 0 {
-        printout.notes.push(format!(
-            "{in_open_transactions} of them belong to open transactions, which may never have \
-             been committed."
-        ));
-    }
-    if export.has_records_copied_again {
-        let note = "Some records are not in the export file, because the source still has them. \
-            The mirror removes those records from this cluster, and then copies them again from \
-            the source.";
-        printout.notes.push(note.to_owned());
-    }
-    match &export.truncation {
-        Truncation::Withheld => printout.failures.push(
-            "Nothing was discarded, because the export file may be incomplete. The source lost \
-             more records during the export, and those records now exist only on this cluster.\n\
-             Export again, to another file."
-                .to_owned(),
-        ),
-        Truncation::Requested { refused, still_blocked } => {
-            printout.failures.extend(refused.iter().filter_map(TopicOutcome::failure_line));
-            printout.failures.extend(still_blocked.iter().map(still_blocked_line));
-        }
-    }
-}
-
-fn still_blocked_line(row: &PartitionRow) -> String {
-    let reason = row.reason.as_deref().unwrap_or("no reason is given");
-    format!(
-        "{}-{} is still blocked, with all its records: {reason}. Run --stop to make the topic \
-         writable again.",
-        row.topic, row.partition
-    )
-}
-
-/// Adds the state in which a failure has left the topics, and what to do about it.
-fn explain(error: StartError) -> anyhow::Error {
-    match error {
-        StartError::Client(cause) => cause.into(),
-        StartError::NotSavedAfterRedirect(cause) => anyhow!(
-            "The export failed: {:#}\n\
-             Nothing was discarded. Clients have already been redirected to the source. The \
-             topics stay read-only on this cluster, so that clients cannot write to both \
-             clusters. Run the command again.",
-            anyhow::Error::new(cause)
-        ),
-        StartError::NotSaved { cause, rollback } => {
-            let mut error = anyhow::Error::new(cause);
-            for topic in &rollback.read_only {
-                error = error.context(format!(
-                    "{topic} stays read-only, because a transaction may be open in it (export \
-                     again, or run --stop, which aborts it)"
-                ));
-            }
-            error.context(rollback_text(&rollback))
-        }
-    }
-}
-
-fn rollback_text(rollback: &Rollback) -> String {
-    if rollback.stopped.is_empty() {
-        return "the records were not saved".to_owned();
-    }
-    let names = rollback.stopped.join(", ");
-    let failure = rollback.failure.as_ref().and_then(|failure| match failure {
-        StopFailure::Request(error) => Some(error.to_string()),
-        StopFailure::Topic(outcome) => outcome.failure_line(),
+/// Saves the records that only the source has, and changes nothing.
+pub(super) async fn from_source(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    config: &Path,
+    topics: Option<TopicSelector>,
+    path: &Path,
+) -> Result<Printout> {
+    let file = ExportFile::create(path)?;
+    let source = Admin::new(source_client(config, "export")?, TIMEOUT);
+    let source = source.with_notices(|text| warn(&format!("The source: {text}")));
+    let exporting = export_source_records(admin, source, mirror, topics, crate::now(), file);
+    let result = with_spinner("Reading the source", Box::pin(exporting)).await;
+    let exported = result.map_err(|error| explain_source_error(error, mirror, config))?;
+    let note = exported.open_transaction.map(|partition| {
+        format!(
+            "A transaction is open in {partition} at the source. Its saved records may never be \
+             committed."
+        )
     });
-    match failure {
-        None => format!("the records were not saved, so none was discarded; stopped [{names}]"),
-        Some(failure) => format!(
-            "the records were not saved, so none was discarded; [{names}] could not be stopped \
-             again ({failure}), so run --stop"
-        ),
-    }
+    Ok(Printout {
+        output: saved_line(exported.records, path),
+        json: serde_json::json!({ "recordsExported": exported.records }),
+        notes: Vec::from_iter(note),
+        ..Printout::default()
+    })
 }
 
-/// Shows the progress of an export on standard error.
-#[derive(Default)]
-struct View {
-    partitions: i64,
-    bar: Option<Progress>,
-}
-
-impl View {
-    fn show(&mut self, event: Event<'_>) {
-        match event {
-            Event::Began { partitions } => {
-                self.partitions = i64::try_from(partitions).unwrap_or(i64::MAX);
-                self.bar = Some(Progress::new("saved", LINE_PERIOD, |line| eprint!("{line}")));
-            }
-            Event::Searching(position) => self.update("looking for transactions in", position),
-            Event::Saving { position, records } => {
-                self.update(&format!("{records} records;"), position);
-            }
-            Event::Ended => {
-                if let Some(bar) = self.bar.take() {
-                    bar.finish();
-                }
-            }
+#[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no remedy among the options")]
+fn explain_source_error(error: Error, mirror: &str, config: &Path) -> anyhow::Error {
+    let line = match error {
+        // This one keeps its type, because `kafka-mirrors` words it alike for all its commands.
+        Error::Client(cause @ client::Error::NeedsHeliograph(_)) => return cause.into(),
+        Error::Selection(cause) => selection_text(&cause, mirror),
+        Error::OtherCluster(other) => other_cluster_text(&other, config),
+        Error::UnusableTopic { topic, cause } => {
+            format!("topic {topic} (leave it out with --topics): {cause}")
         }
-    }
+        _ => error.to_string(),
+    };
+    anyhow!(line)
+}
 
-    fn update(&mut self, prefix: &str, position: Position<'_>) {
-        let Some(bar) = &mut self.bar else { return };
-        let Position { partitions_done, topic, partition, offset, end_offset } = position;
-        let text = format!("{prefix} {topic}-{partition}: {offset} of {end_offset}");
-        bar.show(i64::try_from(partitions_done).unwrap_or(i64::MAX), self.partitions, &text);
+fn selection_text(error: &SelectionError, mirror: &str) -> String {
+    match error {
+        SelectionError::Pattern(failure) => {
+            wording::outcome::error_lines(failure, mirror).join(" ")
+        }
+        SelectionError::NotInMirror { topic } => {
+            format!("Topic {topic} is not in mirror {mirror}.")
+        }
+        SelectionError::NoStoppedTopics => format!(
+            "Mirror {mirror} has no stopped topics. Use this command only after a failover, \
+             which stops the mirroring of topics."
+        ),
+        SelectionError::NotStopped { partition, state } => {
+            format!("{partition} is {state}: select only stopped topics.")
+        }
     }
 }

@@ -4,13 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::mirrors::push_back;
 use client::mirrors::request::TopicSelector;
 use client::mirrors::stop::QUIET_PERIOD_MIN;
 use config::schema::split_list;
 
 use super::arguments::Arguments;
-use super::push_back::command::{Command as PushBackCommand, QUIET_PERIOD};
 use crate::cluster;
 
 /// Printed when the tool is called without arguments.
@@ -65,12 +63,13 @@ pub enum Action {
     Delete {
         mirror: String,
     },
-    Check {
-        mirror: String,
-    },
-    PushBack(PushBackCommand),
     /// Saves the records that only the source has.
-    Export(PushBackCommand, PathBuf),
+    Export {
+        mirror: String,
+        config: PathBuf,
+        topics: Option<TopicSelector>,
+        file: PathBuf,
+    },
     List,
     Describe {
         mirror: Option<String>,
@@ -143,8 +142,8 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     }
     if arguments.json && !(name.has_json() || arguments.dry_run) {
         return refuse(
-            "--json is only supported for describing mirrors, --check, --verify, --stop, \
-             --push-back, --export and --dry-run",
+            "--json is only supported for describing mirrors, --verify, --stop, \
+             --export and --dry-run",
         );
     }
     check_unused(name, arguments)?;
@@ -155,31 +154,26 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 16] = {
-    use ActionName::{
-        Create, Describe, Export, Pause, PushBack, Recover, Resume, Start, Stop, Verify,
-    };
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
+    use ActionName::{Create, Describe, Export, Pause, Recover, Resume, Start, Stop, Verify};
     [
         (
             "topics",
             |it| it.topics.is_some(),
-            &[Start, Stop, Pause, Resume, Recover, Describe, Verify, PushBack, Export],
+            &[Start, Stop, Pause, Resume, Recover, Describe, Verify, Export],
         ),
-        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify, PushBack, Export]),
-        ("dry-run", |it| it.dry_run, &[Start, Stop, PushBack]),
+        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify, Export]),
+        ("dry-run", |it| it.dry_run, &[Start, Stop]),
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
-        ("export", |it| it.export.is_some() && !is_export(it), &[Start, PushBack]),
-        ("shift-offsets", |it| it.shift_offsets, &[PushBack]),
-        ("prefer-offsets", |it| it.prefer_offsets.is_some(), &[PushBack]),
-        ("leave-behind", |arguments| arguments.leave_behind.is_some(), &[PushBack]),
+        ("export", |it| it.export.is_some() && !is_export(it), &[Start]),
         ("wait", |it| it.wait, &[Start, Stop]),
-        ("drain", |it| it.drain, &[Stop, PushBack]),
+        ("drain", |it| it.drain, &[Stop]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
         ("complete", |it| it.complete, &[Verify]),
         ("from", |it| it.from.is_some(), &[Start]),
         ("failed", |it| it.failed, &[Describe]),
         ("watch", |it| it.watch, &[Describe]),
-        ("rate", |it| it.rate.is_some(), &[Verify, PushBack]),
+        ("rate", |it| it.rate.is_some(), &[Verify]),
     ]
 };
 
@@ -241,36 +235,22 @@ enum ActionName {
     Delete,
     List,
     Describe,
-    Check,
     Verify,
-    PushBack,
     Export,
 }
 
 impl ActionName {
     fn has_json(self) -> bool {
-        matches!(
-            self,
-            Self::Describe
-                | Self::Check
-                | Self::Verify
-                | Self::Stop
-                | Self::PushBack
-                | Self::Export
-        )
+        matches!(self, Self::Describe | Self::Verify | Self::Stop | Self::Export)
     }
 
     /// Such as `--create`.
     fn option(self) -> String {
-        if self == Self::PushBack {
-            "--push-back".into()
-        } else {
-            format!("--{self:?}").to_lowercase()
-        }
+        format!("--{self:?}").to_lowercase()
     }
 }
 
-const ACTIONS: [(ActionName, IsGiven); 12] = [
+const ACTIONS: [(ActionName, IsGiven); 10] = [
     (ActionName::Create, |arguments| arguments.create),
     (ActionName::Start, |arguments| arguments.start),
     (ActionName::Stop, |arguments| arguments.stop),
@@ -280,9 +260,7 @@ const ACTIONS: [(ActionName, IsGiven); 12] = [
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
     (ActionName::Recover, |arguments| arguments.recover),
-    (ActionName::Check, |arguments| arguments.check),
     (ActionName::Verify, |arguments| arguments.verify),
-    (ActionName::PushBack, |arguments| arguments.push_back),
 ];
 
 /// `--export` is an action of its own if no other is given.
@@ -326,29 +304,20 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
         ActionName::Resume => {
             Action::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
         }
-        ActionName::Recover => Action::Recover {
-            mirror: mirror()?,
-            topics: arguments
-                .topics
-                .as_ref()
-                .map(|_| topics(arguments, "selecting"))
-                .transpose()?,
-        },
-        ActionName::Delete => Action::Delete { mirror: mirror()? },
-        ActionName::PushBack => Action::PushBack(push_back_command(mirror()?, arguments)?),
-        ActionName::Export => {
-            let file = arguments.export.clone().unwrap_or_default();
-            Action::Export(push_back_command(mirror()?, arguments)?, file)
+        ActionName::Recover => {
+            Action::Recover { mirror: mirror()?, topics: optional_topics(arguments)? }
         }
+        ActionName::Delete => Action::Delete { mirror: mirror()? },
+        ActionName::Export => Action::Export {
+            mirror: mirror()?,
+            config: mirror_config(arguments, "connecting to the source of")?,
+            topics: optional_topics(arguments)?,
+            file: arguments.export.clone().unwrap_or_default(),
+        },
         ActionName::List => Action::List,
-        ActionName::Check => Action::Check { mirror: mirror()? },
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
-            topics: arguments
-                .topics
-                .as_ref()
-                .map(|_| topics(arguments, "selecting"))
-                .transpose()?,
+            topics: optional_topics(arguments)?,
             json: arguments.json,
             watch: arguments.watch,
         },
@@ -362,37 +331,8 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
     })
 }
 
-fn push_back_command(
-    mirror: String,
-    arguments: &Arguments,
-) -> Result<PushBackCommand, UsageError> {
-    let drain = push_back::Drain {
-        quiet_period: arguments.quiet_period.unwrap_or(QUIET_PERIOD),
-        timeout: arguments.timeout.unwrap_or(Duration::MAX),
-    };
-    let config = mirror_config(arguments, "connecting to the source of")?;
-    let options = push_back::Options {
-        mirror,
-        topics: arguments.topics.as_ref().map(|_| topics(arguments, "selecting")).transpose()?,
-        shifts_offsets: arguments.shift_offsets,
-        preferred_offsets: arguments.prefer_offsets.map(Into::into),
-        left_behind: arguments.leave_behind.as_deref().map(split_list).unwrap_or_default(),
-        rate_mb: arguments.rate,
-        drain: arguments.drain.then_some(drain),
-    };
-    let servers =
-        arguments.bootstrap_server.iter().map(|list| format!("--bootstrap-server {list}"));
-    let login = arguments
-        .command_config
-        .iter()
-        .map(|path| format!(" --command-config {}", path.display()));
-    Ok(PushBackCommand {
-        options,
-        config,
-        export: arguments.export.clone(),
-        is_dry_run: arguments.dry_run,
-        connection: servers.chain(login).collect(),
-    })
+fn optional_topics(arguments: &Arguments) -> Result<Option<TopicSelector>, UsageError> {
+    arguments.topics.as_ref().map(|_| topics(arguments, "selecting")).transpose()
 }
 
 fn stop_mode(arguments: &Arguments) -> StopMode {
@@ -472,11 +412,11 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json = "--json is only supported for describing mirrors, --check, --verify, \
-             --stop, --push-back, --export and --dry-run";
+        let json = "--json is only supported for describing mirrors, --verify, --stop, \
+             --export and --dry-run";
         assert_eq!(with("--list --json"), json);
         let topics = "--topics is only valid with --start, --stop, --pause, --resume, --recover, \
-                      --describe, --verify, --push-back and --export";
+                      --describe, --verify and --export";
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
         assert!(stop("--timeout 5s").ends_with("only valid with --drain"));
@@ -484,8 +424,7 @@ mod tests {
         assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);
         assert!(with("--list --mirror m").starts_with("--mirror is not valid with --list"));
-        let config =
-            "--mirror-config is only valid with --create, --verify, --push-back and --export";
+        let config = "--mirror-config is only valid with --create, --verify and --export";
         assert_eq!(with("--start --mirror m --topics t --mirror-config f"), config);
     }
 

@@ -5,13 +5,13 @@ use wording::notes::{self, Mode};
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
 #[derive(Default)]
-pub(crate) struct Printout {
+pub(super) struct Printout {
     /// The topics that `--start` has started.
     pub started: Vec<String>,
     pub output: String,
     pub notes: Vec<String>,
     pub failures: Vec<String>,
-    /// `--verify` has found a difference, or `--check` a blocker.
+    /// `--verify` has found a difference.
     pub differs: bool,
     /// The object that `--json` prints instead of `output`; null if the action failed early.
     pub json: serde_json::Value,

@@ -6,18 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::TopicRequest;
-use client::mirrors::wait::{WaitOptions, WaitStatus};
 use client::mirrors::{catch_up, unmatched};
 
 use super::printout::Printout;
-use crate::cluster::warn;
-use crate::interrupt::Interrupt;
 use crate::layout::table;
-use crate::progress::Progress;
 use crate::terminal_width;
-
-/// Interval between lines of progress.
-const LINE_PERIOD: Duration = Duration::from_secs(5);
+use crate::waiting::{interrupted, with_progress};
 
 /// Adds the patterns that have started no topic. They are failures if the operator `waits`,
 /// because success would then mean that their topics are copied.
@@ -71,42 +65,4 @@ pub(super) async fn until_caught_up(
     ));
     outcome.failures.extend(wording::wait::failures(&caught_up));
     Ok(outcome)
-}
-
-/// A wait that shows how many partitions are done, after `label`.
-pub fn with_progress(label: &'static str, timeout: Duration) -> WaitOptions<WaitStatus> {
-    let mut progress = None;
-    interruptible(timeout, move |status: WaitStatus| {
-        let begin = || Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
-        let [done, total] =
-            [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
-        progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));
-        if let Some(progress) = progress.take_if(|_| status.is_over) {
-            progress.finish();
-        }
-    })
-}
-
-/// A wait that Ctrl-C ends.
-pub fn interruptible<P>(
-    timeout: Duration,
-    on_progress: impl FnMut(P) + Send + 'static,
-) -> WaitOptions<P> {
-    WaitOptions { timeout, on_progress: Box::new(on_progress), cancelled: Box::pin(interrupted()) }
-}
-
-/// Resolves at Ctrl-C. Until it is first polled, the signal still ends the process.
-async fn interrupted() {
-    until_received(Interrupt::listen(|| {})).await;
-}
-
-/// Resolves at the first signal. If signals cannot be handled, it warns and never resolves.
-pub(crate) async fn until_received(interrupt: Result<Interrupt>) {
-    match interrupt {
-        Ok(interrupt) => interrupt.received().await,
-        Err(error) => {
-            warn(&format!("Warning: {error:#}"));
-            std::future::pending().await
-        }
-    }
 }

@@ -3,12 +3,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use client::admin::{Admin, CONNECT_DEADLINE, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::ListRow;
 use config::SourceSecurity;
+use protocol::error_code::MirrorErrorCode;
 use wording::remedy::shell_word;
 
 use super::endpoint::Endpoint;
@@ -65,7 +67,13 @@ impl Options {
     pub async fn connect(&self, machine: Arc<dyn Machine>) -> Result<Connection> {
         let connection = self.connect_to_cluster(machine).await?;
         if connection.listed.is_none() {
-            let Connection { servers, mirror, .. } = connection;
+            let Connection { admin, servers, mirror, .. } = connection;
+            // The list leaves out the mirrors that the login may not describe.
+            if let Err(error) = admin.check(&mirror, Duration::ZERO).await
+                && error.refusal_code() == Some(MirrorErrorCode::MirrorAuthorizationFailed.code())
+            {
+                return Err(error).with_context(|| format!("Cannot use the standby at {servers}"));
+            }
             let which = self.name.as_ref().map(|_| format!(" named {mirror}")).unwrap_or_default();
             bail!(
                 "The cluster at {servers} has no standby{which}. To set one up, run:\n  \

@@ -25,9 +25,9 @@ use super::dialog::{self, Dialog, Halt, Step};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
-use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
 use crate::properties::providers::rotation_note;
+use crate::waiting::with_progress;
 
 const HELP: &str = "\
 Examples:
@@ -420,7 +420,7 @@ fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Ste
 
 /// Waits for the first copy of the `started` topics, and shows the status. If this run has started
 /// none, an earlier run may have been interrupted while it waited.
-pub(super) async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> Step {
+async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> Step {
     let Connection { admin, mirror, .. } = connection;
     let started = match started {
         [] => &create::copying_topics(admin, mirror).await?,

@@ -15,8 +15,8 @@ use super::dialog::{self, Dialog, Halt, Step};
 use super::machine::Machine;
 use super::report;
 use super::status::Status;
-use crate::mirrors::wait::with_progress;
 use crate::progress::with_spinner;
+use crate::waiting::with_progress;
 
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_DEADLINE: Duration = Duration::from_secs(2);

@@ -55,6 +55,11 @@ async fn tool(bootstrap: &str, arguments: &str, exit_code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_heliograph"));
     command.args(["kafka-mirrors", "--bootstrap-server", bootstrap, "--mirror", MIRROR]);
     command.args(arguments.split(' '));
+    output_of(command, exit_code).await
+}
+
+async fn output_of(mut command: Command, exit_code: i32) -> String {
+    let arguments = format!("{command:?}");
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(exit_code), "{arguments}: {text}");
@@ -202,11 +207,10 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
         let refusal = tool(&servers, &format!("--start --topics {arguments}"), 1).await;
         assert!(refusal.contains(expected), "{refusal}");
     }
-    let config = theirs.dir.path().join("source.properties");
-    std::fs::write(&config, format!("bootstrap.servers={}", ours.cluster.bootstrap())).unwrap();
-    let push_back = format!("--push-back --topics orders --mirror-config {}", config.display());
-    let refusal = tool(&servers, &push_back, 1).await;
-    assert!(refusal.contains("--push-back works only"), "{refusal}");
+    let mut failback = Command::new(env!("CARGO_BIN_EXE_heliograph"));
+    failback.args(["standby", "failback", "--yes", "--on", &servers, "--name", MIRROR]);
+    let refusal = output_of(failback, 1).await;
+    assert!(refusal.contains("it is not Heliograph"), "{refusal}");
     write(&theirs, "still writable").await;
 
     // Each of their brokers reports the last mirror epoch of one partition.

@@ -6,13 +6,18 @@
 //! sequences in the source's log say which of them have arrived, whatever compaction has removed
 //! here meanwhile.
 
+pub(super) mod known_offsets;
+pub(super) mod mapping;
+pub(super) mod requests;
+pub(super) mod store;
+
 use std::collections::VecDeque;
 
 use protocol::batch::BatchHeader;
 use protocol::ids::Sequence;
 use serde::{Deserialize, Serialize};
 
-use super::known_offsets::KnownOffsets;
+use self::known_offsets::KnownOffsets;
 use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.

@@ -5,8 +5,8 @@ use std::num::TryFromIntError;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
-use super::activity::Activity;
-use super::refusal::StayingTopics;
+use super::plan::refusal::{Refusal, StayingTopics};
+use super::records::activity::Activity;
 use crate::mirrors::export::sink::SinkError;
 use crate::mirrors::outcome::OperationError;
 use crate::mirrors::source::{OtherCluster, OtherTopic};
@@ -45,6 +45,9 @@ pub enum Error {
     AtSource(Box<Error>),
     #[error("{0} has no leader")]
     NoLeader(TopicPartition),
+    /// The operator has to act first. A report lists the reasons in its ending.
+    #[error("refused")]
+    Refused(Vec<Refusal>),
 
     // Opening the topics.
     #[error(transparent)]
@@ -137,21 +140,61 @@ pub enum SelectionError {
     NoStoppedTopics,
     #[error("{partition} is {state}, not stopped")]
     NotStopped { partition: TopicPartition, state: String },
-    #[error("topic {topic} is both selected and left behind")]
-    AlsoLeftBehind { topic: String },
 }
 
 impl Error {
-    pub(super) fn at_source(cause: impl Into<Error>) -> Error {
+    /// Names the innermost cause, for scripts.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Error::InPartition { cause, .. }
+            | Error::AtSource(cause)
+            | Error::UnusableTopic { cause, .. } => cause.code(),
+            Error::Batch(_) | Error::Record(_) | Error::Marker(_) => "malformed-batch",
+            Error::Client(_) => "request-failed",
+            Error::Sink(_) => "export-failed",
+            Error::CountOutOfRange(_) => "count-out-of-range",
+            Error::NoLeader(_) => "no-leader",
+            Error::Refused(_) => "refused",
+            Error::Selection(_) => "invalid-selection",
+            Error::SourceUnreachable(_) => "source-unreachable",
+            Error::SourceNotReady => "source-not-ready",
+            Error::OtherCluster(_) => "other-cluster",
+            Error::SourceSettings(_) => "source-settings",
+            Error::OtherTopic(_) => "other-topic",
+            Error::MalformedCheckpoint { .. } => "malformed-checkpoint",
+            Error::UnknownPhase(_) => "unknown-phase",
+            Error::NoProducerIds => "no-producer-ids",
+            Error::TakeoverFailed => "takeover-failed",
+            Error::Fenced => "fenced",
+            Error::UnknownEpoch(_) => "unknown-epoch",
+            Error::SourceLostRecords => "source-lost-records",
+            Error::StandbyLostRecords => "standby-lost-records",
+            Error::ForeignWriter { .. } => "foreign-writer",
+            Error::TopicsStayBehind(_) => "topics-stay-behind",
+            Error::AddPartitions(_) => "cannot-add-partitions",
+            Error::RecordTooOld { .. } => "record-too-old",
+            Error::RecordWithoutKey { .. } => "record-without-key",
+            Error::WriteRecords(_) => "cannot-write-records",
+            Error::WriteFillers(_) => "cannot-write-fillers",
+            Error::AcknowledgedBatchMissing => "acknowledged-batch-missing",
+            Error::DrainTimedOut(_) => "drain-timed-out",
+            Error::PartitionAdded(_) => "partition-added",
+            Error::PushedRecordsMissing { .. } => "pushed-records-missing",
+            Error::MoveGroup(_) => "cannot-move-group",
+            Error::ClientCameBack => "client-came-back",
+        }
+    }
+
+    pub(crate) fn at_source(cause: impl Into<Error>) -> Error {
         Error::AtSource(Box::new(cause.into()))
     }
 
-    pub(super) fn in_partition(self, partition: &TopicPartition) -> Error {
+    pub(crate) fn in_partition(self, partition: &TopicPartition) -> Error {
         Error::InPartition { partition: partition.clone(), cause: Box::new(self) }
     }
 
     /// Whether a partition's writer should read both logs again and retry.
-    pub(super) fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         let (Error::Client(cause) | Error::WriteRecords(cause) | Error::WriteFillers(cause)) =
             self
         else {

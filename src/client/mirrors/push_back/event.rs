@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use protocol::ids::TopicPartition;
 
-use super::activity::Activity;
 use super::error::Error;
+use super::records::activity::Activity;
 
 /// Something that the caller may want to show.
 #[derive(Debug)]
@@ -21,15 +21,8 @@ pub enum Event<'a> {
     /// The run waits for the end of a transaction in this partition of the source. The event is
     /// repeated while the wait lasts.
     WaitingForTransaction { partition: &'a TopicPartition, waited: Duration },
-    /// Clients write as fast as their records are pushed. Once they have left, the rest takes
-    /// about as long as the last pass.
-    NotCatchingUp { last_pass: Duration },
-    /// The backlog is pushed, and this cluster's clients should now be stopped.
-    Draining,
     /// A round of the drain has found this activity.
     DrainWaiting(&'a [Activity]),
-    /// The clients have left, and the topics are about to become read-only.
-    MakingReadOnly,
 }
 
 /// A part of a run that may take long.

@@ -1,21 +1,28 @@
 //! Compares the two clusters before anything is pushed, and changes neither of them.
 
+pub(super) mod exports;
+pub(super) mod refusal;
+pub(super) mod stranded;
+pub(super) mod survey;
+pub(crate) mod unmirrored;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
+use self::refusal::{Refusal, Right, StayingTopics};
+use self::stranded::SpanningTransactions;
+use self::survey::SourceScan;
+use super::PushBack;
 use super::checkpoint::Checkpoint;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::event::{Event, Stage};
-use super::log_offsets::log_offsets;
-use super::partition::Partition;
-use super::refusal::{Refusal, Right, StayingTopics};
-use super::stranded::{self, SpanningTransactions};
-use super::survey::SourceScan;
-use super::{PushBack, survey, topics};
+use super::topics;
+use super::topics::log_offsets::log_offsets;
+use super::topics::partition::Partition;
 use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::admin::topics::{ALTER, WRITE};
 use crate::topic::Isolation;
@@ -40,13 +47,10 @@ pub struct Plan {
 
 impl Plan {
     /// The reasons why the plan may not be executed.
-    pub fn refusals(&self, can_export: bool) -> Vec<Refusal> {
+    pub fn refusals(&self) -> Vec<Refusal> {
         let mut refusals = self.missing_rights.clone();
         refusals.extend(self.staying_topics.clone().map(Refusal::TopicsStayBehind));
         refusals.extend(self.open_transaction.clone().map(Refusal::OpenTransaction));
-        if self.records_to_export > 0 && !can_export {
-            refusals.push(Refusal::UnsavedRecords(self.records_to_export));
-        }
         refusals
     }
 
@@ -70,7 +74,7 @@ pub struct SourceEnds {
 
 impl PushBack<'_> {
     /// Makes the plan, after waiting up to `patience` for the source's transactions to end.
-    pub(super) async fn plan(&mut self, patience: Duration) -> Result<Plan> {
+    pub(crate) async fn plan(&mut self, patience: Duration) -> Result<Plan> {
         let ends = Box::pin(self.source_ends(patience)).await?;
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
         let checkpoints = Box::pin(self.survey_all(&ends)).await?;
@@ -87,7 +91,7 @@ impl PushBack<'_> {
     }
 
     /// Queries the source's ends until no transaction is open there, or `patience` has passed.
-    pub(super) async fn source_ends(&self, patience: Duration) -> Result<SourceEnds> {
+    pub(crate) async fn source_ends(&self, patience: Duration) -> Result<SourceEnds> {
         let ids = self.ids_at_source();
         let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
         let began = Instant::now();
@@ -119,7 +123,7 @@ impl PushBack<'_> {
 
     /// Gives each partition without a stored checkpoint one that starts where its logs diverge.
     /// Also finds the transactions that span that offset.
-    pub(super) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
+    pub(crate) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
         let forwards_transactions = self.forwards_transactions;
         let searches = self.partitions.iter_mut().map(async |partition| {
             let source_end = source_ends[&partition.id];

@@ -1,6 +1,15 @@
 //! Reads the committed records of a partition, and packs them into plain batches for the source.
 //! A request carries one batch for each partition, so small batches are merged.
 
+pub(super) mod activity;
+pub(super) mod catch_up;
+pub(super) mod drain;
+pub(super) mod meter;
+pub(super) mod pass;
+pub(super) mod steps;
+pub(super) mod window;
+pub(super) mod writer;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;

@@ -4,19 +4,17 @@ use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 
 use super::checkpoint::Shift;
+use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
-use super::group::Group;
-use super::mapping::{self, MappedRange};
-use super::partition::{Partition, Totals};
-use super::refusal::Refusal;
-use super::topic_pair::TopicPair;
+use super::groups::Group;
+use super::plan::refusal::{OffsetConflict, Refusal};
+use super::topics::partition::{Partition, Totals};
+use super::topics::topic_pair::TopicPair;
 
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
 pub struct Report {
     pub ending: Ending,
-    /// The selected topics, including those that an earlier run has finished.
-    pub topic_names: Vec<String>,
     /// The topics that this run has worked on.
     pub topics: Vec<TopicReport>,
     /// The partitions of those topics, sorted by topic and index.
@@ -26,11 +24,49 @@ pub struct Report {
     /// Empty if the run ended before it began to move the groups.
     pub groups: Vec<Group>,
     pub records_exported: u64,
-    /// Whether the mirror has a bootstrap port that leads clients to this cluster.
-    pub port_leads_here: bool,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
     pub lacks_filler_right: bool,
     pub warnings: Vec<Warning>,
+}
+
+impl Report {
+    /// How positions change in each partition. Finished topics are included, so that a repeated
+    /// run reports their mapping again.
+    pub fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
+        let mut ranges = Vec::new();
+        for partition in self.finished.iter().chain(&self.partitions) {
+            ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
+        }
+        ranges
+    }
+
+    /// The number of records that were pushed.
+    pub fn records(&self) -> usize {
+        self.partitions.iter().map(|partition| partition.totals.records).sum()
+    }
+
+    /// The number of records that only the source has, and that no earlier run has saved.
+    pub fn records_only_at_source(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.totals.only_at_source).sum()
+    }
+
+    /// The number of groups whose offsets were committed at the source.
+    pub fn groups_moved(&self) -> usize {
+        self.groups.iter().filter(|group| !group.moved.is_empty()).count()
+    }
+
+    /// Why the run was refused; empty if it was not.
+    pub fn refusals(&self) -> &[Refusal] {
+        if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
+    }
+
+    /// The groups that have committed on both clusters, if the run had no preference.
+    pub fn offset_conflicts(&self) -> &[OffsetConflict] {
+        let found = self.refusals().iter().find_map(|refusal| {
+            if let Refusal::OffsetConflicts(conflicts) = refusal { Some(conflicts) } else { None }
+        });
+        found.map_or(&[], Vec::as_slice)
+    }
 }
 
 /// How a run has ended.
@@ -68,7 +104,7 @@ pub struct TopicReport {
 }
 
 impl TopicReport {
-    pub(super) fn new(topic: &TopicPair) -> TopicReport {
+    pub(crate) fn new(topic: &TopicPair) -> TopicReport {
         TopicReport {
             name: topic.name().to_owned(),
             partitions_here: topic.partitions_here(),
@@ -102,7 +138,7 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    pub(super) fn new(partition: &Partition) -> PartitionReport {
+    pub(crate) fn new(partition: &Partition) -> PartitionReport {
         let checkpoint = &partition.checkpoint;
         PartitionReport {
             id: partition.id.clone(),

@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use client::mirrors::push_back::{BacklogChoice, GrowingBacklog};
 use client::text::plural;
+use wording::failback::phrases::short_list;
 
-use crate::mirrors::push_back::reasons::short_list;
 use crate::standby::dialog::Dialog;
 
 /// The conversation about a growing backlog.

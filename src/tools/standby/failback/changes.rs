@@ -8,8 +8,8 @@ use anyhow::Result;
 use client::admin::Admin;
 use client::standby::inventory;
 use client::standby::settings::{ACL_INCLUDE, StoredSettings};
+use mirror::problem::escape;
 use serde_json::Map;
-use wording::text::printable;
 
 use crate::acls;
 use crate::configs::quotas;
@@ -59,7 +59,7 @@ pub async fn show(dialog: &Dialog, connection: &Connection, kafka: &Kafka, topic
              standby's. If your applications depend on the differences, make the same changes on \
              Kafka:",
         );
-        dialog.say(&printable(&lines.join("\n")));
+        dialog.say_all(lines.iter().map(|line| escape(line).into_owned()));
     }
     if connection.security.has_login() {
         dialog.say("If you have changed a password on the standby, change it on Kafka too.");

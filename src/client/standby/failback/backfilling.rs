@@ -1,0 +1,90 @@
+//! The phases from Exporting to MovingGroups. Each is one step of [`PushBack`].
+
+use super::blocker::Blocker;
+use super::error::Error;
+use super::operator::{Event, Operator};
+use super::phase::{Goal, PhaseOutcome};
+use super::{Ending, Failback, PhaseResult};
+use crate::mirrors::push_back::{self, Cluster, PushBack};
+
+impl<'a, O: Operator> Failback<'a, O> {
+    pub(super) async fn export(&mut self) -> PhaseResult<O> {
+        let Failback { admin, operator, backfill_options, on_progress, .. } = *self;
+        let source = self.confirmed_plan().source.clone();
+        let opening = PushBack::open(admin, source, backfill_options, operator.now(), on_progress);
+        let mut backfill = Box::pin(opening).await?;
+        if backfill.is_finished() {
+            self.end_backfill(backfill, Ok(()))?;
+            return Ok(self.backfill_was_finished());
+        }
+        let result = Box::pin(backfill.begin(&|| operator.open_sink(Cluster::Source))).await;
+        let records = backfill.records_exported();
+        if result.is_ok() || records > 0 {
+            operator.show(Event::Exported { records });
+        }
+        self.end_step(backfill, result)
+    }
+
+    pub(super) async fn copy(&mut self) -> PhaseResult<O> {
+        let mut backfill = self.take_backfill();
+        let operator = self.operator;
+        let ask = async |backlog| operator.on_growing_backlog(backlog).await;
+        let result = Box::pin(backfill.copy(ask)).await;
+        self.end_step(backfill, result)
+    }
+
+    pub(super) async fn drain(&mut self) -> PhaseResult<O> {
+        let mut backfill = self.take_backfill();
+        let result = Box::pin(backfill.drain(self.options.drain)).await;
+        self.end_step(backfill, result)
+    }
+
+    pub(super) async fn move_groups(&mut self) -> PhaseResult<O> {
+        let mut backfill = self.take_backfill();
+        let result = Box::pin(backfill.hand_over()).await;
+        self.end_backfill(backfill, result)
+    }
+
+    /// Notes that another run has made the topics read-only, which may be beyond this run's goal.
+    pub(super) fn backfill_was_finished(&mut self) -> PhaseOutcome {
+        if self.options.goal == Goal::Copied {
+            self.ending = Ending::Reached(Goal::ReadOnly);
+        }
+        PhaseOutcome::NothingToCopy
+    }
+
+    fn take_backfill(&mut self) -> PushBack<'a> {
+        self.backfill.take().expect("the previous phase has left the backfill open")
+    }
+
+    /// Keeps the backfill open for the next phase, unless its step has failed.
+    fn end_step(
+        &mut self,
+        backfill: PushBack<'a>,
+        result: Result<(), push_back::Error>,
+    ) -> PhaseResult<O> {
+        if result.is_err() {
+            return self.end_backfill(backfill, result);
+        }
+        self.backfill = Some(backfill);
+        Ok(PhaseOutcome::Completed)
+    }
+
+    fn end_backfill(
+        &self,
+        backfill: PushBack<'a>,
+        result: Result<(), push_back::Error>,
+    ) -> PhaseResult<O> {
+        let report = backfill.into_report(result);
+        self.operator.show(Event::BackfillEnded(&report));
+        match report.ending {
+            push_back::Ending::Complete | push_back::Ending::Undrained => {
+                Ok(PhaseOutcome::Completed)
+            }
+            push_back::Ending::Refused(refusals) => {
+                Err(Error::Blocked(refusals.iter().filter_map(Blocker::of_refusal).collect()))
+            }
+            push_back::Ending::Failed(error) => Err(error.into()),
+        }
+    }
+}

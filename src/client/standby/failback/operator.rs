@@ -1,0 +1,86 @@
+//! What a failback needs from its caller, and what it reports to the caller.
+
+use protocol::ids::TimestampMs;
+
+use super::Plan;
+use super::phase::Phase;
+use super::scope::Scope;
+use crate::admin::Admin;
+use crate::mirrors::admin::TopicPreview;
+use crate::mirrors::export;
+use crate::mirrors::export::sink::{Sink, SinkError};
+use crate::mirrors::push_back::{self, BacklogChoice, GrowingBacklog, Report};
+use crate::mirrors::wait::{WaitOptions, WaitStatus};
+
+/// The caller of a failback. It can end a run, but cannot skip a phase or a check.
+pub trait Operator {
+    /// Why the operator ends the run.
+    type Error;
+
+    /// The wall time.
+    fn now(&self) -> TimestampMs;
+
+    /// Connects to the source. It is called at most once, and only if there is anything to copy.
+    fn connect_to_source(&self) -> impl Future<Output = Result<Admin, Self::Error>>;
+
+    /// Succeeds if the operator agrees.
+    fn confirm(&self, question: Question<'_>) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Decides what to do if applications write faster than their records are copied.
+    fn on_growing_backlog(&self, backlog: GrowingBacklog) -> impl Future<Output = BacklogChoice>;
+
+    /// Opens the place for records that only `cluster` has.
+    fn open_sink(&self, cluster: push_back::Cluster) -> Result<Box<dyn Sink>, SinkError>;
+
+    /// Begins to listen for the operator's interruption. The run calls this before it saves
+    /// records to discard, because an interrupted export has to be rolled back.
+    fn interruption(&self) -> Result<impl Future<Output = ()>, Self::Error>;
+
+    /// How to show and cancel the wait for the standby to catch up.
+    fn wait_options(&self) -> WaitOptions<WaitStatus>;
+
+    /// Receives an event.
+    fn show(&self, event: Event<'_>);
+}
+
+/// A change that needs the operator's consent.
+pub enum Question<'a> {
+    /// Copy records and offsets to the source as planned?
+    Backfill { scope: &'a Scope, plan: &'a Plan },
+    /// Start mirroring again? Nothing has to be copied first.
+    Resume(&'a Scope),
+    /// Discard the records that these previews count? Those that the source lacks are saved first.
+    Discard(&'a [TopicPreview]),
+}
+
+/// Something that the operator may want to see.
+pub enum Event<'a> {
+    /// The run has read the state of the standby. This is the first event.
+    Found(&'a Scope),
+    Entered(Phase),
+    /// There is nothing to fail back, perhaps because an earlier run has done it.
+    NothingFailedOver,
+    /// The clusters are compared. The run may still be refused.
+    Previewed(&'a Report),
+    BackfillProgress(push_back::Event<'a>),
+    /// The records that only the source has are saved, this many of them by this run.
+    Exported {
+        records: u64,
+    },
+    /// The backfill is over, whether or not it has succeeded.
+    BackfillEnded(&'a Report),
+    /// These topics are in no mirror, and stay on the standby.
+    TopicsRemain(&'a [String]),
+    /// The records that only the standby has are being saved.
+    DiscardProgress(export::Event<'a>),
+    /// The standby has responded to the start of mirroring, which may have failed for some topics.
+    StartEnded(&'a export::Report),
+    /// All selected topics are mirrored again. Any failures concern new topics of the source.
+    Resumed(&'a export::Report),
+    /// The standby has caught up, apart from these failures to copy the groups' offsets.
+    CaughtUp {
+        offset_errors: &'a [mirror::problem::Problem],
+    },
+    /// The applications will find all their records and positions. A run sends this at most once.
+    ApplicationsMayStart,
+}

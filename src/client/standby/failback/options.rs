@@ -1,0 +1,29 @@
+//! What the operator decides before a failback begins.
+
+use super::phase::Goal;
+use crate::mirrors::push_back::{Cluster, Drain};
+use crate::mirrors::request::TopicSelector;
+
+/// The options of one run.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub mirror: String,
+    pub goal: Goal,
+    /// The topics that fail back now; `None` for all. The others can follow in a later run.
+    pub topics: Option<TopicSelector>,
+    /// The applications may resume without these topics. The run that fails back the last of the
+    /// other topics excludes these from the mirror.
+    pub left_behind: Vec<String>,
+    /// These new topics go to the source, although the mirror's patterns do not match them.
+    pub taken_along: Vec<String>,
+    /// Whether to write no fillers, so that records may get other offsets at the source.
+    pub shifts_offsets: bool,
+    /// Whose offsets count for groups that have committed on both clusters.
+    pub preferred_offsets: Cluster,
+    /// Whether to go on although both clusters have registered schemas since the failover.
+    pub allows_conflicting_schemas: bool,
+    /// Limit of the writes to the source in MB/s, which must not be zero.
+    pub rate_mb: Option<u32>,
+    /// How to wait for the standby's clients. The timeout also applies to the source's consumers.
+    pub drain: Drain,
+}

@@ -1,0 +1,181 @@
+//! The phases of a failback, and the transitions between them. No I/O.
+//!
+//! | From         | Outcome           | Goal                | To           |
+//! |--------------|-------------------|---------------------|--------------|
+//! | Planning     | Completed         | any                 | Binding      |
+//! | Planning     | NothingToCopy     | Copied, ReadOnly    | Done         |
+//! | Planning     | NothingToCopy     | Mirroring           | Resuming     |
+//! | Planning     | NothingFailedOver | any                 | CatchingUp   |
+//! | Binding      | Completed         | any                 | Exporting    |
+//! | Exporting    | Completed         | any                 | Copying      |
+//! | Exporting    | NothingToCopy     | Copied, ReadOnly    | Done         |
+//! | Exporting    | NothingToCopy     | Mirroring           | Resuming     |
+//! | Copying      | Completed         | Copied              | MovingGroups |
+//! | Copying      | Completed         | ReadOnly, Mirroring | Draining     |
+//! | Draining     | Completed         | any                 | MovingGroups |
+//! | MovingGroups | Completed         | Copied, ReadOnly    | Done         |
+//! | MovingGroups | Completed         | Mirroring           | Resuming     |
+//! | Resuming     | Completed         | any                 | CatchingUp   |
+//! | CatchingUp   | Completed         | any                 | Done         |
+//!
+//! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
+//! every check, and each phase skips the work that the clusters show to be done.
+
+use serde::Serialize;
+
+/// What a run is doing. Phases are ordered as a run takes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// Compares the clusters, makes the safety checks, and asks the operator. Changes nothing.
+    Planning,
+    /// Waits for consumers to leave the source, and creates the topics that the source lacks.
+    Binding,
+    /// Fences earlier runs, and saves the records that only the source has.
+    Exporting,
+    /// Copies records to the source, while the applications keep writing to the standby.
+    Copying,
+    /// The applications must stop. Copies their last records, and makes the topics read-only.
+    Draining,
+    /// Commits the groups' translated offsets at the source.
+    MovingGroups,
+    /// Starts mirroring again, and turns the bootstrap port to the source.
+    Resuming,
+    /// Waits until the standby has the source's records and offsets.
+    CatchingUp,
+    /// The run has nothing more to do.
+    Done,
+}
+
+/// How the work of a phase has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PhaseOutcome {
+    Completed,
+    /// The source has all records and offsets already.
+    NothingToCopy,
+    /// The selected topics are mirrored already.
+    NothingFailedOver,
+}
+
+/// How far a run goes. A later run can continue from there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// The source has the records so far, and the offsets of groups without members. The
+    /// applications keep running on the standby.
+    Copied,
+    /// The source has all records and offsets. The standby is read-only, and keeps its own logs.
+    ReadOnly,
+    /// The standby mirrors the source again.
+    Mirroring,
+}
+
+/// How applications reach the source after the failback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// They connect to the source.
+    Direct,
+    /// The standby's bootstrap port sends them to the source.
+    BootstrapPort,
+    /// They stay on the standby, which forwards their writes.
+    Forwarded { with_transactions: bool },
+}
+
+impl Phase {
+    /// The phase that follows, or `None` if this phase cannot have the outcome.
+    pub(super) fn next(self, outcome: PhaseOutcome, goal: Goal) -> Option<Phase> {
+        let after_backfill = if goal == Goal::Mirroring { Phase::Resuming } else { Phase::Done };
+        match outcome {
+            PhaseOutcome::Completed => match self {
+                Phase::Planning => Some(Phase::Binding),
+                Phase::Binding => Some(Phase::Exporting),
+                Phase::Exporting => Some(Phase::Copying),
+                Phase::Copying if goal == Goal::Copied => Some(Phase::MovingGroups),
+                Phase::Copying => Some(Phase::Draining),
+                Phase::Draining => Some(Phase::MovingGroups),
+                Phase::MovingGroups => Some(after_backfill),
+                Phase::Resuming => Some(Phase::CatchingUp),
+                Phase::CatchingUp => Some(Phase::Done),
+                Phase::Done => None,
+            },
+            PhaseOutcome::NothingToCopy => {
+                matches!(self, Phase::Planning | Phase::Exporting).then_some(after_backfill)
+            }
+            PhaseOutcome::NothingFailedOver => {
+                (self == Phase::Planning).then_some(Phase::CatchingUp)
+            }
+        }
+    }
+
+    /// Whether the applications may run again once this phase has ended.
+    pub(super) fn releases_applications(self, route: Route, goal: Goal) -> bool {
+        let earliest = match route {
+            Route::Direct if goal != Goal::Copied => Phase::MovingGroups,
+            Route::Direct | Route::BootstrapPort => Phase::Resuming,
+            // These applications read from the standby, which must first copy their records again.
+            Route::Forwarded { .. } => Phase::CatchingUp,
+        };
+        self >= earliest
+    }
+
+    /// Whether a run that ends in this phase may leave the source with a part of the records or
+    /// offsets, so that no application may use the source.
+    pub fn is_backfilling(self) -> bool {
+        (Phase::Exporting..=Phase::MovingGroups).contains(&self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const GOALS: [Goal; 3] = [Goal::Copied, Goal::ReadOnly, Goal::Mirroring];
+    const OUTCOMES: [PhaseOutcome; 3] =
+        [PhaseOutcome::Completed, PhaseOutcome::NothingToCopy, PhaseOutcome::NothingFailedOver];
+
+    fn longest_run(goal: Goal) -> impl Iterator<Item = Phase> {
+        let next = move |phase: &Phase| phase.next(PhaseOutcome::Completed, goal);
+        std::iter::successors(Some(Phase::Planning), next)
+    }
+
+    #[test]
+    fn transitions_are_those_of_the_documented_table_and_never_lead_back() {
+        let mut documented = BTreeSet::new();
+        let rows = include_str!("phase.rs").lines().filter_map(|line| line.strip_prefix("//! |"));
+        for row in rows.skip(2) {
+            let cells = Vec::from_iter(row.split('|').map(str::trim));
+            let [from, outcome, goals, to, ""] = cells[..] else { panic!("{row}") };
+            for goal in goals.replace("any", "Copied, ReadOnly, Mirroring").split(", ") {
+                documented.insert(format!("{from} {outcome} {goal} {to}"));
+            }
+        }
+        let mut actual = BTreeSet::new();
+        for from in longest_run(Goal::Mirroring) {
+            for outcome in OUTCOMES {
+                for goal in GOALS {
+                    let Some(to) = from.next(outcome, goal) else { continue };
+                    assert!(from < to, "{from:?} leads back to {to:?}");
+                    actual.insert(format!("{from:?} {outcome:?} {goal:?} {to:?}"));
+                }
+            }
+        }
+        assert_eq!(actual, documented);
+    }
+
+    #[test]
+    fn applications_start_only_when_their_route_leads_to_all_records() {
+        let forwarded = Route::Forwarded { with_transactions: true };
+        for (route, expected) in [
+            (Route::Direct, [None, Some(Phase::MovingGroups), Some(Phase::MovingGroups)]),
+            (Route::BootstrapPort, [None, None, Some(Phase::Resuming)]),
+            (forwarded, [None, None, Some(Phase::CatchingUp)]),
+        ] {
+            let first_release = |goal| {
+                let mut working = longest_run(goal).filter(|phase| *phase != Phase::Done);
+                working.find(|phase| phase.releases_applications(route, goal))
+            };
+            assert_eq!(GOALS.map(first_release), expected, "{route:?}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Compares a topic with its source, and shows the progress.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use anyhow::{Result, bail};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::verify::{self, Verifier};
+use net::Client;
+use wording::difference;
+
+use crate::progress::Progress;
+
+/// Compares partitions of a topic with the source's, each below its end offset, and returns the
+/// number of equal offsets. A difference is an error.
+pub async fn equal_offsets(
+    admin: &MirrorAdmin,
+    source: &Client,
+    topic: &str,
+    end_offsets: &BTreeMap<i32, i64>,
+    rate_mb: u32,
+    bar: &mut Progress,
+) -> Result<i64> {
+    let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(bar) };
+    let mut equal = 0;
+    for (partition, findings) in verifier.compare_topic(topic, end_offsets).await {
+        let findings = findings?;
+        if let Some(difference) = &findings.difference {
+            bail!(difference::line(topic, partition, difference));
+        }
+        equal += findings.equal.iter().map(|range| range.end - range.start).sum::<i64>();
+    }
+    Ok(equal)
+}
+
+/// A callback that shows the progress of a comparison on `bar`.
+pub(crate) fn show_on(bar: &mut Progress) -> impl Fn(verify::Progress<'_>) {
+    let bar = RefCell::new(bar);
+    move |progress| {
+        let done = i64::try_from(progress.partitions_done).unwrap_or(i64::MAX);
+        let total = i64::try_from(progress.partitions_total).unwrap_or(i64::MAX);
+        let verify::Progress { topic, partition, remaining: Range { start, end }, .. } = progress;
+        let text = format!("{done} of {total} partitions; {topic}-{partition}: {start} of {end}");
+        bar.borrow_mut().show(done, total, &text);
+    }
+}

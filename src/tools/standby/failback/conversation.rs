@@ -1,0 +1,385 @@
+//! Asks the questions of a failback, and prints its events.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use client::admin::Admin;
+use client::mirrors::admin::TopicPreview;
+use client::mirrors::export::file::ExportFile;
+use client::mirrors::export::sink::{Sink, SinkError};
+use client::mirrors::push_back::{self, BacklogChoice, Cluster, GrowingBacklog, Report};
+use client::mirrors::wait::{WaitOptions, WaitStatus};
+use client::standby::failback::error::Error;
+use client::standby::failback::operator::{Event, Operator, Question};
+use client::standby::failback::options::Options;
+use client::standby::failback::phase::{Goal, Phase, Route};
+use client::standby::failback::scope::{BackfillState, Scope};
+use client::standby::failback::{Ending, Plan};
+use client::text::plural;
+use protocol::ids::TimestampMs;
+use wording::failback::{
+    STOP_APPLICATIONS, export_reminder, notes, start_applications, state_advice,
+};
+use wording::notes::Mode;
+use wording::text::some_of;
+use wording::timestamp::utc;
+
+use super::backlog::BacklogDialog;
+use super::halt::{EndedRun, start_failures};
+use super::{Arguments, changes, json, progress, tables};
+use crate::export;
+use crate::standby::connection::{Connection, Kafka};
+use crate::standby::dialog::{Dialog, Halt, Step};
+use crate::standby::endpoint::Endpoint;
+use crate::standby::status::{CHECK_TIMEOUT, Status};
+use crate::waiting::with_progress;
+
+/// The operator's side of one run. What it remembers of the events only chooses words.
+pub struct Conversation<'a> {
+    dialog: &'a Dialog,
+    connection: &'a Connection,
+    arguments: &'a Arguments,
+    options: &'a Options,
+    kafka: OnceCell<Kafka>,
+    /// The file for the records that only Kafka has.
+    export_path: PathBuf,
+    /// The file for the records that only the standby has.
+    discard_path: PathBuf,
+    backlog: BacklogDialog<'a>,
+    progress: RefCell<progress::View>,
+    discard_progress: RefCell<export::View>,
+    phase: Cell<Phase>,
+    route: Cell<Route>,
+    /// What earlier runs have done; `None` if nothing has failed over.
+    earlier_runs: Cell<Option<BackfillState>>,
+    /// What to do about the applications' state; set once this run has completed its backfill.
+    state_advice: OnceCell<Vec<String>>,
+    /// Instructions that belong below the final status, where the operator cannot overlook them.
+    last_lines: RefCell<Vec<String>>,
+}
+
+impl Operator for Conversation<'_> {
+    type Error = Halt;
+
+    fn now(&self) -> TimestampMs {
+        self.connection.machine.now()
+    }
+
+    async fn connect_to_source(&self) -> Step<Admin> {
+        self.progress.borrow_mut().hide_spinner();
+        let admin = Box::pin(self.kafka()).await?.admin.clone();
+        self.progress.borrow_mut().enter(self.phase.get());
+        Ok(admin.with_notices(|text| progress::say(&format!("Kafka: {text}"))))
+    }
+
+    async fn confirm(&self, question: Question<'_>) -> Step {
+        self.progress.borrow_mut().hide_spinner();
+        match question {
+            Question::Backfill { scope, plan } => Box::pin(self.confirm_plan(scope, plan)).await,
+            Question::Resume(scope) => Box::pin(self.confirm_resume(scope)).await,
+            Question::Discard(previews) => self.confirm_discard(previews).await,
+        }
+    }
+
+    async fn on_growing_backlog(&self, backlog: GrowingBacklog) -> BacklogChoice {
+        self.backlog.ask(backlog).await
+    }
+
+    fn open_sink(&self, cluster: Cluster) -> Result<Box<dyn Sink>, SinkError> {
+        match cluster {
+            Cluster::Source => ExportFile::create_or_confirm(&self.export_path),
+            Cluster::Standby => ExportFile::create(&self.discard_path),
+        }
+    }
+
+    fn interruption(&self) -> Step<impl Future<Output = ()>> {
+        let interrupt = self.connection.machine.listen_for_interrupt()?;
+        Ok(async move { interrupt.received().await })
+    }
+
+    fn wait_options(&self) -> WaitOptions<WaitStatus> {
+        self.dialog.cancellable(with_progress("Copying", Duration::MAX))
+    }
+
+    fn show(&self, event: Event<'_>) {
+        if !matches!(event, Event::BackfillProgress(_)) {
+            self.progress.borrow_mut().hide_spinner();
+        }
+        match event {
+            Event::Found(scope) => self.show_scope(scope),
+            Event::Entered(phase) => self.show_phase(phase),
+            Event::NothingFailedOver => {
+                self.earlier_runs.set(None);
+                self.dialog.say("No topic has failed over, so there is nothing to fail back.");
+            }
+            Event::Previewed(preview) => json::set_preview(self.dialog, preview),
+            Event::BackfillProgress(event) => self.progress.borrow_mut().show(event),
+            Event::Exported { records } => self.show_export(records),
+            Event::BackfillEnded(report) => self.show_backfill(report),
+            Event::TopicsRemain([]) => {}
+            Event::TopicsRemain(topics) => self.dialog.say(&format!(
+                "These topics are not mirrored, and stay on the standby: {}.",
+                some_of(topics)
+            )),
+            Event::DiscardProgress(event) => self.discard_progress.borrow_mut().show(event),
+            Event::StartEnded(report) => self.show_start(report),
+            Event::Resumed(report) => self.show_resumed(report),
+            Event::CaughtUp { offset_errors } => {
+                self.dialog.say_all(wording::wait::offset_warnings(offset_errors));
+            }
+            Event::ApplicationsMayStart => self.show_release(),
+        }
+    }
+}
+
+impl<'a> Conversation<'a> {
+    pub fn new(
+        dialog: &'a Dialog,
+        connection: &'a Connection,
+        arguments: &'a Arguments,
+        options: &'a Options,
+    ) -> Conversation<'a> {
+        let time = utc(connection.machine.now().0).replace(':', "");
+        let dated = |stem: &str| connection.machine.working_file(&format!("{stem}-{time}.jsonl"));
+        Conversation {
+            dialog,
+            connection,
+            arguments,
+            options,
+            kafka: OnceCell::new(),
+            export_path: arguments.export.clone().unwrap_or_else(|| dated("only-on-kafka")),
+            discard_path: dated("only-on-standby"),
+            backlog: BacklogDialog::new(dialog),
+            progress: RefCell::new(progress::View::new()),
+            discard_progress: RefCell::default(),
+            phase: Cell::new(Phase::Planning),
+            route: Cell::new(Route::Direct),
+            earlier_runs: Cell::new(None),
+            state_advice: OnceCell::new(),
+            last_lines: RefCell::default(),
+        }
+    }
+
+    /// Says how the run has ended, and what to do next.
+    pub async fn end(&self, result: Result<Ending, Error<Halt>>) -> Step {
+        let Conversation { dialog, connection, options, ref discard_path, .. } = *self;
+        let (kafka, phase) = (self.kafka.get(), self.phase.get());
+        self.progress.borrow_mut().hide_spinner();
+        let ended = match result {
+            Ok(ending) => Box::pin(self.show_ending(ending)).await,
+            Err(error) => {
+                Err(EndedRun { dialog, connection, kafka, options, phase, discard_path }
+                    .halt(error))
+            }
+        };
+        if phase > Phase::Resuming {
+            self.remind_of_exports();
+        }
+        dialog.say_all(self.last_lines.take());
+        ended
+    }
+
+    /// Connects on the first call. A Kafka without security is reached at the mirror's addresses.
+    async fn kafka(&self) -> anyhow::Result<&Kafka> {
+        if let Some(kafka) = self.kafka.get() {
+            return Ok(kafka);
+        }
+        let connection = self.connection;
+        let advice = "If Kafka needs TLS or a login, pass a client properties file to --from.";
+        let kafka = match connection.given_or_remembered_kafka(self.arguments.from.clone())? {
+            Some(endpoint) => Kafka::connect(connection, endpoint).await?,
+            None => {
+                let servers = Endpoint::Servers(connection.kafka_servers().to_owned());
+                let connected = Kafka::connect(connection, servers).await;
+                connected.map_err(|error| anyhow!("{error:#}\n{advice}"))?
+            }
+        };
+        Ok(self.kafka.get_or_init(|| kafka))
+    }
+
+    async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> Step {
+        let dialog = self.dialog;
+        let kafka = self.kafka().await?;
+        if self.arguments.dialog.dry_run {
+            dialog.say(&tables::topics(&plan.preview));
+            dialog.say_all(notes::all(&plan.preview));
+            dialog.say("");
+        }
+        let preferred = self.options.preferred_offsets;
+        dialog.say_all(wording::failback::plan::lines(scope, plan, preferred, &kafka.servers));
+        dialog.set("newTopics", scope.new_topics.names());
+        Box::pin(changes::show(dialog, self.connection, kafka, &scope.stopped_topics)).await;
+        dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await
+    }
+
+    async fn confirm_resume(&self, scope: &Scope) -> Step {
+        let Conversation { dialog, connection, .. } = *self;
+        if scope.backfill == BackfillState::Finished {
+            dialog.say(
+                "An earlier run has begun this failback. Only the last step is left: to make the \
+                 standby mirror Kafka again.",
+            );
+        } else {
+            match Box::pin(self.kafka()).await {
+                Ok(kafka) => changes::show(dialog, connection, kafka, &scope.stopped_topics).await,
+                Err(error) => {
+                    dialog.say(&format!("Users, ACLs and settings were not compared. {error:#}"))
+                }
+            }
+            dialog.say(
+                "Nothing was written to the mirrored topics since the failover, so no records \
+                 need to be copied to Kafka. Stop the applications that use the standby.",
+            );
+        }
+        dialog.confirm("Make the standby read-only, and start mirroring Kafka again?").await
+    }
+
+    async fn confirm_discard(&self, previews: &[TopicPreview]) -> Step {
+        self.dialog.say("To follow Kafka again, the standby must discard some records:");
+        let reasons = previews.iter().filter_map(wording::start::in_the_way);
+        self.dialog.say_all(reasons.map(|reason| format!("- {reason}")));
+        let question = format!(
+            "The records that Kafka lacks will first be saved to {}. Discard the records listed \
+             above?",
+            self.discard_path.display()
+        );
+        self.dialog.confirm(&question).await
+    }
+
+    fn show_scope(&self, scope: &Scope) {
+        self.route.set(scope.route);
+        self.earlier_runs.set(Some(scope.backfill));
+        if !scope.postponed_topics.is_empty() {
+            self.dialog.say(&format!(
+                "These topics and their applications stay on the standby until a later failback: \
+                 {}. The rest of this output concerns only the selected topics.",
+                some_of(&scope.postponed_topics)
+            ));
+        }
+    }
+
+    fn show_phase(&self, phase: Phase) {
+        self.phase.set(phase);
+        self.dialog.set("phase", serde_json::json!(phase));
+        if phase == Phase::Draining {
+            self.dialog.say(&format!(
+                "2/4  Kafka has nearly all records. {STOP_APPLICATIONS} on the standby now."
+            ));
+        }
+        self.progress.borrow_mut().enter(phase);
+    }
+
+    fn continues_earlier_run(&self) -> bool {
+        self.earlier_runs.get().is_some_and(|state| state != BackfillState::NotBegun)
+    }
+
+    fn show_export(&self, records: u64) {
+        let path = self.export_path.display();
+        if records > 0 {
+            self.dialog.set("exportFile", path.to_string());
+            self.dialog.say(&format!("1/4  Saved the records that only Kafka has to {path}."));
+        } else if self.continues_earlier_run() {
+            self.dialog.say("1/4  An earlier run has saved any records that only Kafka has.");
+        } else {
+            self.dialog.say("1/4  Kafka has no records that the standby lacks.");
+        }
+    }
+
+    fn show_backfill(&self, report: &Report) {
+        json::set_result(self.dialog, report);
+        let step = match report.ending {
+            push_back::Ending::Undrained => "2/4",
+            push_back::Ending::Complete => "3/4",
+            push_back::Ending::Refused(_) | push_back::Ending::Failed(_) => return,
+        };
+        self.dialog.say_all(notes::all(report));
+        let advice = self.state_advice.get_or_init(|| state_advice(report));
+        let mapping = report.mapping();
+        if !mapping.is_empty() {
+            self.dialog.say(&tables::mapping(&mapping));
+            self.dialog.say_all(advice.clone());
+            self.dialog.say("");
+        }
+        let noun = if self.continues_earlier_run() { "more record" } else { "record" };
+        self.dialog.say(&format!(
+            "{step}  Copied {} to Kafka, and moved {}.",
+            plural(report.records(), noun),
+            plural(report.groups_moved(), "group")
+        ));
+    }
+
+    fn show_start(&self, report: &client::mirrors::export::Report) {
+        if let Some(export) = &report.export {
+            self.dialog.set("discardedFile", self.discard_path.display().to_string());
+            self.dialog.say(&export::saved_line(export.saved.records, &self.discard_path));
+            self.dialog.say_all(export::notes(export));
+        }
+        self.dialog.say_all(wording::notes::lines(&report.outcome.notes, Mode::Real));
+    }
+
+    fn show_resumed(&self, report: &client::mirrors::export::Report) {
+        self.dialog.say_all(start_failures(report, self.connection));
+        let step = if self.state_advice.get().is_some() { "4/4  " } else { "" };
+        self.dialog.say(&format!("{step}The standby follows Kafka again."));
+        if matches!(self.route.get(), Route::Forwarded { .. }) {
+            let advice = "Wait until the standby has caught up, and then start your applications.";
+            self.dialog.say(advice);
+        }
+    }
+
+    fn show_release(&self) {
+        let kafka = self.connection.kafka_servers();
+        let instruction = start_applications(self.route.get(), &self.connection.servers, kafka);
+        let mut last_lines = self.last_lines.borrow_mut();
+        if self.earlier_runs.get().is_none() {
+            // An earlier run may have been killed before it could say so.
+            last_lines.push(format!(
+                "\nIf you have stopped applications for a failback, that failback is complete. \
+                 {instruction}"
+            ));
+        } else if self.phase.get() == Phase::CatchingUp {
+            last_lines.push(format!("\n{instruction}"));
+            last_lines.extend(self.state_advice.get().into_iter().flatten().cloned());
+        } else {
+            self.dialog.say(&instruction);
+        }
+    }
+
+    async fn show_ending(&self, ending: Ending) -> Step {
+        let Conversation { dialog, connection, .. } = *self;
+        let next = "To complete the failback, run this command again without --until.";
+        match ending {
+            Ending::Reached(Goal::Copied) => dialog.say(&format!(
+                "The failback is not complete, so keep your applications on the standby. {next}"
+            )),
+            Ending::Reached(Goal::ReadOnly) => dialog.say(&format!(
+                "Kafka has all records. The standby is read-only, and does not protect Kafka yet. \
+                 {next}"
+            )),
+            Ending::Reached(Goal::Mirroring) => {
+                dialog.say("");
+                Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
+            }
+            Ending::StillCatchingUp => dialog.say(&format!(
+                "The standby keeps copying. To follow its progress, run:\n{}",
+                connection.command("status --watch")
+            )),
+        }
+        Ok(())
+    }
+
+    /// The saved records are the one thing that is left for the operator to do.
+    fn remind_of_exports(&self) {
+        let path = self.export_path.display();
+        let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory";
+        let files = match (self.export_path.exists(), self.continues_earlier_run()) {
+            (true, true) => format!("{path}, and {earlier}"),
+            (true, false) => path.to_string(),
+            (false, true) => earlier.to_owned(),
+            (false, false) => return,
+        };
+        self.dialog.say(&format!("\n{}", export_reminder(&files, self.route.get())));
+    }
+}

@@ -1,0 +1,139 @@
+//! Turns the error of a failback into a message with commands to paste, and into JSON.
+
+use std::path::Path;
+
+use client::standby::failback::blocker::Blocker;
+use client::standby::failback::error::{Error, Failure};
+use client::standby::failback::options::Options;
+use client::standby::failback::phase::Phase;
+use serde_json::json;
+use wording::failback::errors::{backfill_text, blocker_text, cannot_mirror_text, grant};
+use wording::remedy::{Command, Side};
+
+use crate::export;
+use crate::standby::connection::{Connection, Kafka};
+use crate::standby::dialog::{Dialog, Halt};
+use crate::standby::paste::Paste;
+
+/// A run that has ended early.
+pub struct EndedRun<'a> {
+    pub dialog: &'a Dialog,
+    pub connection: &'a Connection,
+    pub kafka: Option<&'a Kafka>,
+    pub options: &'a Options,
+    pub phase: Phase,
+    /// The file to suggest for the records that only the standby has.
+    pub discard_path: &'a Path,
+}
+
+impl EndedRun<'_> {
+    /// Explains the error, and the state in which it has left the clusters.
+    pub fn halt(&self, error: Error<Halt>) -> Halt {
+        let is_refusal = matches!(error, Error::Blocked(_));
+        let mut lines = match error {
+            Error::Operator(halt) => return halt,
+            Error::Blocked(blockers) => self.refusal_lines(&blockers),
+            Error::Failed(failure) => {
+                let code = failure.code();
+                let text = self.failure_text(*failure);
+                self.dialog.set("errors", json!([{"code": code, "fields": {}, "text": text}]));
+                vec![text]
+            }
+        };
+        if self.phase.is_backfilling() {
+            lines.push(format!(
+                "The failback is not complete, so do not start applications on Kafka. To continue \
+                 it, run this again, with the same options:\n{}\nTo cancel the failback, and stay \
+                 on the standby, run:\n{}",
+                self.connection.command("failback"),
+                self.connection.command("failover --force")
+            ));
+        } else if is_refusal {
+            lines.extend((self.phase == Phase::Planning).then(|| "Nothing was changed.".into()));
+            return Halt::Refused(lines.join("\n"));
+        }
+        Halt::failed(&lines)
+    }
+
+    fn refusal_lines(&self, blockers: &[Blocker]) -> Vec<String> {
+        let principal = self.kafka.and_then(Kafka::principal);
+        let (mut lines, mut grants, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for blocker in blockers {
+            let text = blocker_text(blocker, self.options);
+            let typed = json!(blocker);
+            let fields = typed["fields"].as_object().cloned().unwrap_or_default();
+            errors.push(json!({"code": typed["code"], "fields": fields, "text": text}));
+            lines.push(text);
+            if let Blocker::UncopiedRecords { topics } = blocker {
+                lines.push(self.choices_for_uncopied_records(topics));
+            }
+            grants.extend(grant(blocker, principal.as_deref()));
+        }
+        self.dialog.set("errors", errors);
+        if !grants.is_empty() {
+            lines.push("The login on Kafka needs more rights for a failback.".to_owned());
+            lines.extend(self.paste(&grants));
+        }
+        lines
+    }
+
+    fn choices_for_uncopied_records(&self, topics: &[String]) -> String {
+        let discard = Command::new(Side::Standby, "kafka-mirrors --start --discard-local-records")
+            .with("--export", &self.discard_path.display().to_string())
+            .with("--mirror", &self.connection.mirror)
+            .with("--topics", &topics.join(","));
+        format!(
+            "To take those records to Kafka, fail over again, and then repeat the failback:\n{}\n\
+             Or save the records to a file, and discard them.\n{}",
+            self.connection.command("failover --force"),
+            self.paste(&[discard]).join("\n")
+        )
+    }
+
+    fn paste(&self, commands: &[Command]) -> Vec<String> {
+        let security = self.kafka.map(|kafka| &kafka.security);
+        let is_kafka_secured =
+            security.is_some_and(|security| security.has_login() || security.tls.is_some());
+        Paste { connection: self.connection, is_kafka_secured }.lines(commands)
+    }
+
+    fn failure_text(&self, failure: Failure) -> String {
+        let with_causes = |error: client::Error| {
+            mirror::problem::escape(&format!("{:#}", anyhow::Error::new(error))).into_owned()
+        };
+        match failure {
+            Failure::Request(error) => with_causes(error),
+            Failure::SourceUnreachable => format!(
+                "The standby cannot reach Kafka at {}. Run this command again when Kafka is up.",
+                self.connection.kafka_servers()
+            ),
+            Failure::Preview(error) => {
+                format!("The standby cannot copy from Kafka yet: {}", with_causes(error))
+            }
+            Failure::CannotMirror(topics) => cannot_mirror_text(&topics),
+            Failure::TopicCreation(error) => format!(
+                "The new topics are not ready on Kafka, so run the command again: {}",
+                with_causes(error)
+            ),
+            Failure::Backfill(error) => backfill_text(&error, self.options),
+            Failure::Discard(error) => format!("{:#}", export::explain(error)),
+            Failure::NotResumed(report) => start_failures(&report, self.connection).join("\n"),
+            Failure::PortNotTurned => {
+                "The standby follows Kafka again. Clients that connect to its bootstrap port are \
+                 still sent to the standby. To send them to Kafka, run kafka-mirrors --start with \
+                 --redirect-clients."
+                    .to_owned()
+            }
+        }
+    }
+}
+
+/// A line for each topic or partition that has not begun to mirror.
+pub fn start_failures(
+    report: &client::mirrors::export::Report,
+    connection: &Connection,
+) -> Vec<String> {
+    let mut lines = wording::outcome::failure_lines(&report.outcome, &connection.mirror);
+    lines.extend(report.export.iter().flat_map(export::failures));
+    lines
+}

@@ -1,0 +1,101 @@
+//! The details of a backfill that `standby failback --json` prints.
+
+use client::mirrors::push_back::{
+    Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
+};
+use protocol::ids::TopicPartition;
+use serde_json::{Value, json};
+
+use crate::standby::dialog::Dialog;
+
+/// Sets the fields that describe the plan.
+pub fn set_preview(dialog: &Dialog, preview: &Report) {
+    dialog.set("recordsToCopy", preview.records());
+    dialog.set("recordsOnlyOnKafka", preview.records_only_at_source());
+    let conflicts = preview.offset_conflicts().iter().map(conflict_json);
+    dialog.set("offsetConflicts", Vec::from_iter(conflicts));
+    set_details(dialog, preview);
+}
+
+/// Sets the fields that describe the result, some of which replace those of the plan.
+pub fn set_result(dialog: &Dialog, report: &Report) {
+    dialog.set("recordsCopied", report.records());
+    dialog.set("groupsMoved", report.groups_moved());
+    dialog.set("recordsExported", report.records_exported);
+    set_details(dialog, report);
+}
+
+fn set_details(dialog: &Dialog, report: &Report) {
+    let mut partitions = report.partitions.iter().chain(&report.finished);
+    dialog.set("readOnly", partitions.any(|partition| partition.phase.is_read_only()));
+    dialog.set("partitions", Vec::from_iter(report.partitions.iter().map(partition_json)));
+    dialog.set("groups", Vec::from_iter(report.groups.iter().map(group_json)));
+    let mapping = report.mapping().into_iter().map(|(id, range)| mapping_json(id, &range));
+    dialog.set("offsetMapping", Vec::from_iter(mapping));
+    dialog.set("notes", wording::failback::notes::all(report));
+}
+
+fn partition_json(partition: &PartitionReport) -> Value {
+    let PartitionReport { id, totals, .. } = partition;
+    json!({
+        "topic": id.topic.as_str(),
+        "partition": id.partition.0,
+        "records": totals.records,
+        "bytes": totals.bytes,
+        "fillers": totals.fillers,
+        "recordsOnlyAtSource": totals.only_at_source,
+        "recordsAbortedAtSource": totals.stranded,
+        "offsetsEqual": partition.has_equal_offsets,
+        "shiftReason": partition.shift.map(shift_code),
+        "endOffset": partition.end_offset,
+        "sourceEndOffset": partition.source_end_offset,
+    })
+}
+
+fn group_json(group: &Group) -> Value {
+    let offsets = group.commits.iter().map(|(id, commit)| {
+        let placement = group.placements.get(id);
+        let moved = group.moved.get(id);
+        json!({
+            "topic": id.topic.as_str(),
+            "partition": id.partition.0,
+            "offset": commit.offset,
+            "sourceOffset": moved.map(|commit| commit.offset),
+            "recordsUnavailable": placement.map(|placement| placement.unavailable),
+            "heldBackFrom": moved.and(placement).and_then(|placement| placement.held_back_from),
+        })
+    });
+    let offsets = Vec::from_iter(offsets);
+    json!({"group": group.id, "moved": !group.moved.is_empty(), "offsets": offsets})
+}
+
+fn mapping_json(id: &TopicPartition, range: &MappedRange) -> Value {
+    json!({
+        "topic": id.topic.as_str(),
+        "partition": id.partition.0,
+        "first": range.first,
+        "last": range.last,
+        "sourceFirst": range.source_first,
+        "sourceLast": range.source_last,
+    })
+}
+
+fn conflict_json(conflict: &OffsetConflict) -> Value {
+    json!({
+        "group": conflict.group,
+        "topic": conflict.partition.topic.as_str(),
+        "partition": conflict.partition.partition.0,
+        "offset": conflict.here,
+        "sourceOffset": conflict.at_source,
+    })
+}
+
+fn shift_code(shift: Shift) -> &'static str {
+    match shift {
+        Shift::Occupied => "occupied",
+        Shift::NoRight => "missing-permission",
+        Shift::LargeGaps => "large-gaps",
+        Shift::Requested => "requested",
+        Shift::Stranded => "committed-only-on-standby",
+    }
+}

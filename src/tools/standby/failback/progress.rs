@@ -1,0 +1,143 @@
+//! Shows the progress of a failback on standard error.
+
+use std::time::{Duration, Instant};
+
+use client::mirrors::push_back::{self, Activity, Event, Stage};
+use client::standby::failback::phase::Phase;
+use mirror::problem::escape;
+use wording::failback::phrases::{activity_text, open_transaction};
+
+use crate::layout::fit;
+use crate::progress::{Progress, Spinner};
+use crate::terminal_width;
+
+/// Interval between lines of progress.
+const LINE_PERIOD: Duration = Duration::from_secs(5);
+/// A pass that takes less time than this shows no progress.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Minimum interval between two lists of what the drain waits for.
+const NOTICE_PERIOD: Duration = Duration::from_secs(5);
+
+/// What is on the screen.
+pub struct View {
+    spinner: Option<Spinner>,
+    pass: Option<Pass>,
+    /// The last list of what the drain waits for.
+    waiting_for: Vec<String>,
+    last_drain_notice: Instant,
+}
+
+/// A pass over the partitions.
+struct Pass {
+    label: &'static str,
+    began: Instant,
+    bar: Option<Progress>,
+}
+
+impl View {
+    pub fn new() -> View {
+        View {
+            spinner: None,
+            pass: None,
+            waiting_for: Vec::new(),
+            last_drain_notice: Instant::now(),
+        }
+    }
+
+    /// Shows a spinner for the phases that report no progress at first.
+    pub fn enter(&mut self, phase: Phase) {
+        self.last_drain_notice = Instant::now();
+        let label = match phase {
+            Phase::Planning | Phase::Resuming => Some("Comparing the standby with Kafka"),
+            Phase::Binding => Some("Waiting until Kafka has all topics, and no consumers"),
+            Phase::Exporting => Some("Opening the topics"),
+            Phase::Copying
+            | Phase::Draining
+            | Phase::MovingGroups
+            | Phase::CatchingUp
+            | Phase::Done => None,
+        };
+        self.spinner = label.map(Spinner::start);
+    }
+
+    /// Makes room for text.
+    pub fn hide_spinner(&mut self) {
+        self.spinner = None;
+    }
+
+    pub fn show(&mut self, event: Event<'_>) {
+        match event {
+            Event::Began(stage) => self.begin_stage(stage),
+            Event::Ended(_) => self.end_stage(),
+            Event::Progress(progress) => {
+                let push_back::Progress { offsets_done, offsets_total, bytes } = progress;
+                let megabytes = bytes / 1_000_000;
+                let line = format!("{offsets_done} of {offsets_total} offsets, {megabytes} MB");
+                self.show_progress(progress, &line);
+            }
+            Event::Retrying { progress, partition, cause } => {
+                let line = format!("retrying {partition}: {cause}");
+                self.show_progress(progress, &escape(&line));
+            }
+            Event::WaitingForTransaction { partition, waited: Duration::ZERO } => {
+                self.hide_spinner();
+                let open = open_transaction(partition);
+                say(&format!("{open} Waiting for its end or its timeout."));
+            }
+            Event::WaitingForTransaction { partition, waited } => say(&format!(
+                "Still waiting for a transaction in {partition}, after {} s. Kafka aborts the \
+                 transaction when the producer's transaction.timeout.ms has passed. If the \
+                 transaction stays open after that timeout, see `heliograph guide \
+                 troubleshooting`.",
+                waited.as_secs()
+            )),
+            Event::DrainWaiting(activities) => self.show_activities(activities),
+        }
+    }
+
+    fn begin_stage(&mut self, stage: Stage) {
+        self.hide_spinner();
+        let pass = |label| Pass { label, began: Instant::now(), bar: None };
+        match stage {
+            Stage::ReadingSource => self.spinner = Some(Spinner::start("Reading Kafka")),
+            Stage::Exporting => self.spinner = Some(Spinner::start("Exporting")),
+            Stage::AwaitingOffsets => {
+                self.spinner = Some(Spinner::start("Waiting for transactions that hold offsets"));
+            }
+            Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
+            Stage::Counting => self.pass = Some(pass("counted")),
+            Stage::Pushing => self.pass = Some(pass("pushed")),
+        }
+    }
+
+    fn end_stage(&mut self) {
+        self.spinner = None;
+        if let Some(Pass { bar: Some(bar), .. }) = self.pass.take() {
+            bar.finish();
+        }
+    }
+
+    fn show_progress(&mut self, progress: push_back::Progress, text: &str) {
+        if let Some(pass) = &mut self.pass
+            && pass.began.elapsed() >= SILENCE
+        {
+            let new_bar = || Progress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"));
+            let bar = pass.bar.get_or_insert_with(new_bar);
+            bar.show(progress.offsets_done, progress.offsets_total, text);
+        }
+    }
+
+    fn show_activities(&mut self, activities: &[Activity]) {
+        let texts = Vec::from_iter(activities.iter().map(activity_text));
+        if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
+            say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
+            self.waiting_for = texts;
+            self.last_drain_notice = Instant::now();
+        }
+    }
+}
+
+/// Prints a notice, wrapped to the terminal's width.
+pub fn say(text: &str) {
+    eprint!("{}", fit(text, terminal_width()));
+}

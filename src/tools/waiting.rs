@@ -1,0 +1,51 @@
+//! Shows the progress of a wait for a mirror, and lets Ctrl-C end the wait.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use client::mirrors::wait::{WaitOptions, WaitStatus};
+
+use crate::cluster::warn;
+use crate::interrupt::Interrupt;
+use crate::progress::Progress;
+
+/// Interval between lines of progress.
+const LINE_PERIOD: Duration = Duration::from_secs(5);
+
+/// A wait that shows how many partitions are done, after `label`.
+pub fn with_progress(label: &'static str, timeout: Duration) -> WaitOptions<WaitStatus> {
+    let mut progress = None;
+    interruptible(timeout, move |status: WaitStatus| {
+        let begin = || Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
+        let [done, total] =
+            [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
+        progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));
+        if let Some(progress) = progress.take_if(|_| status.is_over) {
+            progress.finish();
+        }
+    })
+}
+
+/// A wait that Ctrl-C ends.
+pub fn interruptible<P>(
+    timeout: Duration,
+    on_progress: impl FnMut(P) + Send + 'static,
+) -> WaitOptions<P> {
+    WaitOptions { timeout, on_progress: Box::new(on_progress), cancelled: Box::pin(interrupted()) }
+}
+
+/// Resolves at Ctrl-C. Until it is first polled, the signal still ends the process.
+pub(crate) async fn interrupted() {
+    until_received(Interrupt::listen(|| {})).await;
+}
+
+/// Resolves at the first signal. If signals cannot be handled, it warns and never resolves.
+pub(crate) async fn until_received(interrupt: Result<Interrupt>) {
+    match interrupt {
+        Ok(interrupt) => interrupt.received().await,
+        Err(error) => {
+            warn(&format!("Warning: {error:#}"));
+            std::future::pending().await
+        }
+    }
+}

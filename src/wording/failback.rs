@@ -1,0 +1,58 @@
+//! What `standby failback` says: its plan, its results, and why it does not go on.
+
+pub mod errors;
+pub mod notes;
+pub mod phrases;
+pub mod plan;
+
+use client::mirrors::push_back::Report;
+use client::standby::failback::phase::Route;
+
+/// Tells the operator that the drain has begun.
+pub const STOP_APPLICATIONS: &str = "Stop your applications";
+
+/// Explains the table of changed offsets.
+pub const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
+    offsets on Kafka. It does not convert offsets that are stored elsewhere. If an application \
+    stores its own offsets (positions), as Spark and Flink do, change them as the table shows \
+    before the application reads from Kafka. Otherwise the application may skip records. If an \
+    offset is lower than the first one listed for its partition, leave it unchanged.";
+
+/// Says where to start the applications. The arguments are the two clusters' addresses.
+pub fn start_applications(route: Route, standby: &str, kafka: &str) -> String {
+    match route {
+        Route::Direct => format!("Start your applications on Kafka, at {kafka}."),
+        Route::BootstrapPort => {
+            "Start your applications. Clients that connect to the standby's bootstrap port are \
+             sent to Kafka again."
+                .to_owned()
+        }
+        Route::Forwarded { with_transactions: true } => {
+            format!("Start your applications on the standby, at {standby}.")
+        }
+        Route::Forwarded { with_transactions: false } => format!(
+            "Start your applications on the standby, at {standby}. Applications that use \
+             transactions must connect directly to Kafka instead."
+        ),
+    }
+}
+
+/// What to do about the applications whose local state refers to offsets that change.
+pub fn state_advice(report: &Report) -> Vec<String> {
+    let mapping = report.mapping();
+    crate::applications::after_shift(mapping.iter().map(|(partition, _)| partition.topic.as_str()))
+}
+
+/// What to do with the `files` that hold the records which only Kafka has.
+pub fn export_reminder(files: &str, route: Route) -> String {
+    let advice = if matches!(route, Route::Forwarded { .. }) {
+        "The saved records reached Kafka but not the standby. Producers that were connected to \
+         the standby with acks=all have already resent their records, or have reported an error. \
+         To avoid duplicates, resend a record only if its producer wrote directly to Kafka or \
+         did not use acks=all."
+    } else {
+        "The saved records reached Kafka but not the standby, so your consumers may never have \
+         processed them. Resend to Kafka any that you still need."
+    };
+    format!("Look through {files}. {advice} The records' keys and values are in base64.")
+}

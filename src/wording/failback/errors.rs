@@ -1,0 +1,180 @@
+//! Says why a failback is refused or has failed, and what the operator can do.
+
+use client::mirrors::admin::TopicOutcome;
+use client::mirrors::push_back::Error;
+use client::standby::applications::SCHEMAS_TOPIC;
+use client::standby::failback::blocker::{Blocker, Permission};
+use client::standby::failback::options::Options;
+use mirror::problem::escape;
+use protocol::ids::TopicPartition;
+
+use super::phrases::{activity_text, open_transaction_advice};
+use crate::remedy::{self, Command, shell_word};
+use crate::text::some_of;
+
+/// Explains a blocker of a run that had these `options`.
+pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
+    match blocker {
+        Blocker::UnknownTopics { topics } => format!(
+            "These items of --topics match no topic that the standby mirrors: {}.",
+            some_of(topics)
+        ),
+        Blocker::NoTopicSelected => {
+            "--topics and --leave-behind leave no mirrored topic to fail back.".to_owned()
+        }
+        Blocker::UncopiedRecords { topics } => format!(
+            "These topics do not follow Kafka, because they have records that Kafka lacks: {}.",
+            some_of(topics)
+        ),
+        Blocker::TopicNamesTaken { topics } => format!(
+            "These topics were created on the standby, but Kafka has other topics with the same \
+             names: {}. A failback never deletes or merges topics, so you have to choose:\n\
+             - To use the standby's topics, save what you need of Kafka's, delete them on Kafka, \
+             and run this command again.\n\
+             - To use Kafka's topics, which the standby will then not protect, add {}",
+            some_of(topics),
+            leave_behind(options, topics)
+        ),
+        Blocker::TopicRejected { message } => format!(
+            "Kafka cannot create {}\nCorrect that problem, or name the topic in --leave-behind to \
+             fail back without it.",
+            escape(message)
+        ),
+        Blocker::UnmirroredTopicsChanged { topics } => format!(
+            "These topics have new records on the standby, but are not among those that it \
+             mirrors: {}.\n- To take them to Kafka, add --take-along {}\n\
+             - If your applications can resume without them, add {}",
+            some_of(topics),
+            option_value(&options.taken_along, topics),
+            leave_behind(options, topics)
+        ),
+        Blocker::UnselectedTopicsChanged { topics } => format!(
+            "These topics have new records on the standby, but --topics leaves them out: {}.\n\
+             - To take them to Kafka, add them to --topics.\n\
+             - If your applications can resume without them, add {}",
+            some_of(topics),
+            leave_behind(options, topics)
+        ),
+        Blocker::OpenTransaction { topic, partition } => {
+            open_transaction_advice(&TopicPartition::new(topic.as_str(), *partition))
+        }
+        Blocker::MissingPermission { permission, names } => permission_text(*permission, names),
+        Blocker::MirrorCannotRead { topics } => format!(
+            "On Kafka, give the mirror's user the rights Read and DescribeConfigs on the new \
+             topics ({}), and run this command again.",
+            some_of(topics)
+        ),
+        Blocker::ConflictingSchemas => format!(
+            "Both clusters have written to {SCHEMAS_TOPIC}. Two different schemas may now have \
+             the same schema id. Records would then be decoded wrongly without any error. Compare \
+             the newest schemas on both clusters. If no id stands for two different schemas, add \
+             --force."
+        ),
+        Blocker::ConsumersAtSource { groups } => format!(
+            "--timeout has passed while waiting for these groups' consumers to leave Kafka: {}.",
+            some_of(groups)
+        ),
+        Blocker::StandbyInUse => {
+            "Applications have just used the standby. Run the command again, so that any new \
+             records and group offsets are copied to Kafka."
+                .to_owned()
+        }
+    }
+}
+
+fn permission_text(permission: Permission, names: &[String]) -> String {
+    if permission == Permission::WriteFillers {
+        return "The failback needs ClusterAction to give the copied records the same offsets on \
+            Kafka as on the standby. A user with ClusterAction is as powerful as a broker, so \
+            revoke ClusterAction after the failback. If you cannot grant ClusterAction, add \
+            --shift-offsets to let those offsets differ."
+            .to_owned();
+    }
+    let (operations, resource) = acl(permission);
+    format!("The failback needs {} on these {resource}s: {}.", operations[0], some_of(names))
+}
+
+/// The operations that a permission needs, the decisive one first, and their type of resource.
+fn acl(permission: Permission) -> (&'static [&'static str], &'static str) {
+    match permission {
+        Permission::CreateTopics => (&["Create", "Write", "Read", "DescribeConfigs"], "topic"),
+        Permission::WriteTopics => (&["Write"], "topic"),
+        Permission::AddPartitions => (&["Alter"], "topic"),
+        Permission::CommitOffsets => (&["Read"], "group"),
+        Permission::WriteFillers => (&["ClusterAction"], "cluster"),
+    }
+}
+
+/// The command that gives `principal` a missing permission, if that is what the blocker needs.
+pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
+    let Blocker::MissingPermission { permission, names } = blocker else { return None };
+    let (operations, resource) = acl(*permission);
+    let option = format!("--{resource}");
+    let mut command = remedy::grant(principal, operations);
+    if *permission == Permission::WriteFillers {
+        command.words.push(option.clone());
+    }
+    let usable = names.iter().filter(|name| remedy::is_usable(name));
+    Some(usable.fold(command, |command, name| command.with(&option, name)))
+}
+
+/// Explains why records or offsets could not be copied.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no remedy among the options")]
+pub fn backfill_text(error: &Error, options: &Options) -> String {
+    let cause = if let Error::InPartition { cause, .. } = error { cause } else { error };
+    let advice = match cause {
+        Error::ForeignWriter { .. } => " An application is writing to Kafka: stop it.".to_owned(),
+        Error::SourceLostRecords | Error::StandbyLostRecords => {
+            " See `heliograph guide push-back`.".to_owned()
+        }
+        Error::TopicsStayBehind(topics) => format!(
+            " If your applications can resume without those topics, add {}",
+            leave_behind(options, topics.names())
+        ),
+        Error::DrainTimedOut(activities) => {
+            let activities = Vec::from_iter(activities.iter().map(activity_text));
+            format!(" --timeout has passed while waiting for {}.", activities.join("; "))
+        }
+        _ => String::new(),
+    };
+    format!("The failback failed: {}.{advice}", escape(error.to_string().trim_end_matches('.')))
+}
+
+/// Explains that mirroring could not be resumed for these topics.
+pub fn cannot_mirror_text(topics: &[TopicOutcome]) -> String {
+    let lines = topics.iter().filter_map(TopicOutcome::failure_line);
+    format!(
+        "The standby cannot copy from Kafka yet.\n{}\nIf Kafka is still starting, try again. To \
+         fail back without a topic, name it in --leave-behind. The records written to that topic \
+         on the standby then stay there, and are not copied to Kafka.",
+        Vec::from_iter(lines.map(|line| escape(&line).into_owned())).join("\n")
+    )
+}
+
+fn leave_behind(options: &Options, topics: &[String]) -> String {
+    format!("--leave-behind {}", option_value(&options.left_behind, topics))
+}
+
+fn option_value(given: &[String], added: &[String]) -> String {
+    shell_word(&escape(&[given, added].concat().join(",")))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::mirrors::push_back::{Activity, BlockedGroups, Obstacle};
+
+    use super::*;
+
+    #[test]
+    fn line_break_in_a_group_name_begins_no_line_and_enters_no_command() {
+        let names = vec!["billing\n  On Kafka, run:".to_owned()];
+        let permission = Permission::CommitOffsets;
+        let groups = BlockedGroups { obstacle: Obstacle::MembersHere, ids: names.clone() };
+        for text in [permission_text(permission, &names), activity_text(&Activity::Groups(groups))]
+        {
+            assert!(text.contains("billing") && !text.contains('\n'), "{text}");
+        }
+        let command = grant(&Blocker::MissingPermission { permission, names }, None).unwrap();
+        assert!(!command.words.concat().contains("billing"));
+    }
+}

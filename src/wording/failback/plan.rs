@@ -1,0 +1,116 @@
+//! The plan that the operator of a failback is asked to agree to.
+
+use client::mirrors::push_back::{Cluster, Report, Warning};
+use client::standby::failback::Plan;
+use client::standby::failback::new_topics::Creation;
+use client::standby::failback::scope::Scope;
+use client::text::plural;
+
+use super::phrases::{shift_reason, short_list};
+use super::{notes, state_advice};
+use crate::text::some_of;
+
+/// The whole plan. `preferred` is the cluster whose offsets win, and `kafka` is Kafka's address.
+pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec<String> {
+    let preview = &plan.preview;
+    let mut lines = warnings(plan);
+    lines.push(format!(
+        "The standby has {} to copy to Kafka at {kafka}. Applications on the standby can keep \
+         running until this command tells you to stop them.",
+        plural(preview.records(), "new record")
+    ));
+    if preview.records_only_at_source() > 0 {
+        lines.push(format!(
+            "- Kafka has {} that the standby never got. Those records will be saved to a file, \
+             and groups will resume after them.",
+            plural(preview.records_only_at_source(), "record")
+        ));
+    }
+    let shifted = preview.partitions.iter().filter(|partition| partition.shift.is_some());
+    if let Some(shift) = preview.partitions.iter().find_map(|partition| partition.shift) {
+        lines.push(format!(
+            "- Records will get other offsets in {}, because {}. The offsets of groups are \
+             translated for you.",
+            short_list(shifted.map(|partition| &partition.id)),
+            shift_reason(shift)
+        ));
+    }
+    lines.extend(state_advice(preview));
+    lines.extend(transaction_lines(preview));
+    lines.extend(conflict_line(preview, preferred));
+    lines.extend(new_topics_line(scope, &plan.creation));
+    lines
+}
+
+/// Names the applications that were left running, and have reconnected to Kafka.
+fn warnings(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
+    if plan.is_source_in_use {
+        let warning = "Warning: applications have written to Kafka since the failover. Stop them.";
+        lines.push(warning.to_owned());
+    }
+    if !plan.groups_at_source.is_empty() {
+        lines.push(format!(
+            "Warning: these groups still have consumers on Kafka: {}. Stop those consumers. \
+             Otherwise they would reprocess the records that the failback copies from the \
+             standby. Nothing is copied until those consumers have left their groups.",
+            some_of(&plan.groups_at_source)
+        ));
+    }
+    lines
+}
+
+/// What the plan says about the transactions that the failover has interrupted.
+fn transaction_lines(plan: &Report) -> Vec<String> {
+    let stranded = notes::stranded_note(&plan.partitions);
+    let stranded = stranded.map(|note| format!("- {note}"));
+    let mut lines = Vec::from_iter(stranded);
+    let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
+    let repeating = Vec::from_iter(repeating.map(|group| &group.id));
+    if !repeating.is_empty() {
+        lines.push(format!(
+            "- These groups would read some of those records a second time: {}. To prevent that, \
+             let the groups catch up on the standby before you stop their consumers.",
+            short_list(repeating)
+        ));
+    }
+    if plan.warnings.iter().any(|warning| matches!(warning, Warning::OpenTransaction(_))) {
+        lines.push(
+            "- Kafka still has open transactions. The failback waits until Kafka has ended them, \
+             usually within a minute, so the numbers above may be too high."
+                .to_owned(),
+        );
+    }
+    lines
+}
+
+fn conflict_line(preview: &Report, preferred: Cluster) -> Option<String> {
+    let conflicts = preview.offset_conflicts();
+    let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
+    let choice = match preferred {
+        Cluster::Source => {
+            "These groups will resume on Kafka from the offsets they committed there."
+        }
+        Cluster::Standby => {
+            "These groups will resume on Kafka from where they left off on the standby, unless \
+             you add --keep-kafka-offsets."
+        }
+    };
+    (!conflicts.is_empty())
+        .then(|| format!("- These groups have committed on both clusters: {groups}. {choice}"))
+}
+
+fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {
+    let names = scope.new_topics.names();
+    (!names.is_empty()).then(|| {
+        format!(
+            "- These topics exist only on the standby, with up to {}: {}. They will be created on \
+             Kafka with their settings and records, and then be mirrored. If many of their \
+             records were deleted, the remaining records get lower offsets. Groups that the \
+             mirror excludes lose their offsets in these topics. To keep a topic off Kafka, name \
+             it in --leave-behind.",
+            plural(creation.records_max, "more record"),
+            some_of(&names)
+        )
+    })
+}
