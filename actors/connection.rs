@@ -90,7 +90,7 @@ pub enum Error {
     /// The listener uses SASL, and the client has not logged in.
     #[error("no login within {for_ms} ms")]
     NoLogin {
-        /// The deadline.
+        /// The timeout.
         for_ms: u128,
     },
     /// The broker is still starting, and the client has waited for `request.timeout.ms`.
@@ -407,9 +407,9 @@ fn is_client(context: &RequestContext) -> bool {
 /// this broker, or has none. Other nodes are served at once.
 async fn hold_until_unfenced(context: &RequestContext) -> Result<(), Error> {
     let host = &context.broker.host;
-    let deadline = host.config.network.request_timeout;
+    let timeout = host.config.network.request_timeout;
     let may_go_on =
-        !is_client(context) || host.wait_for_image(deadline, |_| host.has_been_unfenced()).await;
+        !is_client(context) || host.wait_for_image(timeout, |_| host.has_been_unfenced()).await;
     if may_go_on { Ok(()) } else { Err(Error::Starting) }
 }
 

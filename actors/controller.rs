@@ -55,10 +55,10 @@ use transport::LinkTransport;
 use voter_changes::VoterChanges;
 
 /// How long a request may wait for the leader's commit.
-const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a leader that stops waits for the election of its successor.
-const RESIGN_DEADLINE: Duration = Duration::from_secs(1);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The publisher's name in the supervision tree.
 const PUBLISHER: &str = "metadata-publisher";
@@ -89,7 +89,7 @@ impl ControllerHandle {
     pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {
         let not_controller = || Error::from(Refusal::NotController);
         let leader = self.leader.load_full().ok_or_else(not_controller)?;
-        leader.submit(request, COMMIT_DEADLINE).await
+        leader.submit(request, COMMIT_TIMEOUT).await
     }
 
     /// Handles one Raft RPC.
@@ -418,7 +418,7 @@ pub async fn resign(host: &Host, leaving: &[NodeId]) {
     let (Some(own), node) = (host.consensus(), host.node_id()) else { return };
     let Some(successor) = own.resign(leaving).await else { return };
     let elected = host.wait_for_quorum_leader(|leader| leader.is_some_and(|id| id != node));
-    match tokio::time::timeout(RESIGN_DEADLINE, elected).await {
+    match tokio::time::timeout(RESIGN_TIMEOUT, elected).await {
         Ok(()) => tracing::info!(%node, %successor, "handed over the leadership of the quorum"),
         Err(_) => tracing::info!(%node, %successor, "no successor was elected in time"),
     }

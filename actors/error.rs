@@ -11,7 +11,7 @@ use protocol::ids::{LeaderEpoch, NodeId, Offset};
 /// An error that an actor or a handle reports to its caller.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The actor is gone, restarting, or did not reply before the deadline.
+    /// The actor is gone, restarting, or did not reply before the timeout.
     #[error("{what} did not answer")]
     NoReply {
         /// Which actor, in words.

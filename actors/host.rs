@@ -363,14 +363,14 @@ impl Host {
         self.names_version.load(Ordering::Acquire)
     }
 
-    /// Waits until the image satisfies `wanted`. Returns false after `deadline`.
+    /// Waits until the image satisfies `wanted`. Returns false after `timeout`.
     pub async fn wait_for_image(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         wanted: impl Fn(&MetadataImage) -> bool,
     ) -> bool {
         let wait = wait_until(&self.image_changed, || wanted(&self.image()));
-        tokio::time::timeout(deadline, wait).await.is_ok()
+        tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
     /// This node's member of the quorum; `None` before it has started, and on a mere broker.

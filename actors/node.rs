@@ -38,7 +38,7 @@ use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 pub(crate) use wiring::Wiring;
 
 /// How long a clean stop may take before it becomes a hard one.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node is started with.
 #[derive(Debug, Clone)]
@@ -420,7 +420,7 @@ impl NodeState {
                 self.close_logs(&log_dir).await;
             }
         };
-        if tokio::time::timeout(STOP_DEADLINE, ordered).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, ordered).await.is_err() {
             let node = self.host.node_id();
             tracing::warn!(%node, "the shutdown took too long: ending at once");
         }

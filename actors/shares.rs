@@ -32,7 +32,7 @@ use share_partition::{SharePartitionActor, SharePartitionHandle, SharePartitionM
 const SHARE_PARTITIONS_MAX: usize = 50_000;
 
 /// How long a share partition may take to start, or to reply.
-const DEADLINE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the rest of the node reaches its share partitions.
 #[derive(Debug, Clone, Default)]
@@ -56,11 +56,11 @@ impl SharePartitions {
         if self.running.get(key).is_none() {
             let supervisor = self.supervisor.lock().clone().ok_or(unavailable)?;
             let start = |reply| SharesMsg::Start(key.clone(), reply);
-            mailbox::call(&supervisor, Some(DEADLINE), start).await.or(Err(unavailable))?;
+            mailbox::call(&supervisor, Some(TIMEOUT), start).await.or(Err(unavailable))?;
         }
         let actor = self.running.get(key).ok_or(unavailable)?;
         let message = |reply| SharePartitionMsg::Exchange(exchange, reply);
-        mailbox::call(&actor, Some(DEADLINE), message).await.or(Err(unavailable))?
+        mailbox::call(&actor, Some(TIMEOUT), message).await.or(Err(unavailable))?
     }
 
     /// Releases the record locks that a member holds in a share partition.
@@ -70,10 +70,10 @@ impl SharePartitions {
         }
     }
 
-    /// The totals of the share partitions that are loaded and reply within `deadline`.
-    pub(crate) async fn totals(&self, deadline: Duration) -> Vec<(ShareKey, ShareTotals)> {
+    /// The totals of the share partitions that are loaded and reply within `timeout`.
+    pub(crate) async fn totals(&self, timeout: Duration) -> Vec<(ShareKey, ShareTotals)> {
         let calls = self.running.entries().into_iter().map(|(key, actor)| async move {
-            let reply = mailbox::call(&actor, Some(deadline), SharePartitionMsg::Totals).await;
+            let reply = mailbox::call(&actor, Some(timeout), SharePartitionMsg::Totals).await;
             let totals = reply.ok().flatten()?;
             Some((key, totals))
         });

@@ -39,7 +39,7 @@ use crate::runtime::entropy::Entropy;
 use crate::runtime::runtimes::RuntimeHandles;
 
 /// How long a test waits for anything before it fails.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directory of every node's logs; each node has a disk of its own.
 pub const DATA: &str = "/data";
@@ -68,7 +68,7 @@ impl TestNodes {
         };
         for id in (1..=count).map(NodeId) {
             let disk = Disk::memory();
-            let peers = Peers::new(id, LinkMode::Local, PATIENCE, Arc::clone(&neighbours));
+            let peers = Peers::new(id, LinkMode::Local, WAIT_TIMEOUT, Arc::clone(&neighbours));
             let host = Arc::new(Host::new(HostParts {
                 identity: Identity {
                     instance_id: None,
@@ -168,7 +168,7 @@ impl TestNodes {
         let context =
             RequestContext::of_client(node, ListenerPurpose::Client, Arc::from("PLAINTEXT"), host);
         let started = api::begin(context.with_request(version, None), request.into()).await;
-        let finished = tokio::time::timeout(PATIENCE, started.finish()).await;
+        let finished = tokio::time::timeout(WAIT_TIMEOUT, started.finish()).await;
         let Reply::Response(response) = finished.expect("a response in time") else {
             panic!("the request gets a response");
         };
@@ -222,7 +222,10 @@ pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "not within {PATIENCE:?}: {what}");
+    assert!(
+        tokio::time::timeout(WAIT_TIMEOUT, wait).await.is_ok(),
+        "not within {WAIT_TIMEOUT:?}: {what}"
+    );
 }
 
 fn config_of(id: NodeId, settings: &str) -> config::BrokerConfig {

@@ -298,7 +298,7 @@ impl Consensus {
 
     /// Proposes one batch as one entry. The batch is queued when this returns, behind all earlier
     /// ones; the future resolves when the entry is applied to this node's image. A leader cut off
-    /// from its quorum responds only once it learns of another leader: set a deadline.
+    /// from its quorum responds only once it learns of another leader: set a timeout.
     ///
     /// # Errors
     /// See [`ProposeError`].

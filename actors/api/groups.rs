@@ -2,7 +2,7 @@
 //! ListGroups (0 to 5) and DescribeGroups (0 to 6). Finds the group's coordinator and responds
 //! when there is none here; the coordinator's state machine does the rest.
 //!
-//! Joins and syncs wait for other members. They end with their connection, or at a deadline long
+//! Joins and syncs wait for other members. They end with their connection, or at a timeout long
 //! after the rebalance should have finished.
 
 pub(crate) mod consumer;
@@ -32,15 +32,15 @@ use super::{batching, merging};
 use crate::coordinators::locate;
 use crate::request::context::RequestContext;
 
-/// Deadline for requests that do not wait for other members.
-const CALL_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for requests that do not wait for other members.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a join may wait beyond its rebalance timeout. The state machine has timers of its own;
 /// this only bounds what a bug would leave behind.
 const REBALANCE_SLACK: Duration = Duration::from_secs(60);
 
-/// Deadline for a sync, which does not know the rebalance timeout: it can be of any length.
-const SYNC_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Timeout for a sync, which does not know the rebalance timeout: it can be of any length.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// First JoinGroup version with a nullable protocol name.
 const NULL_PROTOCOL_VERSION: i16 = 7;
@@ -81,15 +81,11 @@ async fn call_coordinator(
     context: &RequestContext,
     group_id: &str,
     command: GroupCommand,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<GroupResponse, ErrorCode> {
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    match shard
-        .call_for(context.sender(), command, deadline)
-        .await
-        .map_err(|error| error.code())?
-    {
+    match shard.call_for(context.sender(), command, timeout).await.map_err(|error| error.code())? {
         GroupResponse::TooEarly => Err(ErrorCode::CoordinatorLoadInProgress),
         response => Ok(response),
     }
@@ -110,10 +106,10 @@ async fn call_for_member(
     context: &RequestContext,
     group_id: &str,
     command: GroupCommand,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<GroupResponse, ErrorCode> {
     check_group_id(group_id)?;
-    call_coordinator(context, group_id, command, deadline).await
+    call_coordinator(context, group_id, command, timeout).await
 }
 
 fn client_identity(context: &RequestContext) -> ClientIdentity {
@@ -127,14 +123,14 @@ fn client_identity(context: &RequestContext) -> ClientIdentity {
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
-    let timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
+    let rebalance_timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
     let client = client_identity(context);
     let fresh_id = context.broker.host.entropy.next_uuid();
     let api_version = context.version;
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };
-    let deadline = timeout + delay + REBALANCE_SLACK;
-    let code = match call_for_member(context, &group_id, command, deadline).await {
+    let timeout = rebalance_timeout + delay + REBALANCE_SLACK;
+    let code = match call_for_member(context, &group_id, command, timeout).await {
         Ok(GroupResponse::JoinGroup(response)) => return response,
         Ok(_) => ErrorCode::UnknownServerError,
         Err(code) => code,
@@ -158,7 +154,7 @@ pub async fn sync(context: &RequestContext, request: SyncGroupRequest) -> SyncGr
         return SyncGroupResponse { error_code, ..SyncGroupResponse::default() };
     }
     let command = GroupCommand::SyncGroup(request);
-    let code = match call_for_member(context, &group_id, command, SYNC_DEADLINE).await {
+    let code = match call_for_member(context, &group_id, command, SYNC_TIMEOUT).await {
         Ok(GroupResponse::SyncGroup(response)) => return response,
         Ok(_) => ErrorCode::UnknownServerError,
         Err(code) => code,
@@ -170,7 +166,7 @@ pub async fn sync(context: &RequestContext, request: SyncGroupRequest) -> SyncGr
 pub async fn heartbeat(context: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
     let group_id = request.group_id.clone();
     let command = GroupCommand::Heartbeat(request);
-    let code = match call_for_member(context, &group_id, command, CALL_DEADLINE).await {
+    let code = match call_for_member(context, &group_id, command, CALL_TIMEOUT).await {
         Ok(GroupResponse::Heartbeat(response)) => return response,
         // As in Kafka, heartbeats succeed while the group is loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
@@ -184,7 +180,7 @@ pub async fn heartbeat(context: &RequestContext, request: HeartbeatRequest) -> H
 pub async fn leave(context: &RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let group_id = request.group_id.clone();
     let command = GroupCommand::LeaveGroup { request, api_version: context.version };
-    let code = match call_for_member(context, &group_id, command, CALL_DEADLINE).await {
+    let code = match call_for_member(context, &group_id, command, CALL_TIMEOUT).await {
         Ok(GroupResponse::LeaveGroup(response)) => return response,
         Ok(_) => ErrorCode::UnknownServerError,
         Err(code) => code,
@@ -203,7 +199,7 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     let filter = GroupFilter::of(&request);
     for shard in shards {
         let command = GroupCommand::ListGroups(Arc::clone(&filter));
-        match shard.call_for(context.sender(), command, CALL_DEADLINE).await {
+        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
             Ok(GroupResponse::ListGroups(response)) => groups.extend(response.groups),
             Ok(_) => code = ErrorCode::UnknownServerError,
             // Its groups have moved to another node.
@@ -241,7 +237,7 @@ async fn describe_one(
 ) -> DescribedGroup {
     let command =
         GroupCommand::DescribeGroup { group_id: group_id.clone(), api_version: context.version };
-    let code = match call_coordinator(context, &group_id, command, CALL_DEADLINE).await {
+    let code = match call_coordinator(context, &group_id, command, CALL_TIMEOUT).await {
         Ok(GroupResponse::DescribeGroup(mut group)) => {
             if includes_rights && group.error_code == 0 {
                 group.authorized_operations =

@@ -50,7 +50,7 @@ use crate::mirrors::source;
 use crate::request::context::RequestContext;
 
 /// How long CreateMirror waits for the source to report its cluster id.
-const LEARN_DEADLINE: Duration = Duration::from_secs(2);
+const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a CreateMirror request. It succeeds without the source, with a message that says so:
 /// the mirror then learns the source's cluster id at first contact. It fails if the settings name
@@ -189,7 +189,7 @@ async fn learn_cluster_id(
 ) -> Result<Option<String>, net::Error> {
     let host = &context.broker.host;
     let client = source::client_of_creator(host, config, mirror, context.session.owner());
-    let view = client.refresh(LEARN_DEADLINE).await.inspect_err(|error| {
+    let view = client.refresh(LEARN_TIMEOUT).await.inspect_err(|error| {
         let mirror = Shortened(mirror);
         tracing::info!(?mirror, %error, "the source does not answer yet");
     })?;

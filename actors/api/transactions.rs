@@ -28,8 +28,8 @@ use crate::host::Host;
 use crate::limits::log_limit::Shortened;
 use crate::request::context::RequestContext;
 
-/// Deadline for a call to a coordinator.
-const CALL_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for a call to a coordinator.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// First version of EndTxn and of the requests that add partitions with PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -51,7 +51,7 @@ async fn call_coordinator(
     let shard = locate::shard::<TransactionMachine>(&context.broker.shards, partition);
     let shard = shard.map_err(|refusal| refusal.code())?;
     match shard
-        .call_for(context.sender(), command, CALL_DEADLINE)
+        .call_for(context.sender(), command, CALL_TIMEOUT)
         .await
         .map_err(|error| error.code())?
     {
@@ -117,7 +117,7 @@ pub async fn add_offsets(
 ) -> AddOffsetsToTxnResponse {
     let host = &context.broker.host;
     let added = async {
-        let created = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await;
+        let created = locate::ensure_topic(host, ShardKind::Group, CALL_TIMEOUT).await;
         created.map_err(|refusal| refusal.code())?;
         let partition = locate::group_partition(&host.image(), &request.group_id);
         let partition = partition.ok_or(ErrorCode::CoordinatorNotAvailable)?;

@@ -235,7 +235,7 @@ mod tests {
 
     use super::*;
     use crate::runtime::runtimes::NodeRuntimes;
-    use crate::test_nodes::{PATIENCE, TestNodes};
+    use crate::test_nodes::{TestNodes, WAIT_TIMEOUT};
 
     #[tokio::test]
     async fn large_request_blocks_neither_the_runtime_nor_other_large_requests() {
@@ -249,12 +249,12 @@ mod tests {
         let work = async {
             let (done, other_task) = mpsc::sync_channel(1);
             tokio::spawn(async move { done.send(()) });
-            other_task.recv_timeout(PATIENCE).unwrap();
+            other_task.recv_timeout(WAIT_TIMEOUT).unwrap();
         };
         let large = runtimes
             .handles()
             .spawn_data(async move { run_large(&node, Owner::Process, work).await });
-        tokio::time::timeout(PATIENCE, large).await.unwrap().unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, large).await.unwrap().unwrap();
     }
 
     #[tokio::test]

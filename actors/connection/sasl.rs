@@ -1,5 +1,5 @@
 //! Guards the connections of a SASL listener. Until a client has logged in, it gets small frames,
-//! a short deadline, and no other API than ApiVersions and those of the login.
+//! a short timeout, and no other API than ApiVersions and those of the login.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::request::throttle::Throttle;
 use crate::runtime::login_threads;
 
 /// How long a client has for its first login.
-const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stands for the version of a SaslAuthenticate response of which only the message is sent.
 pub(super) const BARE_VERSION: i16 = -1;
@@ -48,8 +48,8 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
             tokio::select! {
                 biased;
                 () = login.succeeded.notified() => {}
-                () = tokio::time::sleep(LOGIN_DEADLINE) => {
-                    return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
+                () = tokio::time::sleep(LOGIN_TIMEOUT) => {
+                    return Error::NoLogin { for_ms: LOGIN_TIMEOUT.as_millis() };
                 }
             }
         }

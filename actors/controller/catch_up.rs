@@ -10,7 +10,7 @@ use raft::consensus::Consensus;
 use tokio::time::Instant;
 
 /// How long the node waits without hearing from a leader.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often to check whether the store has caught up.
 const POLL: Duration = Duration::from_millis(200);
@@ -27,14 +27,14 @@ pub async fn run(
 ) -> Result<(), String> {
     let mut last_call = Instant::now();
     while consensus.is_outdated() {
-        if last_call.elapsed() >= DEADLINE {
+        if last_call.elapsed() >= TIMEOUT {
             return Err(format!(
                 "the metadata store in {store} is outdated: its directory was damaged or \
                  replaced by an older copy, and for {} s no other voter has supplied what is \
                  missing. Start the other voters. If they are outdated too, restore the newest \
                  copies of their metadata directories; or, to continue without the missing \
                  topics and settings, remove {} on this node and the same file on the others",
-                DEADLINE.as_secs(),
+                TIMEOUT.as_secs(),
                 progress.display()
             ));
         }

@@ -17,8 +17,8 @@ use crate::runtime::retries::Retries;
 /// Pauses before the rounds of requests.
 const ROUNDS: Retries = Retries::doubling_ms(1_000, 60_000);
 
-/// Deadline for a voter's response.
-const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for a voter's response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs for as long as this release can read what the cluster writes.
 ///
@@ -72,6 +72,6 @@ async fn api_versions(host: &Host, voter: NodeId) -> Option<ApiVersionsResponse>
         ..ApiVersionsRequest::default()
     };
     let link = host.peers.link(voter, Plane::Control);
-    let response = link.call(request.into(), RESPONSE_DEADLINE).await.ok()?;
+    let response = link.call(request.into(), RESPONSE_TIMEOUT).await.ok()?;
     ApiVersionsResponse::try_from(response).ok()
 }

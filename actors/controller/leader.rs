@@ -106,11 +106,11 @@ impl ControllerLeaderHandle {
     /// Decides on a request and returns the response after the commit.
     ///
     /// # Errors
-    /// [`Refusal::NotController`] if the leadership is lost, or no response within `deadline`.
-    pub async fn submit(&self, request: Request, deadline: Duration) -> Result<Response, Error> {
+    /// [`Refusal::NotController`] if the leadership is lost, or no response within `timeout`.
+    pub async fn submit(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
         let request = Box::new(request);
         let message = |reply| ControllerLeaderMsg::Request { request, reply };
-        match mailbox::call(&self.actor, Some(deadline), message).await {
+        match mailbox::call(&self.actor, Some(timeout), message).await {
             Ok(result) => result,
             Err(NoReply::Gone) => Err(Refusal::NotController.into()),
             Err(NoReply::Late) => Err(Error::ControllerSilent),

@@ -28,8 +28,8 @@ use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
 use crate::host::{Host, QuorumRole};
 
-/// Deadline for the response to a request to join, which includes catching up.
-const JOIN_DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for the response to a request to join, which includes catching up.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long requests to join must fail to be logged, and logged again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
@@ -203,7 +203,7 @@ impl Membership {
         let (node_id, directory_id) = (node_id.0, directory_id.0);
         let request = JoinQuorumRequest { node_id, directory_id, host, port, may_add };
         let link = self.host.peers.link(leader, Plane::Control);
-        match link.call(request.into(), JOIN_DEADLINE).await.map_err(|error| error.to_string())? {
+        match link.call(request.into(), JOIN_TIMEOUT).await.map_err(|error| error.to_string())? {
             response if response.error_code() == 0 => Ok(true),
             response if response.error_code() == Refusal::NoPredecessor.code().code() => Ok(false),
             Response::JoinQuorum(refusal) => Err(refusal.error_message.unwrap_or_default()),

@@ -17,7 +17,7 @@ use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
 
 /// The shortest time that a controller gets to respond, on top of the fetch's wait.
-const RESPONSE_DEADLINE_MIN: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// Pause after a failed fetch.
 const RETRY: Duration = Duration::from_millis(20);
@@ -69,8 +69,8 @@ async fn fetch_from(
     let (mut wait, mut voters_index) = (Duration::ZERO, found.voters_index);
     loop {
         let request = observer.request(node, host.identity.metadata_directory_id, wait);
-        let deadline = wait + timing.raft_election_max.max(RESPONSE_DEADLINE_MIN);
-        let response = match link.call(Request::from(request), deadline).await {
+        let timeout = wait + timing.raft_election_max.max(RESPONSE_TIMEOUT_MIN);
+        let response = match link.call(Request::from(request), timeout).await {
             Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
             Ok(refusal) if refusal.error_code() == Refusal::OtherCluster.code().code() => {
                 // The rebuild may have happened since this leader was found.

@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::host::peers::Plane;
 
 /// Limits a call, whatever Raft's own timeouts are.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Raft's link to the other members. Weak, because Raft briefly outlives a crashed node.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Transport for LinkTransport {
             let link = host.peers.link(target, Plane::Control);
             drop(host);
             let request = RaftRpcRequest { kind: 0, payload: request };
-            match link.call(Request::from(request), DEADLINE).await {
+            match link.call(Request::from(request), TIMEOUT).await {
                 Ok(Response::RaftRpc(response)) if response.error_code == 0 => {
                     Ok(response.payload)
                 }

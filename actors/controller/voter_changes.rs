@@ -17,7 +17,7 @@ use protocol::messages::{
 use raft::BrokerRegistration;
 use raft::consensus::{self, Consensus, QuorumMember, RaftId};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::voters::{hello, raft_id};
 use crate::error::{Error, Refusal};
@@ -25,10 +25,10 @@ use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 
 /// The longest that a change may take. Clients wait 30 s by default, and should get the reason.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a controller that is to be added has to respond and find the cluster.
-const CONTACT_DEADLINE: Duration = Duration::from_secs(5);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest host name, as in the DNS.
 const HOST_BYTES_MAX: usize = 255;
@@ -54,9 +54,8 @@ impl VoterChanges {
     pub async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), Error> {
         let host = &*self.host;
         let requested = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
-        let deadline =
-            requested.map_or(CHANGE_DEADLINE, Duration::from_millis).min(CHANGE_DEADLINE);
-        self.in_turn(deadline, |own| async move {
+        let timeout = requested.map_or(CHANGE_TIMEOUT, Duration::from_millis).min(CHANGE_TIMEOUT);
+        self.in_turn(timeout, |own| async move {
             check_cluster_id(&own, request.cluster_id.as_deref())?;
             let address = controller_address(host, request)?;
             let member = valid_member(request.voter_id, request.voter_directory_id, address)?;
@@ -81,7 +80,7 @@ impl VoterChanges {
     /// (126); otherwise as [`VoterChanges::add`].
     pub async fn join(&self, request: &JoinQuorumRequest) -> Result<(), Error> {
         let host = &*self.host;
-        self.in_turn(CHANGE_DEADLINE, |own| async move {
+        self.in_turn(CHANGE_TIMEOUT, |own| async move {
             let address = HostPort::new(&request.host, request.port);
             let member = valid_member(request.node_id, request.directory_id, address)?;
             match voter_on(&own, member.node_id) {
@@ -102,7 +101,7 @@ impl VoterChanges {
     /// is for another cluster (104); this node does not lead, or no longer (41).
     pub async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), Error> {
         let (host, node) = (&*self.host, NodeId(request.voter_id));
-        self.in_turn(CHANGE_DEADLINE, |own| async move {
+        self.in_turn(CHANGE_TIMEOUT, |own| async move {
             check_cluster_id(&own, request.cluster_id.as_deref())?;
             let id = removable(host, &own, node, DirectoryId(request.voter_directory_id))?;
             let mut remaining = own.metrics().voters;
@@ -113,7 +112,9 @@ impl VoterChanges {
                 let successor = live.into_iter().max_by_key(|id| matched.get(id).copied());
                 own.hand_over(successor.expect("a majority is not empty")).await?;
                 let moved = host.wait_for_quorum_leader(|leader| leader != Some(node));
-                timeout(host.config.timing.raft_election_max, moved).await.unwrap_or_default();
+                tokio::time::timeout(host.config.timing.raft_election_max, moved)
+                    .await
+                    .unwrap_or_default();
                 return Err(Refusal::NotController.into());
             }
             own.set_voters(remaining).await?;
@@ -126,13 +127,13 @@ impl VoterChanges {
     /// Ends a change that was interrupted, if there is one. False if that has to be tried again.
     pub(crate) async fn settle(&self, own: &Consensus) -> bool {
         !own.metrics().is_changing
-            || self.in_turn(CHANGE_DEADLINE, |_own| async { Ok(()) }).await.is_ok()
+            || self.in_turn(CHANGE_TIMEOUT, |_own| async { Ok(()) }).await.is_ok()
     }
 
     /// Runs a change once all earlier ones have ended.
     async fn in_turn<F: Future<Output = Result<(), Error>>>(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         change: impl FnOnce(Arc<Consensus>) -> F,
     ) -> Result<(), Error> {
         let changed = async {
@@ -142,7 +143,7 @@ impl VoterChanges {
             own.settle_members().await?;
             change(own).await
         };
-        timeout(deadline, Box::pin(changed)).await.unwrap_or_else(|_elapsed| {
+        tokio::time::timeout(timeout, Box::pin(changed)).await.unwrap_or_else(|_elapsed| {
             let why = "The change of the voters did not end in time, and may still take effect: \
                        check with 'kafka-metadata-quorum describe --status'.";
             Err(Refusal::VoterChangePending(why.to_owned()).into())
@@ -244,7 +245,7 @@ async fn contact(
 ) -> Result<QuorumHelloResponse, Error> {
     let (node, expected) = (member.node_id, member.directory_id);
     let address = host.peers.controller_address(node).unwrap_or_else(|| member.address.clone());
-    let (end, mut pauses) = (Instant::now() + CONTACT_DEADLINE, retry_pauses());
+    let (end, mut pauses) = (Instant::now() + CONTACT_TIMEOUT, retry_pauses());
     loop {
         let obstacle = match hello(host, node).await {
             Ok(state) if state.directory_id != expected.0 => {

@@ -20,8 +20,8 @@ use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 use crate::host::peers::{Plane, unexpected};
 
-/// Deadline for a controller's response.
-const DEADLINE: Duration = Duration::from_secs(1);
+/// Timeout for a controller's response.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of nodes and addresses that one search queries.
 const TARGETS_MAX: usize = 256;
@@ -191,7 +191,7 @@ pub fn raft_id(on_the_wire: i64) -> RaftId {
 /// Returns once too few voters respond for a quorum.
 pub async fn majority_lost(host: &Host) {
     loop {
-        tokio::time::sleep(DEADLINE / 4).await;
+        tokio::time::sleep(TIMEOUT / 4).await;
         let states = survey(host).await;
         if states.values().flatten().count() * 2 <= states.len() {
             return;
@@ -242,7 +242,7 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
 /// Why its state is unknown.
 pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String> {
     let link = host.peers.link(voter, Plane::Control);
-    match state_in(link.call(Request::from(QuorumHelloRequest {}), DEADLINE).await)? {
+    match state_in(link.call(Request::from(QuorumHelloRequest {}), TIMEOUT).await)? {
         state if state.node_id == voter.0 => Ok(state),
         state => {
             let advice = match host.is_static_voter(voter) {
@@ -259,7 +259,7 @@ pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, St
 /// # Errors
 /// Why its state is unknown.
 pub async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, String> {
-    let response = connection.call(&Request::from(QuorumHelloRequest {}), DEADLINE).await;
+    let response = connection.call(&Request::from(QuorumHelloRequest {}), TIMEOUT).await;
     state_in(response.map_err(LinkError::from))
 }
 

@@ -26,10 +26,10 @@ use crate::partition::mirror::transactions::Action;
 use crate::runtime::retries::Retries;
 
 /// How long a step may take that the client can repeat. Its handler waits a little longer.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Deadline for one request to a leader, which responds much sooner even if it has to wait.
-const LEADER_DEADLINE: Duration = Duration::from_secs(3);
+/// Timeout for one request to a leader, which responds much sooner even if it has to wait.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The transaction coordinators of the mirrors' sources. Each call is repeated until the source
 /// gives a final answer, and returns `None` if the mirror is stopping before that.
@@ -65,7 +65,7 @@ impl Forwarder {
                     producer_epoch: current.map_or(-1, |it| it.epoch.0),
                     ..InitProducerIdRequest::default()
                 };
-                let answer = timeout(CLIENT_PATIENCE, self.sources.init(&mirror, request)).await;
+                let answer = timeout(CLIENT_TIMEOUT, self.sources.init(&mirror, request)).await;
                 let retry = Err(ErrorCode::CoordinatorLoadInProgress);
                 ForwardingResult::Initialized(answer.ok().flatten().unwrap_or(retry))
             }
@@ -73,7 +73,7 @@ impl Forwarder {
                 let unknown = partitions.into_iter().map(|at| (at, Offset::NONE)).collect();
                 let first_offset = |part: &ResolvedPart| Some(Offset(part.first_offset));
                 let located = self.resolve(producer, Action::Locate, unknown, first_offset);
-                ForwardingResult::Located(timeout(CLIENT_PATIENCE, located).await.ok())
+                ForwardingResult::Located(timeout(CLIENT_TIMEOUT, located).await.ok())
             }
             ForwardingStep::Ask(producer, offsets) => {
                 let answer = self.end(&mirror, id, producer, true).await;
@@ -165,7 +165,7 @@ impl Forwarder {
         let leads = |image: &MetadataImage| {
             parts.keys().any(|at| partition_of(image, at).and_then(|it| it.leader) == Some(leader))
         };
-        let call = leader_client::call(&self.host, leader, request.into(), LEADER_DEADLINE, leads);
+        let call = leader_client::call(&self.host, leader, request.into(), LEADER_TIMEOUT, leads);
         let response =
             call.await.ok().and_then(|it| ResolveTransactionResponse::try_from(it).ok());
         parts.into_keys().zip(response.unwrap_or_default().results).collect()

@@ -1,5 +1,5 @@
 //! How the rest of the node uses a coordinator: a handle to its actor, with admission and
-//! deadlines. Callers never see the mailbox.
+//! timeouts. Callers never see the mailbox.
 
 use std::any::Any;
 use std::fmt;
@@ -58,13 +58,13 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     /// # Errors
     /// [`Refusal::CoordinatorLoading`] while the log is being read, [`Refusal::NotCoordinator`] if
     /// the leadership ended before the response, [`Refusal::CoordinatorSilent`] if there was none
-    /// within `deadline`.
+    /// within `timeout`.
     pub async fn call(
         &self,
         command: M::Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<M::Response, Error> {
-        self.call_for(None, command, deadline).await
+        self.call_for(None, command, timeout).await
     }
 
     /// Like [`CoordinatorShardHandle::call`], and charges the coordinator's time to `sender`.
@@ -72,7 +72,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         &self,
         sender: Option<Sender>,
         command: M::Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<M::Response, Error> {
         let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
@@ -83,16 +83,16 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
             let message = |reply| CoordinatorShardMsg::Request { command, sender, permit, reply };
             mailbox::call(&self.actor, None, message).await.unwrap_or_else(|_gone| Err(gone()))
         };
-        match tokio::time::timeout(deadline, calling).await {
+        match tokio::time::timeout(timeout, calling).await {
             Ok(result) => result,
-            Err(_elapsed) => Err(Refusal::CoordinatorSilent(deadline).into()),
+            Err(_elapsed) => Err(Refusal::CoordinatorSilent(timeout).into()),
         }
     }
 
     /// The leader epoch that the shard knows of. Later calls see all that earlier leaders wrote.
-    pub(crate) async fn leader_epoch(&self, deadline: Duration) -> Option<LeaderEpoch> {
+    pub(crate) async fn leader_epoch(&self, timeout: Duration) -> Option<LeaderEpoch> {
         let message = |reply| CoordinatorShardMsg::LeaderEpoch { reply };
-        mailbox::call(&self.actor, Some(deadline), message).await.ok()
+        mailbox::call(&self.actor, Some(timeout), message).await.ok()
     }
 
     fn send(&self, message: CoordinatorShardMsg<M>) {
@@ -104,8 +104,8 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
 
 /// What can be done with a shard whatever its kind.
 pub trait AnyShard: Any + fmt::Debug + Send + Sync {
-    /// Whether it has loaded its log, and confirms that within `deadline`.
-    fn is_loaded(&self, deadline: Duration) -> BoxFuture<'_, bool>;
+    /// Whether it has loaded its log, and confirms that within `timeout`.
+    fn is_loaded(&self, timeout: Duration) -> BoxFuture<'_, bool>;
 
     #[cfg(test)]
     fn cell(&self) -> ActorCell;
@@ -124,10 +124,10 @@ pub trait AnyShard: Any + fmt::Debug + Send + Sync {
 }
 
 impl<M: ShardMachine> AnyShard for CoordinatorShardHandle<M> {
-    fn is_loaded(&self, deadline: Duration) -> BoxFuture<'_, bool> {
+    fn is_loaded(&self, timeout: Duration) -> BoxFuture<'_, bool> {
         let message = |reply| CoordinatorShardMsg::IsLoaded { reply };
         Box::pin(async move {
-            mailbox::call(&self.actor, Some(deadline), message).await.unwrap_or(false)
+            mailbox::call(&self.actor, Some(timeout), message).await.unwrap_or(false)
         })
     }
 

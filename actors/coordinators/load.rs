@@ -41,7 +41,7 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// How long another replica may take to be in sync and lead a log with a damaged batch. Then the
 /// batch is skipped: without its coordinator, a mirror cannot even be stopped.
-const DAMAGE_PATIENCE: Duration = Duration::from_secs(60);
+const DAMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to load, and from where.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ pub async fn load<M: ShardMachine>(source: &LoadSource) -> Box<M> {
             Err(error) => error,
         };
         if let LoadError::Log(storage::Error::CorruptBatch { .. }) = &error {
-            skips_damage = !may_be_taken_over(source) || began.elapsed() > DAMAGE_PATIENCE;
+            skips_damage = !may_be_taken_over(source) || began.elapsed() > DAMAGE_TIMEOUT;
         }
         if quiet_since.elapsed() < WARN_EVERY {
             tracing::debug!(

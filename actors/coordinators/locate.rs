@@ -140,7 +140,7 @@ pub(crate) fn shard<M: ShardMachine>(
     }
 }
 
-/// Creates the kind's topic if it is missing, and waits up to `deadline` until all its partitions
+/// Creates the kind's topic if it is missing, and waits up to `timeout` until all its partitions
 /// have leaders.
 ///
 /// # Errors
@@ -148,7 +148,7 @@ pub(crate) fn shard<M: ShardMachine>(
 pub async fn ensure_topic(
     host: &Arc<Host>,
     kind: ShardKind,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<(), Refusal> {
     let ready = |image: &MetadataImage| {
         image.topics.by_name(kind.topic()).is_some_and(|topic| {
@@ -160,11 +160,11 @@ pub async fn ensure_topic(
     }
     let make = async {
         create_topic(host, kind).await;
-        host.wait_for_image(deadline, ready).await
+        host.wait_for_image(timeout, ready).await
     };
-    match tokio::time::timeout(deadline, make).await {
+    match tokio::time::timeout(timeout, make).await {
         Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Refusal::CoordinatorSilent(deadline)),
+        Ok(false) | Err(_) => Err(Refusal::CoordinatorSilent(timeout)),
     }
 }
 

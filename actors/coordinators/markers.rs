@@ -19,8 +19,8 @@ use crate::host::leader_client;
 use crate::runtime::batcher::{Batch, Batcher};
 use crate::runtime::retries::Retries;
 
-/// Deadline for one request. A leader may have to wait until a follower has left the ISR.
-const CALL_DEADLINE: Duration = Duration::from_secs(60);
+/// Timeout for one request. A leader may have to wait until a follower has left the ISR.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A marker that keeps failing is logged this often.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -129,7 +129,7 @@ async fn send(
     let leads = |image: &MetadataImage| {
         items.iter().any(|((_, at), _)| Destination::of(image, at) == Destination::Leader(leader))
     };
-    let call = leader_client::call(&host, leader, request(&items).into(), CALL_DEADLINE, leads);
+    let call = leader_client::call(&host, leader, request(&items).into(), CALL_TIMEOUT, leads);
     let response = tokio::select! {
         biased;
         () = batch.abandoned() => return,

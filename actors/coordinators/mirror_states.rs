@@ -28,27 +28,27 @@ use crate::host::leader_client;
 use crate::runtime::batcher::Batch;
 use crate::runtime::retries::Retries;
 
-/// Deadline for one request to one node. It is above that node's own deadline for a shard, so that
+/// Timeout for one request to one node. It is above that node's own timeout for a shard, so that
 /// the results of its other shards arrive.
-const CALL_DEADLINE: Duration = Duration::from_secs(6);
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The states by partition; an error is the last one before the deadline.
+/// The states by partition; an error is the last one before the timeout.
 pub type ReadStates = BTreeMap<TopicIdPartition, Result<StoredState, ErrorCode>>;
 
-/// The results by partition; an error is final, or the last one before the deadline.
+/// The results by partition; an error is final, or the last one before the timeout.
 pub(crate) type WrittenStates = BTreeMap<TopicIdPartition, Result<(), ErrorCode>>;
 
 /// Reads the states of mirror partitions from their coordinators. Retries while one is moving or
-/// loading, until all have responded or `deadline` has passed. A partition reads as UNKNOWN if it
+/// loading, until all have responded or `timeout` has passed. A partition reads as UNKNOWN if it
 /// has no row, or only one from an earlier incarnation of the topic.
 pub async fn read(
     shards: &Shards,
     mirror: &str,
     partitions: impl IntoIterator<Item = TopicIdPartition>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> ReadStates {
     let rows = partitions.into_iter().map(|at| (at, ())).collect();
-    run::<ReadOperation>(shards, mirror, rows, deadline).await
+    run::<ReadOperation>(shards, mirror, rows, timeout).await
 }
 
 /// Writes the states of mirror partitions to their coordinators, with the same retries as
@@ -58,9 +58,9 @@ pub(crate) async fn write(
     shards: &Shards,
     mirror: &str,
     rows: impl IntoIterator<Item = (TopicIdPartition, StoredState)>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> WrittenStates {
-    run::<WriteOperation>(shards, mirror, rows.into_iter().collect(), deadline).await
+    run::<WriteOperation>(shards, mirror, rows.into_iter().collect(), timeout).await
 }
 
 /// A partition without a final result, and its row in the request.
@@ -230,14 +230,14 @@ fn by_topic<'a, R>(image: &MetadataImage, rows: &'a [Pending<R>]) -> Vec<TopicRo
         .collect()
 }
 
-/// Calls the coordinators until every row has a final result or the deadline has passed.
+/// Calls the coordinators until every row has a final result or the timeout has passed.
 async fn run<O: Operation>(
     shards: &Shards,
     mirror: &str,
     rows: Vec<Pending<O::Row>>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> BTreeMap<TopicIdPartition, Result<O::Output, ErrorCode>> {
-    let end = Instant::now() + deadline;
+    let end = Instant::now() + timeout;
     let results = rows
         .into_iter()
         .map(|(at, row)| async move { (at, run_row::<O>(shards, mirror, at, row, end).await) });
@@ -295,7 +295,7 @@ async fn send<O: Operation>(
         let leads = |image: &MetadataImage| {
             rows.iter().any(|(at, _)| coordinator_of(image, &mirror, *at) == Some(node))
         };
-        match leader_client::call(&shards.host, node, request.into(), CALL_DEADLINE, leads).await {
+        match leader_client::call(&shards.host, node, request.into(), CALL_TIMEOUT, leads).await {
             Ok(response) => response,
             Err(error) => return tracing::debug!(%error, "a mirror coordinator did not answer"),
         }

@@ -28,8 +28,8 @@ use uuid::Uuid;
 
 use super::{Shards, locate};
 
-/// Deadline for one shard, including the replication of a write.
-const SHARD_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for one shard, including the replication of a write.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state byte of a partition without a row.
 const UNKNOWN_STATE: i8 = 16;
@@ -84,7 +84,7 @@ async fn call(
 ) -> Result<MirrorStateResponse, ErrorCode> {
     let shard = locate::shard::<MirrorStateMachine>(shards, partition);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    shard.call(command, SHARD_DEADLINE).await.map_err(|error| error.code())
+    shard.call(command, SHARD_TIMEOUT).await.map_err(|error| error.code())
 }
 
 /// The id of a topic by its name, for requests that carry no ids.

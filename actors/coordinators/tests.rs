@@ -52,7 +52,7 @@ use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::supervision::registry::Registry;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const GROUP: &str = "readers";
 const MIRROR: &str = "dr";
 
@@ -87,7 +87,7 @@ async fn start_with(
     drop(tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init());
     let process = ProcessHandle::start().await.unwrap();
     let cluster = DevCluster::start(&process, &spec).await.unwrap();
-    cluster.wait_until_ready(PATIENCE).await.unwrap();
+    cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     cluster
 }
 
@@ -117,14 +117,16 @@ async fn create_topic(cluster: &DevCluster, name: &str, partitions: i32) -> Topi
     let request = Request::CreateTopics(request);
     controller_client::forward(&any.host, Forwarding::default(), &request).await.unwrap();
     for broker in cluster.brokers().values() {
-        assert!(broker.host.wait_for_image(PATIENCE, |i| i.topics.by_name(name).is_some()).await);
+        assert!(
+            broker.host.wait_for_image(WAIT_TIMEOUT, |i| i.topics.by_name(name).is_some()).await
+        );
     }
     any.host.image().topics.id_of(name).unwrap()
 }
 
 /// Finds the group's coordinator as a client does, through any running node.
 async fn coordinator(cluster: &DevCluster) -> Arc<Broker> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let any = cluster.brokers().values().next().unwrap();
         let request = FindCoordinatorRequest {
@@ -151,7 +153,7 @@ async fn call<R: TryFrom<Response>>(
     request: impl Into<Request> + Clone,
     code: impl Fn(&R) -> i16,
 ) -> R {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let node = coordinator(cluster).await;
         let response: R = send(&node, version, request.clone()).await;
@@ -367,7 +369,7 @@ async fn offsets_of_a_deleted_topic_are_deleted() {
     let expected = BTreeMap::from([(("gone".to_owned(), 0), 7), (("kept".to_owned(), 0), 7)]);
     assert_eq!(committed(&cluster).await, expected);
     delete_topic(&cluster, "gone").await;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while committed(&cluster).await.len() > 1 {
         assert!(Instant::now() < end, "the deleted topic's offset is still there");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -397,13 +399,13 @@ async fn deletion_of_a_deleted_topics_offsets_is_retried() {
     cluster.crash_node(away).await;
     let is_out =
         |image: &raft::MetadataImage| !image.topics.partition(at).unwrap().is_in_sync(away);
-    assert!(node.host.wait_for_image(PATIENCE, is_out).await);
+    assert!(node.host.wait_for_image(WAIT_TIMEOUT, is_out).await);
     delete_topic(&cluster, "gone").await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(stored_topics(&node, partition).await, ["gone"], "too few replicas are in sync");
 
     cluster.start_node(away).await.unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while !stored_topics(&node, partition).await.is_empty() {
         assert!(Instant::now() < end, "the deleted topic's offset is still there");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -456,7 +458,7 @@ async fn stored_topics(node: &Broker, partition: PartitionIndex) -> Vec<String> 
         topics: None,
         ..OffsetFetchRequestGroup::default()
     };
-    match shard.call(GroupCommand::FetchOffsets(all), PATIENCE).await {
+    match shard.call(GroupCommand::FetchOffsets(all), WAIT_TIMEOUT).await {
         Ok(GroupResponse::FetchOffsets(stored, _)) => {
             stored.topics.into_iter().map(|topic| topic.name).collect()
         }
@@ -476,16 +478,16 @@ async fn an_older_topics_offset_is_ignored_and_removed_after_a_load(
     let mut request = commit("", -1, &[topic], 99);
     request.topics[0].topic_id = Uuid::from_u128(1);
     let command = GroupCommand::CommitOffsets { request, api_version: 9 };
-    shard().unwrap().call(command, PATIENCE).await.unwrap();
+    shard().unwrap().call(command, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(committed(cluster).await.get(&(topic.to_owned(), 0)), None);
 
     node.shards.running.get(&id).unwrap().cell().kill();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let all = OffsetFetchRequestGroup { group_id: GROUP.to_owned(), ..Default::default() };
         let all = GroupCommand::FetchOffsets(OffsetFetchRequestGroup { topics: None, ..all });
         if let Some(shard) = shard()
-            && let Ok(GroupResponse::FetchOffsets(stored, _)) = shard.call(all, PATIENCE).await
+            && let Ok(GroupResponse::FetchOffsets(stored, _)) = shard.call(all, WAIT_TIMEOUT).await
             && stored.topics.iter().all(|stored| stored.name != topic)
         {
             assert_eq!(stored.topics.len(), 1, "the other topic's offset stays");
@@ -523,13 +525,13 @@ async fn prepare_mirror(cluster: &DevCluster, topic_id: TopicId, partitions: i32
         (0..partitions).map(|index| BumpPartition { partition_index: index, min_leader_epoch: 3 });
     let topics = vec![BumpTopic { topic_id: topic_id.0, partitions: partitions.collect() }];
     let request = Request::from(BumpLeaderEpochsRequest { topics });
-    controller_client::call(&any.host, request, PATIENCE).await.unwrap();
+    controller_client::call(&any.host, request, WAIT_TIMEOUT).await.unwrap();
     for broker in cluster.brokers().values() {
         let raised = |image: &raft::MetadataImage| {
             let mut partitions = image.topics.by_id(topic_id).unwrap().partitions.values();
             partitions.all(|partition| partition.leader_epoch == LeaderEpoch(4))
         };
-        assert!(broker.host.wait_for_image(PATIENCE, raised).await);
+        assert!(broker.host.wait_for_image(WAIT_TIMEOUT, raised).await);
     }
 }
 
@@ -542,21 +544,21 @@ async fn mirror_states_are_kept(name: &str, links: LinkMode) {
         .collect();
     let first = Arc::clone(&cluster.brokers()[&NodeId(1)]);
     let second = Arc::clone(&cluster.brokers()[&NodeId(2)]);
-    locate::ensure_topic(&first.host, ShardKind::MirrorState, PATIENCE).await.unwrap();
+    locate::ensure_topic(&first.host, ShardKind::MirrorState, WAIT_TIMEOUT).await.unwrap();
     prepare_mirror(&cluster, topic_id, 8).await;
 
-    let read = mirror_states::read(&second.shards, MIRROR, partitions.clone(), PATIENCE).await;
+    let read = mirror_states::read(&second.shards, MIRROR, partitions.clone(), WAIT_TIMEOUT).await;
     assert!(read.values().all(|row| *row == Ok(StoredState::unknown())), "{read:?}");
     let preparing = row(MirroringState::Preparing, 3, 1);
     let rows = partitions.iter().map(|at| (*at, preparing.clone()));
-    let written = mirror_states::write(&first.shards, MIRROR, rows.clone(), PATIENCE).await;
+    let written = mirror_states::write(&first.shards, MIRROR, rows.clone(), WAIT_TIMEOUT).await;
     assert!(written.len() == 8 && written.values().all(|row| row.is_ok()), "{written:?}");
-    let resent = mirror_states::write(&second.shards, MIRROR, rows, PATIENCE).await;
+    let resent = mirror_states::write(&second.shards, MIRROR, rows, WAIT_TIMEOUT).await;
     assert!(resent.values().all(|row| row.is_ok()), "a resend succeeds: {resent:?}");
     each_state_has_one_coordinator(&cluster, topic_id, &preparing).await;
 
     let deposed = partitions.iter().map(|at| (*at, row(MirroringState::Mirroring, 2, 9)));
-    let written = mirror_states::write(&first.shards, MIRROR, deposed, PATIENCE).await;
+    let written = mirror_states::write(&first.shards, MIRROR, deposed, WAIT_TIMEOUT).await;
     let fenced = Err(ErrorCode::FencedLeaderEpoch);
     assert!(written.values().all(|row| *row == fenced), "{written:?}");
 
@@ -597,11 +599,11 @@ async fn mirror_states_are_kept(name: &str, links: LinkMode) {
     }
 
     cluster.crash_node(NodeId(3)).await;
-    let read = mirror_states::read(&second.shards, MIRROR, partitions.clone(), PATIENCE).await;
+    let read = mirror_states::read(&second.shards, MIRROR, partitions.clone(), WAIT_TIMEOUT).await;
     assert!(read.values().all(|row| row.as_ref() == Ok(&preparing)), "{read:?}");
     let mirroring = row(MirroringState::Mirroring, 4, 2);
     let rows = partitions.iter().map(|at| (*at, mirroring.clone()));
-    let written = mirror_states::write(&first.shards, MIRROR, rows, PATIENCE).await;
+    let written = mirror_states::write(&first.shards, MIRROR, rows, WAIT_TIMEOUT).await;
     assert!(written.values().all(|row| row.is_ok()), "{written:?}");
     cluster.stop().await;
 }
@@ -756,20 +758,20 @@ async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
     let owner = |name: &str| net::Owner::Principal(name.into());
     let sender =
         |name: &str| Sender::new(Arc::clone(&node.budgets.slow_accounts), owner(name), None);
-    let describe = |name: &str, deadline: Duration| {
+    let describe = |name: &str, timeout: Duration| {
         let command = GroupCommand::DescribeGroup { group_id: GROUP.to_owned(), api_version: 5 };
-        Box::pin(shard.call_for(Some(sender(name)), command, deadline))
+        Box::pin(shard.call_for(Some(sender(name)), command, timeout))
     };
-    node.budgets.slow_accounts.add(owner("slow"), PATIENCE);
+    node.budgets.slow_accounts.add(owner("slow"), WAIT_TIMEOUT);
     let mut running = sender("slow");
     running.wait_for_turn().await;
     let mut backlog = Vec::new();
     for _ in 0..SHARD_REQUESTS_MAX + 10 {
-        let mut waiting = describe("slow", PATIENCE * 3);
+        let mut waiting = describe("slow", WAIT_TIMEOUT * 3);
         assert!(tokio::task::unconstrained(waiting.as_mut()).now_or_never().is_none());
         backlog.push(waiting);
     }
-    assert!(describe("other", PATIENCE).await.is_ok());
+    assert!(describe("other", WAIT_TIMEOUT).await.is_ok());
     drop((backlog, running));
     cluster.stop().await;
 }

@@ -19,9 +19,9 @@ use super::{ShardId, ShardKind, Shards, locate};
 use crate::host::{Host, leader_client};
 
 /// How long a broker waits for its metadata, and for each reply of a coordinator.
-const LOCAL_DEADLINE: Duration = Duration::from_millis(500);
+const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-const BROKER_DEADLINE: Duration = Duration::from_secs(2);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Merges the responses of all brokers. A coordinator that does not respond counts as awaited,
 /// but only by mirrors with `mirror.transactional.ids`: no other failover may depend on one.
@@ -77,7 +77,7 @@ async fn call(host: &Host, leader: Option<NodeId>, request: CheckRequest) -> Che
     let silence = unanswered(&host.image(), &request);
     let Some(leader) = leader else { return silence };
     let is_live = |image: &MetadataImage| image.cluster.unfenced().any(|it| it.id == leader);
-    let call = leader_client::call(host, leader, request.into(), BROKER_DEADLINE, is_live);
+    let call = leader_client::call(host, leader, request.into(), BROKER_TIMEOUT, is_live);
     let response = call.await.ok().and_then(|response| CheckResponse::try_from(response).ok());
     response.filter(|response| response.error_code == 0).unwrap_or(silence)
 }
@@ -87,7 +87,7 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     let host = &shards.host;
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;
-    if !host.wait_for_image(LOCAL_DEADLINE, has_caught_up).await {
+    if !host.wait_for_image(LOCAL_TIMEOUT, has_caught_up).await {
         return unanswered(&host.image(), &request);
     }
     let image = host.image();
@@ -137,8 +137,8 @@ async fn check_shard(
 ) -> Option<TransactionResponse> {
     let current = locate::partition(image, ShardId { kind: ShardKind::Transaction, partition })?;
     let shard = locate::shard::<TransactionMachine>(shards, partition).ok()?;
-    if shard.leader_epoch(LOCAL_DEADLINE).await? < current.leader_epoch {
+    if shard.leader_epoch(LOCAL_TIMEOUT).await? < current.leader_epoch {
         return None;
     }
-    shard.call(TransactionCommand::CheckForwarded(Arc::clone(stopping)), LOCAL_DEADLINE).await.ok()
+    shard.call(TransactionCommand::CheckForwarded(Arc::clone(stopping)), LOCAL_TIMEOUT).await.ok()
 }

@@ -1,4 +1,4 @@
-//! Sends requests to the quorum leader, retrying until a deadline. Decides nothing.
+//! Sends requests to the quorum leader, retrying until it times out. Decides nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ const RETRY_MAX: Duration = Duration::from_millis(100);
 /// Sends `request` to the leader of the quorum, and again to each new leader until one responds.
 ///
 /// # Errors
-/// No leader responded within `deadline`.
+/// No leader responded within `timeout`.
 pub async fn call(
     host: &Arc<Host>,
     request: Request,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Response, Error> {
-    let end = Instant::now() + deadline;
+    let end = Instant::now() + timeout;
     loop {
         let leader = host.quorum_leader();
         tokio::select! {
@@ -122,8 +122,8 @@ pub async fn forward(
         sizes: mirror_sizes(&host.config),
         request_id: host.entropy.next_uuid(),
     };
-    let deadline = host.config.network.request_timeout;
-    let response: ForwardResponse = typed(call(host, forward.into(), deadline).await?)?;
+    let timeout = host.config.network.request_timeout;
+    let response: ForwardResponse = typed(call(host, forward.into(), timeout).await?)?;
     let code = ErrorCode::from_code(response.error_code);
     if code != ErrorCode::None {
         return Err(Error::from_code(code));

@@ -15,23 +15,23 @@ use crate::host::peers::Plane;
 /// the request is about.
 ///
 /// # Errors
-/// No response arrived within `deadline`, or before the leader was replaced. The request may still
+/// No response arrived within `timeout`, or before the leader was replaced. The request may still
 /// take effect.
 pub async fn call(
     host: &Host,
     leader: NodeId,
     request: Request,
-    deadline: Duration,
+    timeout: Duration,
     leads: impl Fn(&MetadataImage) -> bool,
 ) -> Result<Response, Error> {
     let link = host.peers.link(leader, Plane::Data);
     let unreachable = |why| Error::Unreachable { node: leader.0, why };
     tokio::select! {
         biased;
-        result = link.call(request, deadline) => {
+        result = link.call(request, timeout) => {
             result.map_err(|error| unreachable(error.to_string()))
         }
-        true = host.wait_for_image(deadline, |image| !leads(image)) => {
+        true = host.wait_for_image(timeout, |image| !leads(image)) => {
             Err(unreachable("it lost its leadership before it answered".to_owned()))
         }
     }

@@ -343,9 +343,9 @@ impl PeerLink for LocalLink {
     fn call(
         &self,
         request: Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
-        // The `FaultyLink` around this one keeps the deadline while the route holds a call.
+        // The `FaultyLink` around this one keeps the timeout while the route holds a call.
         let served = self.route.call(async move {
             let gone =
                 || LinkError::Unreachable { reason: format!("node {} is not running", self.to) };
@@ -366,7 +366,7 @@ impl PeerLink for LocalLink {
             let outcome = tokio::select! {
                 biased;
                 () = stopped.cancelled() => None,
-                outcome = tokio::time::timeout(deadline, served) => Some(outcome),
+                outcome = tokio::time::timeout(timeout, served) => Some(outcome),
             };
             match outcome {
                 Some(Ok(Ok(Some(response)))) => Ok(response),
@@ -375,7 +375,7 @@ impl PeerLink for LocalLink {
                     let reason = format!("node {} ended while serving the request", self.to);
                     Err(LinkError::Lost { reason })
                 }
-                Some(Err(_elapsed)) => Err(LinkError::TimedOut { after: deadline }),
+                Some(Err(_elapsed)) => Err(LinkError::TimedOut { after: timeout }),
             }
         });
         Box::pin(self.dial.call(served))

@@ -16,14 +16,14 @@ use tokio::time::{Instant, sleep};
 use crate::host::Host;
 use crate::host::peers::Plane;
 
-/// The shortest deadline for a call back, so that a busy machine does not look unreachable.
-const DEADLINE_MIN: Duration = Duration::from_secs(1);
+/// The shortest timeout for a call back, so that a busy machine does not look unreachable.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Interval for repeating a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-fn deadline(host: &Host) -> Duration {
-    host.config.timing.raft_election_max.max(DEADLINE_MIN)
+fn timeout(host: &Host) -> Duration {
+    host.config.timing.raft_election_max.max(TIMEOUT_MIN)
 }
 
 /// Handles a Probe request.
@@ -36,7 +36,7 @@ pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     };
     let failure = if is_known {
         let link = host.peers.link(node, plane);
-        link.call(ProbeRequest::default().into(), deadline(host)).await.err().map(|error| {
+        link.call(ProbeRequest::default().into(), timeout(host)).await.err().map(|error| {
             match error {
                 LinkError::Unreachable { reason } => reason,
                 other => other.to_string(),
@@ -60,7 +60,7 @@ pub async fn failures(
         ProbeRequest { call_back: host.node_id().0, as_controller: plane == Plane::Control };
     let probe = |peer: &NodeId| {
         let (peer, link, request) = (*peer, host.peers.link(*peer, plane), request.clone());
-        async move { (peer, link.call(request.into(), 2 * deadline(host)).await) }
+        async move { (peer, link.call(request.into(), 2 * timeout(host)).await) }
     };
     let mut probes: FuturesUnordered<_> = peers.iter().map(probe).collect();
     let (mut reached, mut failures) = (0, Vec::new());

@@ -17,7 +17,7 @@ use crate::limits::log_limit::LogLimit;
 use crate::runtime::counter::Counter;
 
 /// How long a heartbeat with a report about a leader may take.
-pub const LEADER_REPORT_DEADLINE: Duration = Duration::from_secs(1);
+pub const LEADER_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What followers have set aside instead of reporting their leaders.
 #[derive(Debug, Default)]

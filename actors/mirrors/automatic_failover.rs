@@ -33,15 +33,15 @@ const TICK: Duration = Duration::from_millis(100);
 /// The longest pause between two polls.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Deadline for a poll, and for the controller. It is short, because the source may return.
-const CALL_DEADLINE: Duration = Duration::from_secs(1);
+/// Timeout for a poll, and for the controller. It is short, because the source may return.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits for the pause between two observations, which is longer for a large mirror.
 const OBSERVATION_PAUSE_MIN: Duration = Duration::from_secs(2);
 const OBSERVATION_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Deadline for the query of the source's groups.
-const MEMBERS_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for the query of the source's groups.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Runner {
     host: Arc<Host>,
@@ -106,7 +106,7 @@ impl Runner {
             if self.is_coordinator()
                 && let Some(protection) = watch::protection(host, &shared.name).await
             {
-                let until = Instant::now() + MEMBERS_DEADLINE;
+                let until = Instant::now() + MEMBERS_TIMEOUT;
                 let uncopied = UncopiedOffsets::default();
                 let client = client.clone();
                 let checker = SourceChecker { host, shared, client, until, uncopied };
@@ -168,8 +168,7 @@ impl Runner {
     }
 
     async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<Report> {
-        let call =
-            leader_client::call(&self.host, broker, request.into(), CALL_DEADLINE, |_| true);
+        let call = leader_client::call(&self.host, broker, request.into(), CALL_TIMEOUT, |_| true);
         let PollSourceSilenceResponse {
             error_code,
             silent_ms,
@@ -192,7 +191,7 @@ impl Runner {
         // or the audit log would lack its outcome.
         let host = Arc::clone(&self.host);
         let call =
-            async move { controller_client::call(&host, request.into(), CALL_DEADLINE).await };
+            async move { controller_client::call(&host, request.into(), CALL_TIMEOUT).await };
         let Ok(response) = tokio::spawn(call).await else { return };
         if response.as_ref().is_ok_and(|response| response.error_code() == 0) {
             // The stop ends this task once it is in the image.

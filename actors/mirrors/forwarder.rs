@@ -45,8 +45,8 @@ const REQUEST_BYTES: i64 = 1 << 20;
 /// How long the source may wait for its followers.
 const SOURCE_TIMEOUT_MS: i32 = 15_000;
 
-const RESPONSE_DEADLINE: Duration = Duration::from_secs(20);
-const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An unused connection is closed after this long, because the source may limit their number.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ pub(super) async fn run(
             if count == queue.len() && in_flight >= EAGER_REQUESTS {
                 break;
             }
-            match link.connection(CONNECT_DEADLINE).await {
+            match link.connection(CONNECT_TIMEOUT).await {
                 // Calls are first polled in this order. None may yield before it has sent.
                 Ok(open) => {
                     let batches = queue.drain(..count).collect();
@@ -137,7 +137,7 @@ async fn call(connection: Connection, batches: Vec<ForwardedBatch>) {
     {
         return refuse_transaction(batches);
     }
-    let response = match connection.call(&request.into(), RESPONSE_DEADLINE).await {
+    let response = match connection.call(&request.into(), RESPONSE_TIMEOUT).await {
         Ok(response) => ProduceResponse::try_from(response).unwrap_or_default(),
         Err(error) => {
             connection.close();

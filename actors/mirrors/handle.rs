@@ -1,4 +1,4 @@
-//! How the rest of the node uses a mirror: a handle to its actor. Callers see deadlines and typed
+//! How the rest of the node uses a mirror: a handle to its actor. Callers see timeouts and typed
 //! errors, never the mailbox.
 
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::{self, NoReply};
 
 /// How long to wait for the source's end offsets; the mirror gives up a little earlier.
-const ENDS_DEADLINE: Duration = Duration::from_secs(1);
+const ENDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a refused write waits for a sign of life from the source.
-const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a delay by the source's quota is still shown as a problem: another delay may follow.
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
@@ -61,9 +61,9 @@ impl MirrorHandle {
     pub(crate) async fn source_facts(
         &self,
         partition: SourcePartition,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<SourceFacts, SourceError> {
-        self.call(deadline, |reply| MirrorMsg::SourceFacts { partition, reply }).await
+        self.call(timeout, |reply| MirrorMsg::SourceFacts { partition, reply }).await
     }
 
     /// Compares `log` with that of the partition's leader on the source, from `epoch` down.
@@ -75,10 +75,10 @@ impl MirrorHandle {
         partition: SourcePartition,
         epoch: LeaderEpoch,
         log: Arc<ReadView>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<CommonPrefix, SourceError> {
         let query = |reply| EpochQuery { partition, epoch, log, reply };
-        self.call(deadline, |reply| MirrorMsg::CompareLogs(query(reply))).await
+        self.call(timeout, |reply| MirrorMsg::CompareLogs(query(reply))).await
     }
 
     /// Checks that the source responds and is still the same cluster. Concurrent callers share one
@@ -86,8 +86,8 @@ impl MirrorHandle {
     ///
     /// # Errors
     /// As [`MirrorHandle::source_facts`].
-    pub(crate) async fn probe_source(&self, deadline: Duration) -> Result<(), SourceError> {
-        self.call(deadline, |reply| MirrorMsg::ProbeSource { reply }).await
+    pub(crate) async fn probe_source(&self, timeout: Duration) -> Result<(), SourceError> {
+        self.call(timeout, |reply| MirrorMsg::ProbeSource { reply }).await
     }
 
     /// Fetches the partition from its log end on, in this leader epoch; restarts if it is already
@@ -103,15 +103,15 @@ impl MirrorHandle {
     /// if none fetches it.
     ///
     /// # Errors
-    /// The fetcher did not release the partition within `deadline`.
+    /// The fetcher did not release the partition within `timeout`.
     pub(crate) async fn stop_fetching(
         &self,
         partition: SourcePartition,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), Error> {
         let partition = partition.id();
         let message = |reply| MirrorMsg::StopFetching { partition, reply };
-        match mailbox::call(&self.actor, Some(deadline), message).await {
+        match mailbox::call(&self.actor, Some(timeout), message).await {
             // A mirror that died took its fetchers with it.
             Ok(()) | Err(NoReply::Gone) => Ok(()),
             Err(NoReply::Late) => Err(Error::NoReply { what: "the mirror fetcher" }),
@@ -125,9 +125,9 @@ impl MirrorHandle {
     pub(crate) async fn list_topics(
         &self,
         names: Option<Vec<TopicName>>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<TopicListing, SourceError> {
-        self.call(deadline, |reply| MirrorMsg::ListTopics { names, reply }).await
+        self.call(timeout, |reply| MirrorMsg::ListTopics { names, reply }).await
     }
 
     /// The settings of topics of the source.
@@ -137,9 +137,9 @@ impl MirrorHandle {
     pub(crate) async fn topic_configs(
         &self,
         topics: Vec<TopicName>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<TopicSettings, SourceError> {
-        self.call(deadline, |reply| MirrorMsg::TopicConfigs { topics, reply }).await
+        self.call(timeout, |reply| MirrorMsg::TopicConfigs { topics, reply }).await
     }
 
     /// Queries the source's end offsets, and returns once they are known or the request has timed
@@ -150,7 +150,7 @@ impl MirrorHandle {
             return;
         }
         let message = |reply| MirrorMsg::RefreshEnds { partitions, reply };
-        if mailbox::call(&self.actor, Some(ENDS_DEADLINE), message).await.is_err() {
+        if mailbox::call(&self.actor, Some(ENDS_TIMEOUT), message).await.is_err() {
             tracing::debug!(mirror = %shared.name, "the source's ends are not known");
         }
     }
@@ -163,10 +163,10 @@ impl MirrorHandle {
     pub async fn copy_offsets(
         &self,
         purpose: CopyPurpose,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<UncopiedOffsets, SyncError> {
         let message = |reply| MirrorMsg::CopyOffsets { purpose, reply };
-        match mailbox::call(&self.actor, Some(deadline), message).await {
+        match mailbox::call(&self.actor, Some(timeout), message).await {
             Ok(result) => result,
             Err(NoReply::Gone) => Err(Problem::Restarting.into()),
             Err(NoReply::Late) => Err(Problem::OffsetCopyTimedOut.into()),
@@ -174,16 +174,16 @@ impl MirrorHandle {
     }
 
     /// A client for requests to the source that an operator waits for; `None` if the actor does
-    /// not respond within `deadline`.
-    pub(crate) async fn source_client(&self, deadline: Duration) -> Option<net::Client> {
+    /// not respond within `timeout`.
+    pub(crate) async fn source_client(&self, timeout: Duration) -> Option<net::Client> {
         let message = |reply| MirrorMsg::SourceClient { reply };
-        mailbox::call(&self.actor, Some(deadline), message).await.ok()
+        mailbox::call(&self.actor, Some(timeout), message).await.ok()
     }
 
     /// The mirror's own client, whose connections stay open.
-    pub(super) async fn own_client(&self, deadline: Duration) -> Option<net::Client> {
+    pub(super) async fn own_client(&self, timeout: Duration) -> Option<net::Client> {
         let message = |reply| MirrorMsg::OwnClient { reply };
-        mailbox::call(&self.actor, Some(deadline), message).await.ok()
+        mailbox::call(&self.actor, Some(timeout), message).await.ok()
     }
 
     /// Whether the source responds right now, if only to refuse the login. Fetches would notice
@@ -197,8 +197,8 @@ impl MirrorHandle {
         if shared.refusal.load().is_some() {
             return true;
         }
-        let Some(client) = self.source_client(RESPONSE_DEADLINE).await else { return false };
-        match client.refresh(RESPONSE_DEADLINE).await.map_err(CallError::from) {
+        let Some(client) = self.source_client(RESPONSE_TIMEOUT).await else { return false };
+        match client.refresh(RESPONSE_TIMEOUT).await.map_err(CallError::from) {
             // An operator may have pointed the source's name at another cluster.
             Ok(view) => check_cluster(host, &shared.name, view.cluster_id.as_deref()).is_ok(),
             Err(CallError::Source(_)) => true,
@@ -260,11 +260,11 @@ impl MirrorHandle {
 
     async fn call<T: Send + 'static>(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         message: impl FnOnce(RpcReplyPort<Result<T, SourceError>>) -> MirrorMsg,
     ) -> Result<T, SourceError> {
         let called_at = self.shared.clock.now();
-        match mailbox::call(&self.actor, Some(deadline), message).await {
+        match mailbox::call(&self.actor, Some(timeout), message).await {
             Ok(result) => result,
             Err(NoReply::Gone) => Err(SourceError::NotLeader),
             Err(NoReply::Late) => {

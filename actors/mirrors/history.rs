@@ -9,8 +9,8 @@ use protocol::messages::record_mirror_events_request::PartitionEvent;
 use crate::host::Host;
 use crate::host::controller_client;
 
-/// Deadline for finding and calling the controller.
-const DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for finding and calling the controller.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Events per request.
 const EVENTS_MAX: usize = 1_000;
@@ -20,7 +20,7 @@ pub(super) async fn report(host: Arc<Host>, events: Vec<PartitionEvent>) {
     for events in events.chunks(EVENTS_MAX) {
         let request =
             RecordMirrorEventsRequest { broker_id: host.node_id().0, events: events.to_vec() };
-        if let Err(error) = controller_client::call(&host, request.into(), DEADLINE).await {
+        if let Err(error) = controller_client::call(&host, request.into(), TIMEOUT).await {
             return tracing::debug!(%error, "could not record events of mirror partitions");
         }
     }

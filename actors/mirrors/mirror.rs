@@ -49,8 +49,8 @@ use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 
-/// Deadline for requests to the source that are not part of the shared survey.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for requests to the source that are not part of the shared survey.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Delay before looking up a moved leader, so that many partitions share one survey.
 const MOVED_PAUSE: Duration = Duration::from_millis(50);
@@ -373,7 +373,7 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {
-            let survey = source::survey_for_start(client, names, REQUEST_DEADLINE).await;
+            let survey = source::survey_for_start(client, names, REQUEST_TIMEOUT).await;
             let listing = survey.map_err(|failure| source_error(&host, &shared, failure));
             let checked = listing.and_then(|survey| {
                 source::check_cluster(&host, &shared.name, survey.cluster_id.as_deref())?;
@@ -388,7 +388,7 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {
-            let configs = source::topic_configs(client, topics, REQUEST_DEADLINE).await;
+            let configs = source::topic_configs(client, topics, REQUEST_TIMEOUT).await;
             respond(reply, configs.map_err(|failure| source_error(&host, &shared, failure)));
         });
     }

@@ -444,7 +444,7 @@ impl MirrorFetcherState {
             client_id: self.client_id.clone(),
             request: self.session.next_request(limits),
             unchecked: self.unchecked_positions(),
-            deadline: wait + self.config.fetch.request_timeout,
+            timeout: wait + self.config.fetch.request_timeout,
             probe: self.sizing.is_probe_due(Instant::now()),
         };
         let myself = self.myself.clone();

@@ -1,5 +1,5 @@
 //! Gives the partitions of mirror topics access to the mirrors on this node, the mirror
-//! coordinators on any node, and the controller. Every request has a deadline.
+//! coordinators on any node, and the controller. Every request has a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,17 +31,17 @@ use crate::partition::mirror::services::{
 };
 use crate::runtime::batcher::{Batch, Batcher};
 
-/// Deadline for finding and calling a coordinator; the state machine retries after a failure.
-const STORE_DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for finding and calling a coordinator; the state machine retries after a failure.
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Deadline for one request to the source.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(15);
+/// Timeout for one request to the source.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Deadline for finding and calling the controller.
-const CONTROLLER_DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for finding and calling the controller.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Deadline for a fetcher to release a partition.
-const STOP_FETCHING_DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for a fetcher to release a partition.
+const STOP_FETCHING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Pause before checking again whether a mirror's actor runs.
 const MIRROR_RETRY: Duration = Duration::from_millis(50);
@@ -93,7 +93,7 @@ impl MirrorServices for NodeMirrorServices {
     ) -> BoxFuture<'static, Result<Option<StoredState>, StoreError>> {
         let (shards, mirror) = (self.shards.clone(), mirror.clone());
         Box::pin(async move {
-            let read = mirror_states::read(&shards, &mirror, [partition], STORE_DEADLINE).await;
+            let read = mirror_states::read(&shards, &mirror, [partition], STORE_TIMEOUT).await;
             let row = read.into_values().next().and_then(Result::ok);
             let row = row.ok_or(StoreError::Unavailable)?;
             Ok((!is_unwritten(&row)).then_some(row))
@@ -109,7 +109,7 @@ impl MirrorServices for NodeMirrorServices {
         let (shards, mirror) = (self.shards.clone(), mirror.clone());
         Box::pin(async move {
             let rows = [(partition, state)];
-            let written = mirror_states::write(&shards, &mirror, rows, STORE_DEADLINE).await;
+            let written = mirror_states::write(&shards, &mirror, rows, STORE_TIMEOUT).await;
             match written.into_values().next() {
                 Some(Ok(())) => Ok(()),
                 Some(Err(ErrorCode::FencedLeaderEpoch)) => Err(StoreError::Fenced),
@@ -124,7 +124,7 @@ impl MirrorServices for NodeMirrorServices {
         partition: SourcePartition,
     ) -> BoxFuture<'static, Result<SourceFacts, SourceError>> {
         let mirror = self.mirror(mirror);
-        Box::pin(async move { mirror?.source_facts(partition, SOURCE_DEADLINE).await })
+        Box::pin(async move { mirror?.source_facts(partition, SOURCE_TIMEOUT).await })
     }
 
     fn compare_logs(
@@ -135,8 +135,8 @@ impl MirrorServices for NodeMirrorServices {
         log: Arc<ReadView>,
     ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>> {
         let mirror = self.mirror(mirror);
-        let deadline = SOURCE_DEADLINE;
-        Box::pin(async move { mirror?.compare_logs(partition, epoch, log, deadline).await })
+        let timeout = SOURCE_TIMEOUT;
+        Box::pin(async move { mirror?.compare_logs(partition, epoch, log, timeout).await })
     }
 
     fn record_truncation(
@@ -160,7 +160,7 @@ impl MirrorServices for NodeMirrorServices {
 
     fn probe_source(&self, mirror: &MirrorName) -> BoxFuture<'static, Result<(), SourceError>> {
         let mirror = self.mirror(mirror);
-        Box::pin(async move { mirror?.probe_source(SOURCE_DEADLINE).await })
+        Box::pin(async move { mirror?.probe_source(SOURCE_TIMEOUT).await })
     }
 
     fn start_fetching(
@@ -188,7 +188,7 @@ impl MirrorServices for NodeMirrorServices {
         let mirror = self.mirror(mirror);
         Box::pin(async move {
             match mirror {
-                Ok(mirror) => mirror.stop_fetching(partition, STOP_FETCHING_DEADLINE).await,
+                Ok(mirror) => mirror.stop_fetching(partition, STOP_FETCHING_TIMEOUT).await,
                 // A mirror that is not running has no fetcher to stop.
                 Err(_not_running) => Ok(()),
             }
@@ -307,7 +307,7 @@ async fn send_to_controller<T: Clone>(
     let response = tokio::select! {
         biased;
         () = batch.abandoned() => return,
-        result = controller_client::call(host, request, CONTROLLER_DEADLINE) => result,
+        result = controller_client::call(host, request, CONTROLLER_TIMEOUT) => result,
     };
     match response.and_then(partition_codes) {
         Ok(codes) => {

@@ -46,9 +46,9 @@ const SAMPLE_BYTES: i32 = 16 * 1024;
 /// How long a broker may take to learn about a new topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many brokers are queried about a missing topic, and the deadline for each.
+/// How many brokers are queried about a missing topic, and the timeout for each.
 const OPINIONS_MAX: usize = 4;
-const OPINION_DEADLINE: Duration = Duration::from_secs(2);
+const OPINION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request to the source failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,10 +193,10 @@ pub struct SurveyPlan {
 pub async fn survey(
     client: Client,
     plan: SurveyPlan,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Survey, CallError> {
     let request = metadata_request(plan.topics.as_deref());
-    let metadata = MetadataResponse::try_from(client.call_any(request, deadline).await?)?;
+    let metadata = MetadataResponse::try_from(client.call_any(request, timeout).await?)?;
     match ErrorCode::from_code(metadata.error_code) {
         ErrorCode::None => {}
         // Its topics have become mirror topics, which makes this mirror part of a chain.
@@ -209,11 +209,11 @@ pub async fn survey(
     if let Some(requested) = &plan.topics {
         survey.restrict_to(requested);
     }
-    confirm_missing(&client, &mut survey, deadline).await;
+    confirm_missing(&client, &mut survey, timeout).await;
     let Some(ours) = plan.mirrors_of else {
         return Ok(survey);
     };
-    let mirrors = match query_mirrors(&client, &ours, deadline).await {
+    let mirrors = match query_mirrors(&client, &ours, timeout).await {
         Ok(mirrors) => Ok(mirrors),
         Err(CallError::Source(error)) => Err(error),
         Err(failure @ CallError::Link(_)) => return Err(failure),
@@ -229,31 +229,31 @@ pub async fn survey(
 pub async fn survey_for_start(
     client: Client,
     topics: Option<Vec<TopicName>>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Survey, CallError> {
     let plan = SurveyPlan { topics, mirrors_of: None };
-    let mut found = survey(client.clone(), plan, deadline).await?;
+    let mut found = survey(client.clone(), plan, timeout).await?;
     let missing = found.topic_names().filter(|topic| found.missing(topic).is_some());
     let missing: Vec<TopicName> = missing.cloned().collect();
     if !missing.is_empty() {
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
         let plan = SurveyPlan { topics: Some(missing), mirrors_of: None };
-        found.replace(survey(client, plan, deadline).await?);
+        found.replace(survey(client, plan, timeout).await?);
     }
     Ok(found)
 }
 
 /// Queries brokers one by one about topics that seem to be missing, until two agree or one has
 /// them. Brokers that do not respond do not count.
-async fn confirm_missing(client: &Client, survey: &mut Survey, deadline: Duration) {
+async fn confirm_missing(client: &Client, survey: &mut Survey, timeout: Duration) {
     let brokers: Vec<i32> = client.view().brokers.into_keys().take(OPINIONS_MAX).collect();
     for broker in brokers {
         let topics = survey.unconfirmed();
         if topics.is_empty() {
             return;
         }
-        let deadline = deadline.min(OPINION_DEADLINE);
-        let response = client.call(broker, metadata_request(Some(&topics)), deadline).await;
+        let timeout = timeout.min(OPINION_TIMEOUT);
+        let response = client.call(broker, metadata_request(Some(&topics)), timeout).await;
         match response
             .map_err(CallError::from)
             .and_then(|response| Ok(MetadataResponse::try_from(response)?))
@@ -271,9 +271,9 @@ async fn confirm_missing(client: &Client, survey: &mut Survey, deadline: Duratio
 async fn query_mirrors(
     client: &Client,
     ours: &str,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<SourceMirrors, CallError> {
-    let list = match client.call_any(ListMirrorsRequest::default(), deadline).await {
+    let list = match client.call_any(ListMirrorsRequest::default(), timeout).await {
         Err(net::Error::Unsupported { .. }) => return Ok(SourceMirrors::default()),
         response => ListMirrorsResponse::try_from(response?)?,
     };
@@ -281,7 +281,7 @@ async fn query_mirrors(
     if mirror_names.is_empty() {
         return Ok(SourceMirrors::default());
     }
-    let described = client.describe_mirrors(mirror_names, deadline).await?;
+    let described = client.describe_mirrors(mirror_names, timeout).await?;
     SourceMirrors::new(&DescribeMirrorDetailsResponse::try_from(described)?)
         .map_err(CallError::Source)
 }
@@ -295,7 +295,7 @@ pub async fn epoch_end(
     partition: SourcePartition,
     leader: i32,
     epoch: LeaderEpoch,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Option<EpochEnd>, CallError> {
     let request = OffsetForLeaderEpochRequest {
         replica_id: -1,
@@ -308,7 +308,7 @@ pub async fn epoch_end(
             }],
         }],
     };
-    let response = client.call(leader, request, deadline).await?;
+    let response = client.call(leader, request, timeout).await?;
     let response = OffsetForLeaderEpochResponse::try_from(response)?;
     let end = response
         .topics
@@ -340,7 +340,7 @@ pub async fn sample(
     partition: &SourcePartition,
     leader: i32,
     from: Offset,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Option<PartitionData>, CallError> {
     let request = FetchRequest {
         max_bytes: SAMPLE_BYTES,
@@ -356,7 +356,7 @@ pub async fn sample(
         }],
         ..FetchRequest::default()
     };
-    let response = FetchResponse::try_from(client.call(leader, request, deadline).await?)?;
+    let response = FetchResponse::try_from(client.call(leader, request, timeout).await?)?;
     check_partition("Fetch", partition, response.error_code)?;
     if response.is_withheld() {
         // The caller retries after this error.
@@ -396,9 +396,9 @@ pub async fn log_start(
     client: Client,
     partition: SourcePartition,
     leader: i32,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<EpochStart, CallError> {
-    let found = list_partition(&client, &partition, leader, EARLIEST, deadline).await?;
+    let found = list_partition(&client, &partition, leader, EARLIEST, timeout).await?;
     let start = Offset(found.offset);
     if start < Offset::ZERO {
         return Err(CallError::other(format!("the source's log starts at offset {start}")));
@@ -414,9 +414,9 @@ pub async fn log_ends(
     client: &Client,
     partitions: &[&SourcePartition],
     leader: i32,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, CallError> {
-    let response = list_offsets(client, partitions, leader, LATEST, deadline).await?;
+    let response = list_offsets(client, partitions, leader, LATEST, timeout).await?;
     let mut offsets: BTreeMap<(&str, i32), Offset> = BTreeMap::new();
     for topic in &response.topics {
         for row in topic.partitions.iter().filter(|row| row.error_code == 0) {
@@ -436,13 +436,13 @@ async fn list_offsets(
     partitions: &[&SourcePartition],
     leader: i32,
     timestamp: i64,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<ListOffsetsResponse, CallError> {
     let request = ListOffsetsRequest::for_partitions(
         partitions.iter().map(|id| (id.topic.as_str(), id.partition.0)),
         timestamp,
     );
-    Ok(ListOffsetsResponse::try_from(client.call(leader, request, deadline).await?)?)
+    Ok(ListOffsetsResponse::try_from(client.call(leader, request, timeout).await?)?)
 }
 
 async fn list_offset(
@@ -450,9 +450,9 @@ async fn list_offset(
     partition: &SourcePartition,
     leader: i32,
     timestamp: i64,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Offset, CallError> {
-    Ok(Offset(list_partition(client, partition, leader, timestamp, deadline).await?.offset))
+    Ok(Offset(list_partition(client, partition, leader, timestamp, timeout).await?.offset))
 }
 
 async fn list_partition(
@@ -460,9 +460,9 @@ async fn list_partition(
     partition: &SourcePartition,
     leader: i32,
     timestamp: i64,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<ListOffsetsPartitionResponse, CallError> {
-    let response = list_offsets(client, &[partition], leader, timestamp, deadline).await?;
+    let response = list_offsets(client, &[partition], leader, timestamp, timeout).await?;
     let found = response
         .topics
         .into_iter()

@@ -26,8 +26,8 @@ use crate::partition::mirror::services::SourcePartition;
 const CREATION_LANE: u16 = 0x6000;
 const DELETION_LANE: u16 = 0x6001;
 
-/// Deadline for one request to the source.
-const DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for one request to the source.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long the source may wait for its followers to delete records.
 const DELETION_TIMEOUT_MAX_MS: i32 = 15_000;
@@ -73,7 +73,7 @@ impl SourceAdmin {
         if let Some(reason) = shared.refusal.load_full() {
             return Err(mirror::SourceError::Other { reason: reason.to_string() }.into());
         }
-        let client = handle.source_client(DEADLINE).await.ok_or(Problem::Restarting)?;
+        let client = handle.source_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
         Ok(SourceAdmin { context: SyncContext { host: Arc::clone(host), shared, client } })
     }
 
@@ -82,7 +82,7 @@ impl SourceAdmin {
         self.survey(metadata_request(Some(&[]))).await?;
         let client = &self.context.client;
         let controller = client.view().controller_id.ok_or(Problem::SourceUnreachable)?;
-        Ok(client.call_on(controller, CREATION_LANE, request, DEADLINE).await?)
+        Ok(client.call_on(controller, CREATION_LANE, request, TIMEOUT).await?)
     }
 
     /// Requests the topics as a producer does, so that the source's own settings decide whether
@@ -132,7 +132,7 @@ impl SourceAdmin {
                 .into_iter()
                 .map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
             let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms };
-            calls.push(self.context.client.call_on(leader, DELETION_LANE, request, DEADLINE));
+            calls.push(self.context.client.call_on(leader, DELETION_LANE, request, TIMEOUT));
         }
         let mut starts = LogStarts::new();
         for response in join_all(calls).await {
@@ -153,7 +153,7 @@ impl SourceAdmin {
 
     async fn survey(&self, request: MetadataRequest) -> Result<Survey, Error> {
         let SyncContext { host, shared, client } = &self.context;
-        let survey = Survey::new(expect(Box::pin(client.call_any(request, DEADLINE)).await)?);
+        let survey = Survey::new(expect(Box::pin(client.call_any(request, TIMEOUT)).await)?);
         check_cluster(host, &shared.name, survey.cluster_id.as_deref())?;
         Ok(survey.with_local_ids(&host.image()))
     }

@@ -52,11 +52,11 @@ use crate::controller::requests::ForController;
 use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
 
-/// Deadline for one request to the source.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for one request to the source.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Deadline for one request within the cluster.
-const CALL_DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for one request within the cluster.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What every step works with.
 pub struct SyncContext {
@@ -178,7 +178,7 @@ async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), Er
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
     let everything = SurveyPlan { topics: None, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), everything, SOURCE_DEADLINE).await?;
+    let survey = source::survey(context.client.clone(), everything, SOURCE_TIMEOUT).await?;
     check_cluster(&context.host, context.mirror(), survey.cluster_id.as_deref())?;
     Ok((config, survey))
 }

@@ -35,7 +35,7 @@ use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const MIRROR: &str = "dr";
 
 async fn start(name: &str, nodes: usize, links: LinkMode, dir: &std::path::Path) -> DevCluster {
@@ -58,7 +58,7 @@ async fn start(name: &str, nodes: usize, links: LinkMode, dir: &std::path::Path)
     drop(tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init());
     let process = ProcessHandle::start().await.unwrap();
     let cluster = DevCluster::start(&process, &spec).await.unwrap();
-    cluster.wait_until_ready(PATIENCE).await.unwrap();
+    cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     cluster
 }
 
@@ -117,11 +117,13 @@ async fn produce(
         let topic_id = any(cluster).host.image().topics.id_of(topic).unwrap();
         let request =
             ProduceRequest::for_partition(topic, topic_id, partition, batch.build(), 10_000);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             let leader = leader(cluster, topic, partition);
             let response = match leader {
-                Some((node, ..)) => client.call(node.0, request.clone(), PATIENCE).await.unwrap(),
+                Some((node, ..)) => {
+                    client.call(node.0, request.clone(), WAIT_TIMEOUT).await.unwrap()
+                }
                 None => Response::from(ProduceResponse::default()),
             };
             let response = ProduceResponse::try_from(response).unwrap();
@@ -235,7 +237,7 @@ async fn wait_for(
     partitions: usize,
     wanted: impl Fn(&DescribedMirrorPartition) -> bool,
 ) -> Vec<DescribedMirrorPartition> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let rows = describe(destination).await;
         let rows: Vec<_> =

@@ -26,8 +26,8 @@ use crate::runtime::retries::Retries;
 const LANES: i32 = 128;
 const FIRST_LANE: u16 = 0x5000;
 
-/// Deadline for one request. Callers wait longer, so that a silent coordinator is noticed here.
-const DEADLINE: Duration = Duration::from_secs(3);
+/// Timeout for one request. Callers wait longer, so that a silent coordinator is noticed here.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first pauses are short, because usually the previous transaction is just ending.
 const RETRIES: Retries = Retries::doubling_ms(2, 250);
@@ -90,7 +90,7 @@ impl SourceTransactions {
         let host = &self.host;
         let is_stopping =
             |_: &MetadataImage| !host.forwarded_ids.is_running(&host.image(), call.mirror);
-        let stopping = async { while !host.wait_for_image(DEADLINE, is_stopping).await {} };
+        let stopping = async { while !host.wait_for_image(TIMEOUT, is_stopping).await {} };
         let answering = async {
             let mut retries = RETRIES;
             loop {
@@ -113,7 +113,7 @@ impl SourceTransactions {
         let is_held = self.host.image().is_mirror_held(call.mirror);
         let mirror = self.mirrors.get(call.mirror).filter(|_| !is_held).ok_or(unavailable)?;
         mirror.probe_soon();
-        let client = mirror.own_client(DEADLINE).await.ok_or(unavailable)?;
+        let client = mirror.own_client(TIMEOUT).await.ok_or(unavailable)?;
         if matches!(call.request, Request::InitProducerId(_)) {
             check_protocol(&client).await?;
         }
@@ -126,7 +126,7 @@ impl SourceTransactions {
         let lane = partition_for(&call.transactional_id, LANES).0;
         let lane = FIRST_LANE + u16::try_from(lane).unwrap_or(0);
         let link = client.reconnecting(broker, lane);
-        let answer = match link.call(&call.request, DEADLINE).await {
+        let answer = match link.call(&call.request, TIMEOUT).await {
             Ok(response) => answer_of(&call.request, response),
             Err(error) => {
                 link.disconnect();
@@ -147,13 +147,13 @@ impl SourceTransactions {
 
     async fn find_coordinator(&self, client: &Client, call: &Call<'_>) -> Result<i32, ErrorCode> {
         let unavailable = ErrorCode::CoordinatorNotAvailable;
-        let view = client.refresh(DEADLINE).await.map_err(|error| link_failed(&error))?;
+        let view = client.refresh(TIMEOUT).await.map_err(|error| link_failed(&error))?;
         check_cluster(&self.host, call.mirror, view.cluster_id.as_deref())
             .map_err(|_| unavailable)?;
         let (key_type, key) = call.key.clone();
         let request =
             FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
-        let response = client.call_any(request, DEADLINE).await.map_err(|it| link_failed(&it))?;
+        let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
         let response = FindCoordinatorResponse::try_from(response).unwrap_or_default();
         let found = response.coordinators.first().ok_or(unavailable)?;
         check_code(found.error_code).map(|()| found.node_id)
@@ -191,7 +191,7 @@ async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..ApiVersionsRequest::default()
     };
-    let response = client.call_any(request, DEADLINE).await.map_err(|it| link_failed(&it))?;
+    let response = client.call_any(request, TIMEOUT).await.map_err(|it| link_failed(&it))?;
     let features = ApiVersionsResponse::try_from(response).unwrap_or_default().finalized_features;
     let is_supported =
         features.iter().any(|it| it.name == "transaction.version" && it.max_version_level >= 2);

@@ -33,11 +33,11 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The timeout for queries of the source.
 const SOURCE_TIMEOUT_MS: i32 = 10_000;
 
-/// Deadline for a description, including a check.
-const DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for a description, including a check.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Deadline for finding and calling the controller.
-const RECORD_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for finding and calling the controller.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Watcher {
     host: Arc<Host>,
@@ -101,7 +101,7 @@ pub fn check_interval(host: &Host) -> Duration {
 /// Sends a mirror's status to the controller. A failure is only logged, because the next
 /// observation or check sends the status again.
 pub async fn record(host: &Arc<Host>, status: RecordMirrorStatusRequest) {
-    if let Err(error) = controller_client::call(host, status.into(), RECORD_DEADLINE).await {
+    if let Err(error) = controller_client::call(host, status.into(), RECORD_TIMEOUT).await {
         tracing::debug!(%error, "could not record the status of a mirror");
     }
 }
@@ -205,7 +205,7 @@ pub(super) async fn protection(host: &Host, mirror: &str) -> Option<Protection> 
 
 /// Sends this broker the request that a tool would.
 async fn call<R: TryFrom<Response>>(host: &Host, request: Request) -> Option<R> {
-    let response = leader_client::call(host, host.node_id(), request, DEADLINE, |_| true).await;
+    let response = leader_client::call(host, host.node_id(), request, TIMEOUT, |_| true).await;
     R::try_from(response.ok()?).ok()
 }
 

@@ -25,14 +25,14 @@ use crate::host::Host;
 use crate::host::controller_client;
 use crate::host::peers::{Plane, typed};
 use crate::host::reachability::warn_while_unreachable;
-use crate::host::replica_reports::LEADER_REPORT_DEADLINE;
+use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::node::edge::sockets::{SocketSlot, Sockets};
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
 /// How long one registration may search for a controller before it starts over.
-const REGISTRATION_DEADLINE: Duration = Duration::from_secs(10);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause after a failed registration.
 const REGISTRATION_RETRY: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ const REFUSED_RETRY: Duration = Duration::from_secs(2);
 const UNCALLED_ELECTION_TIMEOUTS: u32 = 2;
 
 /// How long leaderships may take to move away during a shutdown.
-const SHUTDOWN_DEADLINE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Messages to the lifecycle actor.
 #[derive(Debug)]
@@ -262,7 +262,7 @@ impl LifecycleState {
 const FENCED_RETRY: Duration = Duration::from_millis(10);
 
 async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch, Error> {
-    host.wait_for_image(REGISTRATION_DEADLINE, |image| image.cluster.id().is_some()).await;
+    host.wait_for_image(REGISTRATION_TIMEOUT, |image| image.cluster.id().is_some()).await;
     let cluster_id = host.image().cluster.id().ok_or(Error::ControllerSilent)?.to_owned();
     // The leader that a voter remembers may have rebuilt the quorum without it.
     host.wait_for_quorum_leader(|leader| leader.is_some()).await;
@@ -291,7 +291,7 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
         ..BrokerRegistrationRequest::default()
     };
     drop(log_dir);
-    let response = controller_client::call(host, request.into(), REGISTRATION_DEADLINE).await?;
+    let response = controller_client::call(host, request.into(), REGISTRATION_TIMEOUT).await?;
     let response: BrokerRegistrationResponse = typed(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(BrokerEpoch(response.broker_epoch)),
@@ -368,11 +368,11 @@ async fn heartbeat(
         incomplete_leaders: host.replica_reports.take_incomplete_leaders(),
         ..BrokerHeartbeatRequest::default()
     };
-    let deadline = match request.incomplete_leaders.is_empty() {
+    let timeout = match request.incomplete_leaders.is_empty() {
         true => host.config.timing.broker_session,
-        false => LEADER_REPORT_DEADLINE,
+        false => LEADER_REPORT_TIMEOUT,
     };
-    typed(controller_client::call(host, request.into(), deadline).await?)
+    typed(controller_client::call(host, request.into(), timeout).await?)
 }
 
 /// Has the controller move this broker's leaderships away, and waits until it may shut down.
@@ -397,7 +397,7 @@ pub async fn controlled_shutdown(host: &Arc<Host>) {
         () = voters::majority_lost(host) => {
             tracing::info!(%node, "no quorum is left to move leaderships away");
         }
-        () = tokio::time::sleep(SHUTDOWN_DEADLINE) => {
+        () = tokio::time::sleep(SHUTDOWN_TIMEOUT) => {
             tracing::warn!(%node, "not all leaderships moved away in time");
         }
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::leader::send;
 use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
 use crate::error::{Error, Refusal};
-use crate::host::replica_reports::LEADER_REPORT_DEADLINE;
+use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::runtime::mailbox::respond;
 
 type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
@@ -220,7 +220,7 @@ impl PartitionState {
             }
         }
         // A report that is on its way may still have this replica elected, for these records.
-        if takes_over || reported.is_some_and(|(_, at)| now < at + 2 * LEADER_REPORT_DEADLINE) {
+        if takes_over || reported.is_some_and(|(_, at)| now < at + 2 * LEADER_REPORT_TIMEOUT) {
             return Err(Refusal::IncompleteLeader(to).into());
         }
         Ok(Follows::IncompleteLeader)

@@ -1,5 +1,5 @@
 //! How the rest of the node reaches a partition: a handle to its actor, and shared state that
-//! survives the actor's restarts. Callers see deadlines and typed errors, never the mailbox.
+//! survives the actor's restarts. Callers see timeouts and typed errors, never the mailbox.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -203,7 +203,7 @@ impl PartitionShared {
 }
 
 /// How long this replica may take to delete records.
-const DELETION_DEADLINE: Duration = Duration::from_secs(30);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A requested lease that the log directory's writer has yet to grant.
 #[derive(Debug)]
@@ -267,7 +267,7 @@ impl PartitionHandle {
     }
 
     /// Announces a client's batch that begins a transaction here, before it is verified. Like the
-    /// append, this has no deadline.
+    /// append, this has no timeout.
     ///
     /// # Errors
     /// The partition would refuse the batch.
@@ -281,16 +281,16 @@ impl PartitionHandle {
     /// from its log end `fetched_from` on.
     ///
     /// # Errors
-    /// The partition refused, or did not reply within `deadline`.
+    /// The partition refused, or did not reply within `timeout`.
     pub async fn mirror_append(
         &self,
         leader_epoch: LeaderEpoch,
         fetched_from: Offset,
         batches: Bytes,
         source: SourceBounds,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.call(deadline, |reply| PartitionMsg::MirrorAppend {
+        self.call(timeout, |reply| PartitionMsg::MirrorAppend {
             leader_epoch,
             fetched_from,
             batches,
@@ -306,17 +306,19 @@ impl PartitionHandle {
     /// # Errors
     /// The partition refused, or the followers took longer than `timeout`.
     pub async fn delete_records(&self, to: Offset, timeout: Duration) -> Result<Offset, Error> {
-        let deadline = timeout + DELETION_DEADLINE;
-        self.call(deadline, |reply| PartitionMsg::DeleteRecords(Deletion { to, timeout, reply }))
-            .await
+        let call_timeout = timeout + DELETION_TIMEOUT;
+        self.call(call_timeout, |reply| {
+            PartitionMsg::DeleteRecords(Deletion { to, timeout, reply })
+        })
+        .await
     }
 
     /// Where the partition's log ends, once the changes that were queued before are done.
     ///
     /// # Errors
     /// As [`PartitionHandle::replica_append`].
-    pub async fn position(&self, deadline: Duration) -> Result<FollowerPosition, Error> {
-        self.call(deadline, PartitionMsg::Position).await
+    pub async fn position(&self, timeout: Duration) -> Result<FollowerPosition, Error> {
+        self.call(timeout, PartitionMsg::Position).await
     }
 
     /// Appends batches of the leader to this follower.
@@ -326,9 +328,9 @@ impl PartitionHandle {
     pub(crate) async fn replica_append(
         &self,
         append: ReplicaAppend,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.call(deadline, |reply| PartitionMsg::ReplicaAppend(append, reply)).await
+        self.call(timeout, |reply| PartitionMsg::ReplicaAppend(append, reply)).await
     }
 
     /// Truncates this follower's log where it diverges from the leader's.
@@ -338,9 +340,9 @@ impl PartitionHandle {
     pub(crate) async fn diverged(
         &self,
         divergence: Divergence,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.call(deadline, |reply| PartitionMsg::Diverged(divergence, reply)).await
+        self.call(timeout, |reply| PartitionMsg::Diverged(divergence, reply)).await
     }
 
     /// Starts this follower's log over at the leader's log start.
@@ -351,9 +353,9 @@ impl PartitionHandle {
         &self,
         leader_epoch: LeaderEpoch,
         leader_log_start: EpochStart,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.call(deadline, |reply| PartitionMsg::OutOfRange {
+        self.call(timeout, |reply| PartitionMsg::OutOfRange {
             leader_epoch,
             leader_log_start,
             reply,
@@ -369,9 +371,9 @@ impl PartitionHandle {
         &self,
         leader_epoch: LeaderEpoch,
         from: Offset,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.call(deadline, |reply| PartitionMsg::DropDamaged(leader_epoch, from, reply)).await
+        self.call(timeout, |reply| PartitionMsg::DropDamaged(leader_epoch, from, reply)).await
     }
 
     /// Reports a follower's progress to the leader. Returns false if the actor is gone; report it
@@ -408,10 +410,10 @@ impl PartitionHandle {
 
     async fn call<T: Send + 'static>(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         message: impl FnOnce(RpcReplyPort<Result<T, Error>>) -> PartitionMsg,
     ) -> Result<T, Error> {
-        let result = mailbox::call(&self.actor, Some(deadline), message).await;
+        let result = mailbox::call(&self.actor, Some(timeout), message).await;
         result.unwrap_or(Err(Error::NoReply { what: WHAT }))
     }
 }

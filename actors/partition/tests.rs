@@ -16,7 +16,7 @@ use raft::{MetadataRecord, MirrorDesired, MirrorName, MirrorTopicState, Partitio
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::test_nodes::{PATIENCE, TestNodes, at, eventually, registration};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, eventually, registration};
 
 /// The bounds of a source that has deleted nothing.
 const SOURCE: SourceBounds = SourceBounds {
@@ -60,7 +60,7 @@ async fn pending_isr_members_still_count_after_an_actor_restart() {
     change.isr = Some(vec![NodeId(1)]);
     nodes.agree(&[MetadataRecord::PartitionChange(change)]);
     nodes.wait_for(1, id).await;
-    assert_eq!(nodes.produce(1, id, -1, PATIENCE).await, Ok(0), "node 1 is alone in sync");
+    assert_eq!(nodes.produce(1, id, -1, WAIT_TIMEOUT).await, Ok(0), "node 1 is alone in sync");
     let leader = nodes.node(1).partitions.get(&id).unwrap();
     let view = leader.shared().view().unwrap();
     let compared = ComparedLog { leader_epoch: LeaderEpoch(0), truncations: view.truncations() };
@@ -90,7 +90,7 @@ async fn sequence_gap_after_actor_restart_is_retriable() {
         let mut batch =
             BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
         batch.append(TimestampMs(1), None, Some(b"a record"), &[]);
-        nodes.produce_batch(1, id, batch.build(), -1, PATIENCE).await
+        nodes.produce_batch(1, id, batch.build(), -1, WAIT_TIMEOUT).await
     };
     assert_eq!(write(0).await, Ok(0));
     assert_eq!(write(2).await, Err(ErrorCode::OutOfOrderSequenceNumber));
@@ -145,7 +145,8 @@ async fn an_append_of_an_earlier_leadership_is_not_acknowledged() {
         // The mailbox keeps its order: after this reply, the previous message has been
         // handled.
         let partition = nodes.node(1).partitions.get(&id).unwrap();
-        let start = partition.out_of_range(LeaderEpoch(3), without_epoch(offset), PATIENCE).await;
+        let start =
+            partition.out_of_range(LeaderEpoch(3), without_epoch(offset), WAIT_TIMEOUT).await;
         assert!(start.is_err(), "a leader is not a follower");
         match receiver.try_recv() {
             Ok(result) => {
@@ -163,11 +164,12 @@ async fn a_follower_below_its_leaders_log_starts_over_where_that_begins() {
     let mut nodes = TestNodes::start(1, "").await;
     let id = at(nodes.create("t", 1, &[1, 2]), 0);
     nodes.wait_for(1, id).await;
-    assert_eq!(nodes.produce(1, id, 1, PATIENCE).await, Ok(0));
+    assert_eq!(nodes.produce(1, id, 1, WAIT_TIMEOUT).await, Ok(0));
     elect(&mut nodes, id, 2, 1).await;
     let follower = nodes.node(1).partitions.get(&id).unwrap();
-    let follow =
-        |start: i64| follower.out_of_range(LeaderEpoch(1), without_epoch(Offset(start)), PATIENCE);
+    let follow = |start: i64| {
+        follower.out_of_range(LeaderEpoch(1), without_epoch(Offset(start)), WAIT_TIMEOUT)
+    };
     for start in [0, 1] {
         assert!(follow(start).await.is_err(), "its record may be the leader's");
     }
@@ -220,7 +222,7 @@ async fn begin_mirroring(leader: &PartitionHandle, leader_epoch: LeaderEpoch) {
         ..StoredState::unknown()
     };
     while leader
-        .mirror_append(leader_epoch, Offset::ZERO, Bytes::new(), SOURCE, PATIENCE)
+        .mirror_append(leader_epoch, Offset::ZERO, Bytes::new(), SOURCE, WAIT_TIMEOUT)
         .await
         .is_err()
     {
@@ -255,7 +257,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         happens(StoreEvent::Written { transition: 3 }.into());
         let from = Offset(range.start);
         let batches = from_the_source(0, range);
-        leader.mirror_append(view.serving().leader_epoch, from, batches, SOURCE, PATIENCE)
+        leader.mirror_append(view.serving().leader_epoch, from, batches, SOURCE, WAIT_TIMEOUT)
     };
     let committed = async || {
         // The mailbox keeps its order: after this reply, everything before has been handled.
@@ -336,7 +338,7 @@ async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
         let source = SourceBounds { high_watermark: Offset(50), ..SOURCE };
         let batches = from_the_source(0, [0, 5, 10]);
         first
-            .mirror_append(LeaderEpoch(0), Offset::ZERO, batches, source, PATIENCE)
+            .mirror_append(LeaderEpoch(0), Offset::ZERO, batches, source, WAIT_TIMEOUT)
             .await
             .unwrap();
         nodes.wait_for(2, id).await;
@@ -349,7 +351,7 @@ async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
         let source = SourceBounds { leader_epoch: LeaderEpoch(epoch), ..source };
         let batches = from_the_source(epoch, [20]);
         let appended =
-            second.mirror_append(LeaderEpoch(1), Offset(11), batches, source, PATIENCE).await;
+            second.mirror_append(LeaderEpoch(1), Offset(11), batches, source, WAIT_TIMEOUT).await;
         assert_eq!(appended.is_ok(), is_kept, "{appended:?}");
         // A log is emptied only in a new leader epoch.
         eventually("the leader has decided", || is_kept || second.shared().is_truncating()).await;
@@ -368,14 +370,14 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
         let topic_id = nodes.create("t", 1, &[1, 2]);
         nodes.wait_for(1, at(topic_id, 0)).await;
         for offset in 0..5 {
-            assert_eq!(nodes.produce(1, at(topic_id, 0), 1, PATIENCE).await, Ok(offset));
+            assert_eq!(nodes.produce(1, at(topic_id, 0), 1, WAIT_TIMEOUT).await, Ok(offset));
         }
         mirror(&mut nodes, topic_id);
         let leader = nodes.node(1).partitions.get(&at(topic_id, 0)).unwrap();
         let view = leader.shared().view().unwrap();
         let leader_epoch = LeaderEpoch(0);
         let append =
-            || leader.mirror_append(leader_epoch, Offset(5), Bytes::new(), SOURCE, PATIENCE);
+            || leader.mirror_append(leader_epoch, Offset(5), Bytes::new(), SOURCE, WAIT_TIMEOUT);
         while append().await.unwrap_err().code() == ErrorCode::NotLeaderOrFollower {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -444,7 +446,7 @@ async fn a_follower_does_not_lead_while_its_log_is_being_emptied() {
         newer_epochs,
         compacted: vec![CompactionReach::new(Offset(50), LeaderEpoch(0), false)],
     };
-    follower.replica_append(fetched(5, 10, Vec::new()), PATIENCE).await.unwrap();
+    follower.replica_append(fetched(5, 10, Vec::new()), WAIT_TIMEOUT).await.unwrap();
 
     // The log's writer is busy.
     let (release, held) = std::sync::mpsc::channel::<()>();
@@ -457,7 +459,7 @@ async fn a_follower_does_not_lead_while_its_log_is_being_emptied() {
     let outdated = ReplicaAppend { compacted: Vec::new(), ..fetched(0, 0, vec![newer]) };
     let emptying = tokio::spawn({
         let follower = follower.clone();
-        async move { follower.replica_append(outdated, PATIENCE).await }
+        async move { follower.replica_append(outdated, WAIT_TIMEOUT).await }
     });
     tokio::time::sleep(Duration::from_millis(50)).await;
     let mut change = PartitionChange::new(id.topic_id, id.partition);

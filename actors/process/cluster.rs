@@ -447,8 +447,8 @@ impl ClusterState {
 }
 
 /// Waits until all `brokers` are unfenced in the image of each of them, so that clients can
-/// connect and create topics. Returns false if that takes longer than `deadline`.
-pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], deadline: Duration) -> bool {
+/// connect and create topics. Returns false if that takes longer than `timeout`.
+pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], timeout: Duration) -> bool {
     // An earlier incarnation may still be registered and unfenced: compare the epochs, too.
     let unfenced = |image: &MetadataImage| {
         brokers.iter().all(|node| {
@@ -460,11 +460,11 @@ pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], deadline: Duration
     };
     let wait = async {
         for broker in brokers {
-            if !broker.host.wait_for_image(deadline, unfenced).await {
+            if !broker.host.wait_for_image(timeout, unfenced).await {
                 return false;
             }
         }
         true
     };
-    tokio::time::timeout(deadline, wait).await.unwrap_or(false)
+    tokio::time::timeout(timeout, wait).await.unwrap_or(false)
 }

@@ -244,15 +244,15 @@ impl DevCluster {
     /// Waits until topics can be created.
     ///
     /// # Errors
-    /// The deadline has passed, or a node has ended.
-    pub async fn wait_until_ready(&self, deadline: Duration) -> Result<(), Error> {
+    /// The timeout has passed, or a node has ended.
+    pub async fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
         let brokers: Vec<_> = self.brokers.values().cloned().collect();
         let ids: Vec<NodeId> = self.brokers.keys().copied().collect();
         tokio::select! {
             biased;
-            ready = cluster::wait_until_ready(&brokers, deadline) => match ready {
+            ready = cluster::wait_until_ready(&brokers, timeout) => match ready {
                 true => Ok(()),
-                false => Err(Error::NotReady(deadline)),
+                false => Err(Error::NotReady(timeout)),
             },
             why = self.cluster.any_ended(&ids) => Err(cluster::Error::Failed(why).into()),
         }

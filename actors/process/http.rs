@@ -38,7 +38,7 @@ const CONNECTIONS_MAX: usize = 384;
 const PENDING_MAX: usize = 256;
 
 /// Clients that send nothing must not keep others out for long.
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// On every response. A page may load only what this port serves, may not turn text into markup,
 /// and cannot be framed.
@@ -155,7 +155,7 @@ impl Port {
         };
         let address = caller.address;
         let connection = Box::pin(async move {
-            match Box::pin(tls.accept(stream, HANDSHAKE_DEADLINE)).await {
+            match Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT)).await {
                 Ok((stream, _)) => {
                     login_threads::leave(false).await;
                     net::serve_http(stream, router, caller).await;

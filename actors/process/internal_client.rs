@@ -33,7 +33,7 @@ const BOOTSTRAP: &str = "This process";
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Only a last resort: a request ends when its client is dropped.
-const LINK_DEADLINE: Duration = Duration::from_secs(60);
+const LINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -146,7 +146,7 @@ impl Target {
         let host = &self.local.host;
         if self.node != host.node_id() {
             let link = host.peers.link(self.node, Plane::Data);
-            return Ok(link.call(request, LINK_DEADLINE).await?);
+            return Ok(link.call(request, LINK_TIMEOUT).await?);
         }
         let (broker, name) = (Arc::clone(&self.local), listener_name(&self.local).into());
         let address = Ipv4Addr::LOCALHOST.into();

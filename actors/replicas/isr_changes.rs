@@ -26,7 +26,7 @@ const BATCH_MAX: usize = 1_000;
 
 /// How long one request may look for a controller. If it fails, the partition's next tick or fetch
 /// requests the change again.
-const DEADLINE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node's queue of changes, shared so that it survives a restart of its supervisor.
 pub type SharedQueue = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<(u64, IsrChange)>>>;
@@ -78,7 +78,7 @@ type Results = Result<BTreeMap<TopicIdPartition, ErrorCode>, IsrUnchanged>;
 async fn send(host: &Arc<Host>, changes: &[(u64, IsrChange)]) -> Results {
     let request = Request::from(request_for(host, changes));
     let lost = |error: Error| IsrUnchanged::Lost(error.to_string());
-    let response = controller_client::call(host, request, DEADLINE).await;
+    let response = controller_client::call(host, request, TIMEOUT).await;
     let response: AlterPartitionResponse = response.and_then(typed).map_err(lost)?;
     let code = ErrorCode::from_code(response.error_code);
     if code != ErrorCode::None {

@@ -36,7 +36,7 @@ use crate::runtime::runtimes::AbortOnDrop;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How long the log may take to drop its damaged part.
-const DROP_DEADLINE: Duration = Duration::from_secs(30);
+const DROP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A leader from which a damaged replica may copy, and its epoch.
 type HealthyLeader = (NodeId, LeaderEpoch);
@@ -111,7 +111,7 @@ impl Repair {
         let mut checked = from;
         while self.is_current(&self.host.image()) {
             if checked >= end {
-                self.partition.drop_damaged(leader_epoch, from, DROP_DEADLINE).await?;
+                self.partition.drop_damaged(leader_epoch, from, DROP_TIMEOUT).await?;
                 tracing::warn!(
                     partition = %self.id, %topic, %leader, %from,
                     "dropped the damaged part of the log: copying it again"
@@ -170,8 +170,8 @@ impl Repair {
             topics: vec![topic],
             ..FetchRequest::default()
         };
-        let (deadline, leads) = (config.request_timeout, |image: &_| self.is_current(image));
-        let response = leader_client::call(&self.host, leader, request.into(), deadline, leads);
+        let (timeout, leads) = (config.request_timeout, |image: &_| self.is_current(image));
+        let response = leader_client::call(&self.host, leader, request.into(), timeout, leads);
         let silent = || Error::NoReply { what: "the leader" };
         let Response::Fetch(response) = response.await? else { return Err(silent()) };
         let mut data = response.responses.into_iter().flat_map(|topic| topic.partitions);

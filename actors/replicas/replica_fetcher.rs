@@ -55,7 +55,7 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(3);
 const LINK_BACKOFF_MIN_MS: i64 = 20;
 
 /// How long a partition may take to append; after that, the round continues without it.
-const APPEND_DEADLINE: Duration = Duration::from_secs(30);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Messages to a fetcher.
 #[derive(Debug)]
@@ -260,7 +260,7 @@ impl ReplicaFetcherState {
         let (partition, myself) = (self.partitions.get(&id), self.myself.clone());
         self.host.runtimes.spawn_data(async move {
             let position = match partition {
-                Some(partition) => partition.position(APPEND_DEADLINE).await,
+                Some(partition) => partition.position(APPEND_TIMEOUT).await,
                 None => Err(Error::NoReply { what: "the follower" }),
             };
             let located = ReplicaFetcherMsg::Located(id, leader_epoch, position);
@@ -365,16 +365,16 @@ impl ReplicaFetcherState {
         let partitions = self.partitions.clone();
         let followers = self.followers.clone();
         let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
-        let deadline = wait + self.host.config.replica_fetch.request_timeout;
+        let timeout = wait + self.host.config.replica_fetch.request_timeout;
         async move {
             // A replica's next fetch ends the wait of its previous one at the leader.
             let end_wait = async {
                 loop {
                     changed.notified().await;
-                    drop(link.call(Request::from(empty.clone()), deadline).await);
+                    drop(link.call(Request::from(empty.clone()), timeout).await);
                 }
             };
-            let fetch = leader_client::call(&host, leader, request.into(), deadline, leads);
+            let fetch = leader_client::call(&host, leader, request.into(), timeout, leads);
             let result = tokio::select! {
                 biased;
                 result = fetch => result,

@@ -9,7 +9,7 @@ use protocol::ids::{NodeId, Offset, TopicIdPartition};
 use raft::{MetadataRecord, MirrorDesired, MirrorName, MirrorTopicState};
 use storage::{Follows, ServingRole};
 
-use crate::test_nodes::{DATA, PATIENCE, TestNodes, at, eventually, stored};
+use crate::test_nodes::{DATA, TestNodes, WAIT_TIMEOUT, at, eventually, stored};
 
 /// A fetch that is not interrupted waits at its leader for longer than any test does.
 const LONG_WAITS: &str = "replica.fetch.wait.max.ms=60000\nreplica.lag.time.max.ms=60000\n";
@@ -38,7 +38,7 @@ async fn followers_fetch_new_and_restarted_partitions_at_once_and_in_one_session
 /// Writes a record with acks=all as soon as the leader accepts it, and returns its offset.
 async fn acknowledged(nodes: &TestNodes, id: TopicIdPartition) -> i64 {
     for _ in 0..1_000 {
-        match nodes.produce(1, id, -1, PATIENCE / 2).await {
+        match nodes.produce(1, id, -1, WAIT_TIMEOUT / 2).await {
             Ok(offset) => return offset,
             Err(ErrorCode::NotLeaderOrFollower) => {
                 tokio::time::sleep(Duration::from_millis(1)).await;

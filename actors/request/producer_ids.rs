@@ -24,8 +24,8 @@ const PREFETCH_BELOW: i64 = 100;
 /// How long a client waits for a block before it gets a retriable error.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// Deadline for one request to the controller.
-const ALLOCATION_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for one request to the controller.
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause after a refused request: this broker is not registered yet, or no longer.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
@@ -121,7 +121,7 @@ async fn allocate(host: &Arc<Host>) -> Result<Range<i64>, Error> {
         broker_id: host.node_id().0,
         broker_epoch: host.broker_epoch().0,
     };
-    let response = controller_client::call(host, request.into(), ALLOCATION_DEADLINE).await?;
+    let response = controller_client::call(host, request.into(), ALLOCATION_TIMEOUT).await?;
     let response: AllocateProducerIdsResponse = typed(response)?;
     let start = response.producer_id_start;
     match ErrorCode::from_code(response.error_code) {

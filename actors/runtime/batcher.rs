@@ -150,7 +150,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::test_nodes::{PATIENCE, at};
+    use crate::test_nodes::{WAIT_TIMEOUT, at};
 
     const STUCK: &str = "stuck";
 
@@ -183,7 +183,7 @@ mod tests {
     async fn a_stuck_batch_does_not_block_the_next() {
         let batcher = Batcher::default();
         assert!(timeout(LINGER_MAX / 2, submit(&batcher, 1, 0, STUCK)).await.is_err());
-        assert_eq!(timeout(PATIENCE, submit(&batcher, 1, 1, "")).await, Ok(1));
+        assert_eq!(timeout(WAIT_TIMEOUT, submit(&batcher, 1, 1, "")).await, Ok(1));
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,20 +12,20 @@ use super::runtimes;
 pub enum NoReply {
     /// The actor is gone, or it ended before it replied.
     Gone,
-    /// There was no reply before the deadline; the request may still take effect.
+    /// There was no reply before the timeout; the request may still take effect.
     Late,
 }
 
-/// Sends a request to an actor and waits for the reply, at most until `deadline`.
+/// Sends a request to an actor and waits for the reply, at most until `timeout`.
 ///
 /// # Errors
 /// There was no reply.
 pub async fn call<M: Message, T: Send + 'static>(
     actor: &ActorRef<M>,
-    deadline: Option<Duration>,
+    timeout: Option<Duration>,
     message: impl FnOnce(RpcReplyPort<T>) -> M,
 ) -> Result<T, NoReply> {
-    match actor.call(message, deadline).await {
+    match actor.call(message, timeout).await {
         Ok(CallResult::Success(reply)) => Ok(reply),
         Ok(CallResult::Timeout) => Err(NoReply::Late),
         Ok(CallResult::SenderError) | Err(_) => Err(NoReply::Gone),

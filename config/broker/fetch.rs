@@ -19,7 +19,7 @@ pub struct FetchConfig {
     pub wait_max_ms: i32,
     /// Delay after a failed fetch.
     pub backoff: Duration,
-    /// Deadline of one request, on top of the leader's wait.
+    /// Timeout of one request, on top of the leader's wait.
     pub request_timeout: Duration,
 }
 

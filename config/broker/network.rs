@@ -51,14 +51,14 @@ pub(super) const KEYS: &[Key] = &[
         "request.timeout.ms",
         Int,
         Some("30000"),
-        "Deadline for this node's requests to other nodes.",
+        "Timeout for this node's requests to other nodes.",
     )
     .at_least(1),
     Key::new(
         "socket.connection.setup.timeout.ms",
         Long,
         Some("10000"),
-        "Deadline for opening a connection to another node.",
+        "Timeout for opening a connection to another node.",
     )
     .at_least(1),
     Key::new(

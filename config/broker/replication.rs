@@ -104,7 +104,7 @@ pub(super) const KEYS: &[Key] = &[
         "replica.socket.timeout.ms",
         Int,
         Some("30000"),
-        "Deadline for a follower's requests.",
+        "Timeout for a follower's requests.",
     )
     .at_least(1),
 ];

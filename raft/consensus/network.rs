@@ -1,5 +1,5 @@
 //! The client side: sends openraft's requests over the caller's [`Transport`], each with a
-//! deadline. Knows no addresses.
+//! timeout. Knows no addresses.
 
 use std::future::Future;
 use std::pin::pin;

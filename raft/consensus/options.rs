@@ -145,7 +145,7 @@ pub struct QuorumTiming {
     /// The longest such silence; above two heartbeats. No vote is granted during its first half,
     /// so a leader in contact with its quorum is sure to lead for that long.
     pub election_max: Duration,
-    /// Deadline of a call with entries or a chunk of a snapshot.
+    /// Timeout of a call with entries or a chunk of a snapshot.
     pub call_timeout: Duration,
 }
 

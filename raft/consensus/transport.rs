@@ -17,7 +17,7 @@ pub struct TransportError {
 }
 
 /// Carries one call to another node's [`Consensus::on_rpc`](super::Consensus::on_rpc) and its
-/// response back. Consensus sets the deadline and drops the future when it passes; calls to one
+/// response back. Consensus sets the timeout and drops the future when it passes; calls to one
 /// node may overtake each other.
 pub trait Transport: Send + Sync + 'static {
     /// Sends `request` and returns the response's bytes.

@@ -27,11 +27,11 @@ use crate::{Error, Result, check};
 /// The usual time limit for a call, which includes the election of a controller.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for finding a server that responds at all.
-pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a request is repeated.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time limit for one attempt, so that a silent broker leaves time to try another.
-const ATTEMPT_DEADLINE: Duration = Duration::from_secs(15);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Queries that any broker serves, and that are repeated when a response is lost. All other
 /// requests are taken to be unsafe to repeat.
@@ -123,7 +123,7 @@ impl Admin {
             tokio::time::sleep(RETRY_PAUSE).await;
             if self.is_patient {
                 // A broker may have a new address. If none responds, the next attempt says so.
-                Box::pin(self.client.refresh(self.attempt_deadline())).await.ok();
+                Box::pin(self.client.refresh(self.attempt_timeout())).await.ok();
             }
         }
     }
@@ -158,7 +158,7 @@ impl Admin {
     where
         T: TryFrom<Response, Error = protocol::Error>,
     {
-        let response = Box::pin(self.client.call_any(request.into(), self.attempt_deadline()));
+        let response = Box::pin(self.client.call_any(request.into(), self.attempt_timeout()));
         Ok(T::try_from(response.await?)?)
     }
 
@@ -167,7 +167,7 @@ impl Admin {
     where
         T: TryFrom<Response, Error = protocol::Error>,
     {
-        let response = Box::pin(self.client.call(broker, request.into(), self.attempt_deadline()));
+        let response = Box::pin(self.client.call(broker, request.into(), self.attempt_timeout()));
         Ok(T::try_from(response.await?)?)
     }
 
@@ -179,7 +179,7 @@ impl Admin {
         let attempt = || async {
             // A patient caller learns of changes when it retries.
             if !self.is_patient || self.client.view().brokers.is_empty() {
-                self.client.refresh(self.timeout.min(CONNECT_DEADLINE)).await?;
+                self.client.refresh(self.timeout.min(CONNECT_TIMEOUT)).await?;
             }
             let view = self.client.view();
             let mut nodes: Vec<i32> = view.brokers.keys().copied().collect();
@@ -220,14 +220,14 @@ impl Admin {
     /// The version in which a broker gets this API, for requests whose shape depends on it.
     pub async fn version(&self, broker: i32, lane: u16, key: ApiKey) -> Result<i16> {
         let connection = self.client.reconnecting(broker, lane);
-        let connection = connection.connection(self.attempt_deadline()).await?;
+        let connection = connection.connection(self.attempt_timeout()).await?;
         let unsupported = || net::Error::Unsupported { peer: connection.peer().to_owned(), key };
         Ok(connection.version(key).ok_or_else(unsupported)?)
     }
 
     /// The ids of the brokers that the cluster lists now.
     pub async fn brokers(&self) -> Result<Vec<i32>> {
-        let view = Box::pin(self.client.refresh(self.attempt_deadline())).await?;
+        let view = Box::pin(self.client.refresh(self.attempt_timeout())).await?;
         Ok(view.brokers.into_keys().collect())
     }
 
@@ -250,8 +250,8 @@ impl Admin {
     }
 
     /// A caller that does not repeat a request without a response gives it all of its time.
-    fn attempt_deadline(&self) -> Duration {
-        if self.is_patient { self.timeout.min(ATTEMPT_DEADLINE) } else { self.timeout }
+    fn attempt_timeout(&self) -> Duration {
+        if self.is_patient { self.timeout.min(ATTEMPT_TIMEOUT) } else { self.timeout }
     }
 }
 

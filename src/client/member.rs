@@ -22,7 +22,7 @@ use crate::{Error, Result};
 /// How often to check for new topics and partitions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for leaving the group.
-const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a topic that the consumer has requested may take to be created.
 const CREATION_MAX: Duration = Duration::from_secs(1);
 
@@ -110,7 +110,7 @@ impl Member {
                 Protocol::Incremental(_) => incremental::leave(group, &id).await,
             }
         });
-        if !matches!(tokio::time::timeout(LEAVE_DEADLINE, leave).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, leave).await, Ok(Ok(()))) {
             self.admin.notify(
                 "Could not leave the group: it rebalances once the session has timed out.",
             );

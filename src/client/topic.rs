@@ -42,13 +42,13 @@ pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;
 
 /// How long a write or a request for metadata may take.
-const DEADLINE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the controller, and for every partition to get a leader.
-const LEADERS_DEADLINE: Duration = Duration::from_secs(30);
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval for leaders.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a read may take: up to 8 MiB may come from far away.
-const READ_DEADLINE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader holds a fetch back if it has no records.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// Connections to each broker for topics that were opened together. Kafka serves one request of a
@@ -72,7 +72,7 @@ impl Topic {
     /// Creates the topic, and waits for its leaders.
     pub async fn create(client: &Client, definition: CreatableTopic) -> Result<Topic> {
         let (name, partitions) = (definition.name.clone(), definition.num_partitions);
-        let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_DEADLINE);
+        let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_TIMEOUT);
         let created = admin.create_topic(definition).await;
         created.map_err(|error| reworded(&format!("topic {name} was not created: "), error))?;
         Topic::find(client, &name, partitions).await
@@ -80,7 +80,7 @@ impl Topic {
 
     /// Finds a topic once all of its partitions have leaders.
     pub async fn find(client: &Client, name: &str, partitions: i32) -> Result<Topic> {
-        let until = Instant::now() + LEADERS_DEADLINE;
+        let until = Instant::now() + LEADERS_TIMEOUT;
         loop {
             if let Ok(topic) = Topic::open(client, name).await
                 && i32::try_from(topic.leaders.borrow().len()) == Ok(partitions)
@@ -159,8 +159,8 @@ impl Topic {
 
     /// Writes one batch with acks=all and returns the offset of its first record.
     pub async fn write(&self, partition: i32, batch: Bytes) -> Result<i64> {
-        let request = self.produce_request(partition, batch, DEADLINE);
-        base_offset(&self.name, self.call_leader(partition, request, DEADLINE).await?)
+        let request = self.produce_request(partition, batch, CALL_TIMEOUT);
+        base_offset(&self.name, self.call_leader(partition, request, CALL_TIMEOUT).await?)
     }
 
     /// The first offset of a partition.
@@ -221,8 +221,8 @@ impl Topic {
         TopicPartition::new(self.name(), index)
     }
 
-    fn produce_request(&self, partition: i32, batch: Bytes, deadline: Duration) -> Request {
-        let timeout_ms = i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX);
+    fn produce_request(&self, partition: i32, batch: Bytes, timeout: Duration) -> Request {
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms).into()
     }
 
@@ -239,7 +239,7 @@ impl Topic {
     async fn peek(&self, index: i32, offset: i64, isolation: Isolation) -> Option<PartitionData> {
         let leader = self.leaders.borrow().get(&index).copied()?;
         let position = Position { partition: self.partition(index), topic_id: self.id, offset };
-        let data = self.admin.client().peek(leader, position, isolation.id(), READ_DEADLINE).await;
+        let data = self.admin.client().peek(leader, position, isolation.id(), READ_TIMEOUT).await;
         data.filter(|it| it.error_code == 0 && offset < it.high_watermark)
     }
 
@@ -283,7 +283,7 @@ impl Topic {
             checked.map(|()| value).map_err(|error| reworded(&format!("{at}: "), error))
         };
         let attempt = || async {
-            let response = self.call_leader(partition, request.clone(), READ_DEADLINE).await;
+            let response = self.call_leader(partition, request.clone(), READ_TIMEOUT).await;
             let value = response.and_then(read);
             if value.as_ref().is_err_and(Error::is_retriable) {
                 self.refresh().await;
@@ -298,10 +298,10 @@ impl Topic {
         &self,
         partition: i32,
         request: Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response> {
         let (leader, lane) = (self.leader(partition)?, self.lane(partition));
-        Ok(Box::pin(self.admin.client().call_on(leader, lane, request, deadline)).await?)
+        Ok(Box::pin(self.admin.client().call_on(leader, lane, request, timeout)).await?)
     }
 
     fn leader(&self, partition: i32) -> Result<i32> {
@@ -344,7 +344,7 @@ fn fetch_result(response: FetchResponse) -> Option<(i16, PartitionData)> {
 
 /// Deletes the topic if it exists.
 pub async fn delete(client: &Client, name: &str) -> Result<()> {
-    let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_DEADLINE);
+    let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_TIMEOUT);
     let results = admin.delete_topics(&[name.to_owned()]).await?;
     match only(name, results).flatten() {
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -356,7 +356,7 @@ pub async fn delete(client: &Client, name: &str) -> Result<()> {
 }
 
 async fn describe(admin: &Admin, name: &str) -> Result<TopicDescription> {
-    let topics = admin.with_timeout(DEADLINE).topics_once(&[name.to_owned()], false).await;
+    let topics = admin.with_timeout(CALL_TIMEOUT).topics_once(&[name.to_owned()], false).await;
     let unknown = || Error::refused(name, ErrorCode::UnknownTopicOrPartition);
     let topic = topics.and_then(|mut topics| topics.pop().ok_or_else(unknown));
     topic.map_err(|error| reworded(&format!("{name}: "), error))

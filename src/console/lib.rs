@@ -43,7 +43,7 @@ const READS_MAX: usize = 8;
 /// Changes at a time. They have their own limit, so that slow reads cannot hold up a failover.
 const CHANGES_MAX: usize = 4;
 /// How long a request waits for its turn.
-const TURN_DEADLINE: Duration = Duration::from_secs(10);
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(OpenApi)]
 #[openapi(paths(
@@ -138,7 +138,7 @@ pub fn address(http_url: &str, token: Option<&str>) -> String {
 }
 
 async fn take_turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, Error> {
-    let turn = tokio::time::timeout(TURN_DEADLINE, turns.acquire()).await;
+    let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire()).await;
     let busy = || ErrorKind::TimedOut.because("the console has too many requests: try again");
     turn.ok().and_then(Result::ok).ok_or_else(busy)
 }

@@ -30,7 +30,7 @@ use crate::switchover::{SwitchoverProgress, Switchovers};
 use crate::{CLIENT_ID, Console, Reply, now_ms, take_turn};
 
 /// Leaves a failover time to query Kafka, and then to wait for its partitions.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(50);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[derive(Serialize, ToSchema)]
 pub struct MirrorList {
@@ -209,7 +209,7 @@ pub async fn change(
     let _turn = take_turn(&console.shared.changes).await?;
     let admin = admin_for_change(&console, &change.name)?;
     let performing = Box::pin(perform(&admin, &change.name, &topics, change.action));
-    Ok(Json(within_deadline(performing).await?))
+    Ok(Json(within_timeout(performing).await?))
 }
 
 /// A client with which to change a mirror. Fails if the mirror does not exist.
@@ -221,12 +221,12 @@ pub fn admin_for_change(console: &Console, mirror: &str) -> Result<MirrorAdmin, 
 }
 
 /// Waits for a change, but not for so long that the page would give up first.
-pub async fn within_deadline<T>(
+pub async fn within_timeout<T>(
     change: impl Future<Output = client::Result<T>>,
 ) -> Result<T, Error> {
     let late = "the cluster did not respond in time, and may still carry this out: watch the \
                 mirror's states";
-    tokio::time::timeout(CHANGE_DEADLINE, change)
+    tokio::time::timeout(CHANGE_TIMEOUT, change)
         .await
         .map_err(|_| ErrorKind::TimedOut.because(late))?
         .map_err(|error| ErrorKind::Failed.because(format!("{error:#}")))

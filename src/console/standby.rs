@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use wording::notes::Mode;
 
 use crate::failover::{LossReport, client_listeners};
-use crate::mirrors::{admin_for_change, within_deadline};
+use crate::mirrors::{admin_for_change, within_timeout};
 use crate::paragraph::{Paragraph, paragraphs};
 use crate::protection::MirrorCheck;
 use crate::survey::{abridged, best_broker};
@@ -25,7 +25,7 @@ use crate::switchover::{self, Switchovers};
 use crate::{Console, Reply, take_turn};
 
 /// How long a failover waits for its partitions.
-pub const STOP_DEADLINE: Duration = Duration::from_secs(30);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -123,7 +123,7 @@ pub async fn change(
         let takeover = Takeover { admin, standby, servers, is_forced: change.force };
         Box::pin(takeover.perform(change.action, switchovers)).await
     };
-    Ok(Json(within_deadline(Box::pin(performing)).await?))
+    Ok(Json(within_timeout(Box::pin(performing)).await?))
 }
 
 /// A standby that is about to take over from Kafka.
@@ -197,7 +197,7 @@ impl Takeover {
 
     async fn stop(&self) -> client::Result<StandbyOutcome> {
         let request = self.standby.stop_request();
-        let stopped = stop::run(&self.admin, &request, WaitOptions::silent(STOP_DEADLINE)).await?;
+        let stopped = stop::run(&self.admin, &request, WaitOptions::silent(STOP_TIMEOUT)).await?;
         Ok(self.conclude(&stopped))
     }
 

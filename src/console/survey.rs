@@ -1,4 +1,4 @@
-//! The queries behind one response. They share a deadline, and one that fails leaves a gap and a
+//! The queries behind one response. They share a timeout, and one that fails leaves a gap and a
 //! stated problem instead of failing the response.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ use tokio::time::{Instant, timeout_at};
 use crate::{CLIENT_ID, Console, take_turn};
 
 /// Time limit for all queries together.
-const DEADLINE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A broker itself waits up to 3 s for silent leaders, and as long for a silent coordinator.
-const MIRRORS_DEADLINE: Duration = Duration::from_secs(7);
+const MIRRORS_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time limit for one request, so that a silent broker leaves time for the others.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Problems that a response lists; the rest are counted.
 const PROBLEMS_MAX: usize = 20;
 
@@ -44,12 +44,12 @@ pub struct Survey<'a> {
 impl Survey<'_> {
     /// For requests to particular brokers.
     pub async fn begin(console: &Console) -> Result<Survey<'_>, Error> {
-        Survey::begin_with(console, Routing::AsAddressed, DEADLINE).await
+        Survey::begin_with(console, Routing::AsAddressed, TIMEOUT).await
     }
 
     /// For requests about mirrors, which any broker answers.
     pub async fn of_mirrors(console: &Console) -> Result<(Survey<'_>, MirrorAdmin), Error> {
-        let survey = Survey::begin_with(console, Routing::ToBestBroker, MIRRORS_DEADLINE).await?;
+        let survey = Survey::begin_with(console, Routing::ToBestBroker, MIRRORS_TIMEOUT).await?;
         let admin = MirrorAdmin::new(survey.admin.client().clone());
         Ok((survey, admin))
     }
@@ -57,7 +57,7 @@ impl Survey<'_> {
     async fn begin_with(
         console: &Console,
         routing: Routing,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Survey<'_>, Error> {
         let _turn = take_turn(&console.shared.reads).await?;
         let broker = best_broker(console)?;
@@ -66,10 +66,10 @@ impl Survey<'_> {
             format!("This is the view of node {}, which is {why}.", broker.host.node_id())
         });
         Ok(Survey {
-            admin: Admin::new(client, REQUEST_DEADLINE),
+            admin: Admin::new(client, REQUEST_TIMEOUT),
             image: broker.host.image(),
             broker,
-            until: Instant::now() + deadline,
+            until: Instant::now() + timeout,
             problems: Mutex::new(outdated.into_iter().collect()),
             _turn,
         })

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 use crate::now_ms;
 use crate::paragraph::{Paragraph, paragraphs};
-use crate::standby::{STOP_DEADLINE, StandbyOutcome, Takeover};
+use crate::standby::{STOP_TIMEOUT, StandbyOutcome, Takeover};
 
 /// How long a switchover waits for the applications, as `heliograph standby switchover` does.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
@@ -123,7 +123,7 @@ async fn run(
         on_progress: Box::new(move |drain| drain_progress.lock().update(drain)),
         cancelled: cancelled.map(drop).boxed(),
     };
-    let stopping = WaitOptions::silent(STOP_DEADLINE);
+    let stopping = WaitOptions::silent(STOP_TIMEOUT);
     let request = takeover.standby.stop_request();
     let switching = stop::after_drain(&takeover.admin, &request, None, draining, stopping);
     let outcome = match Box::pin(switching).await {

@@ -18,11 +18,11 @@ use crate::security::Security;
 use crate::topics::{self, NewTopic};
 
 /// Time limit for all nodes to join the cluster.
-const READY_DEADLINE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a clean shutdown.
-const STOP_DEADLINE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the runtime's threads to end after that.
-const THREADS_DEADLINE: Duration = Duration::from_secs(1);
+const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running cluster; the crate's documentation has examples. Threads may share it.
 ///
@@ -129,7 +129,7 @@ impl Cluster {
     /// Waits until the nodes have joined, `topics` exist, and all partitions serve.
     #[doc(hidden)]
     pub async fn wait_until_ready(&self, topics: &[NewTopic]) -> Result<()> {
-        self.nodes.wait_until_ready(READY_DEADLINE).await.map_err(Error::start)?;
+        self.nodes.wait_until_ready(READY_TIMEOUT).await.map_err(Error::start)?;
         self.security.create_credentials(&self.nodes).await.map_err(Error::start)?;
         let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
         if let Some(broker) = brokers.first() {
@@ -151,11 +151,11 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
         outside_runtime(|| {
-            let stop = async { tokio::time::timeout(STOP_DEADLINE, self.nodes.stop()).await };
+            let stop = async { tokio::time::timeout(STOP_TIMEOUT, self.nodes.stop()).await };
             if runtime.block_on(stop).is_err() {
-                tracing::warn!("the nodes did not shut down cleanly within {STOP_DEADLINE:?}");
+                tracing::warn!("the nodes did not shut down cleanly within {STOP_TIMEOUT:?}");
             }
-            runtime.shutdown_timeout(THREADS_DEADLINE);
+            runtime.shutdown_timeout(THREADS_TIMEOUT);
         });
     }
 }

@@ -12,7 +12,7 @@ use mirror::MirroringState;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
-const AWAIT_DEADLINE: Duration = Duration::from_secs(60);
+const AWAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const AWAIT_POLL: Duration = Duration::from_millis(20);
 
 /// The options of [`Cluster::start_mirror_topics_with`].
@@ -203,7 +203,7 @@ impl Cluster {
         mirror: &str,
         condition: impl Fn(&MirrorPartition) -> bool,
     ) -> Result<Vec<MirrorPartition>> {
-        let until = Instant::now() + AWAIT_DEADLINE;
+        let until = Instant::now() + AWAIT_TIMEOUT;
         loop {
             let partitions = self.describe_mirror(mirror)?;
             let obstacle = match partitions.iter().find(|partition| !condition(partition)) {
@@ -212,7 +212,7 @@ impl Cluster {
                 None => return Ok(partitions),
             };
             if Instant::now() >= until {
-                let why = format!("after {AWAIT_DEADLINE:?}, mirror '{mirror}' has {obstacle}");
+                let why = format!("after {AWAIT_TIMEOUT:?}, mirror '{mirror}' has {obstacle}");
                 return Err(Error::TimedOut(why));
             }
             std::thread::sleep(AWAIT_POLL);

@@ -10,7 +10,7 @@ use client::mirrors::{catch_up, stop};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ALL_TOPICS: &str = ".*";
 
 /// When a failover stops the topics.
@@ -65,7 +65,7 @@ impl MirroredPair {
             return Ok(());
         }
         let failures = self.destination.admin(async |admin| {
-            let wait = catch_up::wait(admin, Self::MIRROR, &topics, WaitOptions::silent(DEADLINE));
+            let wait = catch_up::wait(admin, Self::MIRROR, &topics, WaitOptions::silent(TIMEOUT));
             let Some(caught_up) = Box::pin(wait).await? else { return Ok(None) };
             let copy = catch_up::copy_group_offsets(admin, Self::MIRROR, &topics);
             for warning in wording::wait::offset_warnings(&Box::pin(copy).await) {
@@ -74,7 +74,7 @@ impl MirroredPair {
             Ok(Some(wording::wait::failures(&caught_up)))
         })?;
         let timed_out =
-            || Error::TimedOut(format!("the mirror did not catch up within {DEADLINE:?}"));
+            || Error::TimedOut(format!("the mirror did not catch up within {TIMEOUT:?}"));
         ensure_no_failures(&failures.ok_or_else(timed_out)?)
     }
 
@@ -102,11 +102,11 @@ impl MirroredPair {
         let topics = TopicSelector::parse(ALL_TOPICS);
         let request = TopicRequest::new(Self::MIRROR, &topics);
         let failures = self.destination.admin(async |admin| {
-            let options = WaitOptions::silent(DEADLINE);
+            let options = WaitOptions::silent(TIMEOUT);
             let stopped = match mode {
                 StopMode::Immediately => stop::run(admin, &request, options).await?,
                 StopMode::AfterDrain => {
-                    let drain_options = WaitOptions::silent(DEADLINE);
+                    let drain_options = WaitOptions::silent(TIMEOUT);
                     let drain = stop::after_drain(admin, &request, None, drain_options, options);
                     Box::pin(drain).await?
                 }

@@ -24,7 +24,7 @@ use crate::client_files::{ClientFiles, ClientSpec, plain_module, write_private};
 /// The user as whom nodes log in to each other, and the name in their certificate.
 const NODE_USER: &str = "heliograph-node";
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `--tls`, `--user` and `--acls`.
 #[derive(Debug, Clone, Default)]
@@ -207,7 +207,7 @@ impl Security {
             let salt = move || users.iter().map(|user| upsertion(user, mechanism)).collect();
             let upsertions = tokio::task::spawn_blocking(salt).await?;
             let request = AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() };
-            let response = link.call(request.into(), DEADLINE).await?;
+            let response = link.call(request.into(), TIMEOUT).await?;
             for result in AlterUserScramCredentialsResponse::try_from(response)?.results {
                 let code = ErrorCode::from_code(result.error_code);
                 ensure!(code.is_none(), "cannot create user {}: {}", result.user, code.message());
@@ -215,8 +215,8 @@ impl Security {
         }
         let image = host.image();
         for (id, broker) in cluster.brokers() {
-            let has_users = broker.host.wait_for_image(DEADLINE, |own| own.scram == image.scram);
-            ensure!(has_users.await, "node {id} did not get the users within {DEADLINE:?}");
+            let has_users = broker.host.wait_for_image(TIMEOUT, |own| own.scram == image.scram);
+            ensure!(has_users.await, "node {id} did not get the users within {TIMEOUT:?}");
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::error::{Error, Result};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A topic to create, with the cluster's default replication factor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub async fn create(host: &Host, topics: &[NewTopic]) -> Result<()> {
     let topics = topics.iter().map(NewTopic::creatable).collect();
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
     let link = host.peers.link(host.node_id(), Plane::Data);
-    let response = link.call(request.into(), DEADLINE).await.map_err(unavailable)?;
+    let response = link.call(request.into(), TIMEOUT).await.map_err(unavailable)?;
     let response = CreateTopicsResponse::try_from(response).map_err(unavailable)?;
     let Some(refused) = response.topics.iter().find(|topic| topic.error_code != 0) else {
         return Ok(());

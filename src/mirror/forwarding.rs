@@ -41,7 +41,7 @@ use crate::producer_order::ProducerOrder;
 use crate::states::MirroringState;
 
 /// How long a write may take. Clients wait 30 s by default, and should learn the reason.
-const DEADLINE_MS: i64 = 20_000;
+const TIMEOUT_MS: i64 = 20_000;
 
 /// How long a failure is reported if no write succeeds.
 const PROBLEM_SHOWN_FOR_MS: i64 = 60_000;
@@ -307,7 +307,7 @@ impl<R> Forwarding<R> {
         self.queues.entry(producer).or_default().push_back(PendingWrite {
             id: WriteId { producer, number: self.last_write_number },
             write,
-            deadline: TimestampMs(context.now.0 + DEADLINE_MS),
+            deadline: TimestampMs(context.now.0 + TIMEOUT_MS),
             stage: Stage::Queued,
         });
         self.advance(producer, context);

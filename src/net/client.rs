@@ -191,9 +191,9 @@ impl Client {
         &self,
         node_id: i32,
         request: impl Into<Request>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        self.call_on(node_id, 0, request, deadline).await
+        self.call_on(node_id, 0, request, timeout).await
     }
 
     /// Sends a request to one broker on the given lane. Lanes have separate connections, so a long
@@ -203,11 +203,11 @@ impl Client {
         node_id: i32,
         lane: u16,
         request: impl Into<Request>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        let until = Instant::now() + deadline;
+        let until = Instant::now() + timeout;
         if !self.knows(node_id) {
-            self.refresh(deadline).await?;
+            self.refresh(timeout).await?;
             if !self.knows(node_id) {
                 let cluster = self.inner.options.bootstrap.join(",");
                 return Err(Error::UnknownBroker { cluster, node_id });
@@ -227,9 +227,9 @@ impl Client {
     pub async fn call_any(
         &self,
         request: impl Into<Request>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        let until = Instant::now() + deadline;
+        let until = Instant::now() + timeout;
         let request = request.into();
         let known = self.known_connections();
         let mut candidates = known.iter().map(Arc::as_ref).chain(&self.inner.bootstrap);
@@ -265,24 +265,24 @@ impl Client {
     }
 
     /// Fetches the cluster's id and brokers.
-    pub async fn refresh(&self, deadline: Duration) -> Result<ClusterView, Error> {
+    pub async fn refresh(&self, timeout: Duration) -> Result<ClusterView, Error> {
         if self.endpoint_type() == EndpointType::Controllers {
-            return self.refresh_controllers(deadline).await;
+            return self.refresh_controllers(timeout).await;
         }
         let request = MetadataRequest {
             topics: Some(Vec::new()),
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        self.call_any(request, deadline).await?;
+        self.call_any(request, timeout).await?;
         Ok(self.view())
     }
 
     /// Controllers do not serve Metadata.
-    async fn refresh_controllers(&self, deadline: Duration) -> Result<ClusterView, Error> {
+    async fn refresh_controllers(&self, timeout: Duration) -> Result<ClusterView, Error> {
         let endpoint_type = EndpointType::Controllers as i8;
         let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
-        if let Response::DescribeCluster(cluster) = self.call_any(request, deadline).await? {
+        if let Response::DescribeCluster(cluster) = self.call_any(request, timeout).await? {
             if cluster.error_code != 0 {
                 let code = ErrorCode::from_code(cluster.error_code);
                 return Err(Error::Unreachable {
@@ -303,14 +303,14 @@ impl Client {
 
     /// How much of cluster mirroring the cluster understands. Needs no request while a connection
     /// is open.
-    pub async fn dialect(&self, deadline: Duration) -> Result<Dialect, Error> {
+    pub async fn dialect(&self, timeout: Duration) -> Result<Dialect, Error> {
         let open = self.inner.connections.lock().values().find_map(|one| one.open_connection());
         let open =
             open.or_else(|| self.inner.bootstrap.iter().find_map(Reconnecting::open_connection));
         if let Some(connection) = open {
             return Ok(connection.versions().dialect());
         }
-        let response = self.call_any(versions::request(), deadline).await?;
+        let response = self.call_any(versions::request(), timeout).await?;
         let response = ApiVersionsResponse::try_from(response)
             .map_err(|source| Error::Protocol { peer: "the cluster".to_owned(), source })?;
         Ok(PeerVersions::from_response(&response).dialect())

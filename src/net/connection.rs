@@ -1,4 +1,4 @@
-//! The client side of a connection: the handshake, then pipelined requests with deadlines, whose
+//! The client side of a connection: the handshake, then pipelined requests with timeouts, whose
 //! responses arrive in order (in any order on a link between nodes). It never reconnects and never
 //! sends a request twice.
 
@@ -47,7 +47,7 @@ pub struct ConnectionOptions {
     pub responses: ResponseLimits,
     /// Timeout for opening a connection, including the handshake.
     pub connect_timeout: Duration,
-    /// A peer that has not responded to the oldest request this long after its deadline is
+    /// A peer that has not responded to the oldest request this long after its timeout is
     /// disconnected.
     pub hang_timeout: Duration,
     /// Whether requests identify topics by name, because the peer has other ids for them.
@@ -194,11 +194,11 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a request and waits for its response, both within `deadline`. If that fails after the
+    /// Sends a request and waits for its response, both within `timeout`. If that fails after the
     /// request was sent, the request may still have taken effect. The same holds if the call is
     /// dropped, which does not disturb other calls.
-    pub async fn call(&self, request: &Request, deadline: Duration) -> Result<Response, Error> {
-        self.call_as(&self.inner.client_id, request, deadline).await
+    pub async fn call(&self, request: &Request, timeout: Duration) -> Result<Response, Error> {
+        self.call_as(&self.inner.client_id, request, timeout).await
     }
 
     /// Like [`Connection::call`], with another client id.
@@ -206,21 +206,21 @@ impl Connection {
         &self,
         client_id: &str,
         request: &Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        let until = Instant::now() + deadline;
+        let until = Instant::now() + timeout;
         let response = self.send(client_id, request, until);
         match timeout_at(until, response).await {
             Ok(result) => result,
-            Err(_) => Err(Error::TimedOut { peer: self.peer().to_owned(), after: deadline }),
+            Err(_) => Err(Error::TimedOut { peer: self.peer().to_owned(), after: timeout }),
         }
     }
 
     /// Measures the round trip with a request that costs the peer almost nothing. The result
     /// includes the wait for earlier requests.
-    pub async fn round_trip(&self, deadline: Duration) -> Result<Duration, Error> {
+    pub async fn round_trip(&self, timeout: Duration) -> Result<Duration, Error> {
         let began = Instant::now();
-        self.call(&Request::ApiVersions(crate::versions::request()), deadline).await?;
+        self.call(&Request::ApiVersions(crate::versions::request()), timeout).await?;
         Ok(began.elapsed())
     }
 
@@ -283,9 +283,9 @@ impl Connection {
     pub(crate) async fn call_in_login(
         &self,
         request: impl Into<Request>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        let (request, until) = (request.into(), Instant::now() + deadline);
+        let (request, until) = (request.into(), Instant::now() + timeout);
         let version = self.supported_version(request.api_key())?;
         self.send_now(&self.inner.client_id, &request, version, until, None).await
     }

@@ -32,11 +32,11 @@ impl Client {
     pub async fn describe_mirrors(
         &self,
         mirror_names: Vec<String>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response, Error> {
-        let until = Instant::now() + deadline;
+        let until = Instant::now() + timeout;
         let left = || until.saturating_duration_since(Instant::now());
-        if self.dialect(deadline).await? == Dialect::Heliograph {
+        if self.dialect(timeout).await? == Dialect::Heliograph {
             let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
             return self.call_any(request, left()).await;
         }

@@ -90,7 +90,7 @@ pub enum Error {
     TimedOut {
         /// The peer's address.
         peer: String,
-        /// The deadline.
+        /// The timeout.
         after: Duration,
     },
     /// The peer supports no version of this API that this version of Heliograph supports.

@@ -131,11 +131,11 @@ impl FaultyLink {
         FaultyLink { inner, faults }
     }
 
-    async fn deliver(&self, request: Request, deadline: Duration) -> Result<Response, LinkError> {
-        let until = Instant::now() + deadline;
+    async fn deliver(&self, request: Request, timeout: Duration) -> Result<Response, LinkError> {
+        let until = Instant::now() + timeout;
         let (delay, fate) = self.faults.draw();
         if !delay.is_zero() {
-            sleep(delay.min(deadline)).await;
+            sleep(delay.min(timeout)).await;
         }
         let left = || until.saturating_duration_since(Instant::now());
         match fate {
@@ -146,12 +146,12 @@ impl FaultyLink {
             }
             Fate::RequestLost => {
                 sleep_until(until).await;
-                Err(LinkError::TimedOut { after: deadline })
+                Err(LinkError::TimedOut { after: timeout })
             }
             Fate::ResponseLost => {
                 let _ = self.inner.call(request, left()).await;
                 sleep_until(until).await;
-                Err(LinkError::TimedOut { after: deadline })
+                Err(LinkError::TimedOut { after: timeout })
             }
         }
     }
@@ -161,7 +161,7 @@ impl PeerLink for FaultyLink {
     fn call(
         &self,
         request: Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
         Box::pin(async move {
             let cut = self.faults.shared.cut_now.notified();
@@ -171,16 +171,16 @@ impl PeerLink for FaultyLink {
             if self.faults.is_cut() {
                 return Err(LinkError::Unreachable { reason: "the link is cut".to_owned() });
             }
-            let until = Instant::now() + deadline;
+            let until = Instant::now() + timeout;
             let response = tokio::select! {
                 biased;
                 () = cut => None,
-                response = timeout_at(until, self.deliver(request, deadline)) => Some(response),
+                response = timeout_at(until, self.deliver(request, timeout)) => Some(response),
             };
             // Another thread may cut the link after the first branch was polled, and the response
             // may then hold what the peer did after the cut.
             match response.filter(|_| !self.faults.is_cut()) {
-                Some(response) => response.unwrap_or(Err(LinkError::TimedOut { after: deadline })),
+                Some(response) => response.unwrap_or(Err(LinkError::TimedOut { after: timeout })),
                 None => Err(LinkError::Lost { reason: "the link was cut".to_owned() }),
             }
         })

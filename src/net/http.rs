@@ -18,10 +18,10 @@ use crate::stream::Stream;
 
 /// How long a client may take to send the head of its request, and again its body: those that send
 /// nothing must not keep others out for long.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a client may take to read the response.
-const RESPONSE_DEADLINE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of a request's head, and of its body.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
@@ -38,7 +38,7 @@ pub async fn serve_http(
     let service = service_fn(|request: Request<Incoming>| async move {
         let (mut head, body) = request.into_parts();
         head.extensions.insert(caller.clone());
-        let body = timeout(REQUEST_DEADLINE, to_bytes(Body::new(body), REQUEST_BYTES_MAX)).await;
+        let body = timeout(REQUEST_TIMEOUT, to_bytes(Body::new(body), REQUEST_BYTES_MAX)).await;
         let response = match body {
             Ok(Ok(body)) => router.call(Request::from_parts(head, Body::from(body))).await,
             Ok(Err(_)) => Ok(StatusCode::PAYLOAD_TOO_LARGE.into_response()),
@@ -49,13 +49,13 @@ pub async fn serve_http(
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_DEADLINE)
+        .header_read_timeout(REQUEST_TIMEOUT)
         .keep_alive(false)
         .max_buf_size(REQUEST_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     let unread = async {
         handled.notified().await;
-        sleep(RESPONSE_DEADLINE).await;
+        sleep(RESPONSE_TIMEOUT).await;
     };
     tokio::select! {
         served = connection => tracing::debug!(?served, "an HTTP connection has ended"),
@@ -72,7 +72,7 @@ mod tests {
 
     fn slow_echo() -> Router {
         let echo = |body: String| async {
-            sleep(RESPONSE_DEADLINE * 2).await;
+            sleep(RESPONSE_TIMEOUT * 2).await;
             body
         };
         Router::new().route("/", any(echo))
@@ -111,6 +111,6 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(4);
         let served = tokio::spawn(serve_http(server, slow_echo(), ()));
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        timeout(RESPONSE_DEADLINE * 4, served).await.unwrap().unwrap();
+        timeout(RESPONSE_TIMEOUT * 4, served).await.unwrap().unwrap();
     }
 }

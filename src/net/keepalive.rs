@@ -1,7 +1,7 @@
 //! Keepalives on links between nodes: each side sends an empty frame at a fixed interval.
 //!
 //! TCP takes minutes to give up on a peer that has vanished, and never notices one that is frozen.
-//! Deadlines of requests do not help either, because a healthy peer may hold a long poll.
+//! Timeouts of requests do not help either, because a healthy peer may hold a long poll.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The trait for calls between the nodes of one cluster: a request, a deadline, a response. It
+//! The trait for calls between the nodes of one cluster: a request, a timeout, a response. It
 //! prescribes no transport, because nodes in one process need none.
 
 use std::time::Duration;
@@ -12,11 +12,11 @@ pub use futures_util::future::BoxFuture;
 
 /// A link to one peer.
 pub trait PeerLink: Send + Sync {
-    /// Sends a request and waits at most `deadline` for its response.
+    /// Sends a request and waits at most `timeout` for its response.
     fn call(
         &self,
         request: Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>>;
 }
 
@@ -32,7 +32,7 @@ pub enum LinkError {
     /// No response in time; the request may have taken effect.
     #[error("The peer did not answer within {}.", rounded(.after))]
     TimedOut {
-        /// The deadline.
+        /// The timeout.
         after: Duration,
     },
     /// The link was lost before the response arrived; the request may have taken effect.

@@ -13,7 +13,7 @@ use protocol::api::{Request, Response};
 use protocol::backoff::Backoff;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::Error;
@@ -109,18 +109,18 @@ impl Reconnecting {
     }
 
     /// Sends a request and waits for its response, opening the connection if necessary, all within
-    /// `deadline`.
-    pub async fn call(&self, request: &Request, deadline: Duration) -> Result<Response, Error> {
-        let until = Instant::now() + deadline;
-        let connection = self.connection(deadline).await?;
+    /// `timeout`.
+    pub async fn call(&self, request: &Request, timeout: Duration) -> Result<Response, Error> {
+        let until = Instant::now() + timeout;
+        let connection = self.connection(timeout).await?;
         let left = until.saturating_duration_since(Instant::now());
         connection.call(request, left).await
     }
 
-    /// The open connection, or a new one. Waits for the pause to end if that is within `deadline`,
+    /// The open connection, or a new one. Waits for the pause to end if that is within `timeout`,
     /// and fails immediately otherwise.
-    pub async fn connection(&self, deadline: Duration) -> Result<Connection, Error> {
-        let until = Instant::now() + deadline;
+    pub async fn connection(&self, timeout: Duration) -> Result<Connection, Error> {
+        let until = Instant::now() + timeout;
         loop {
             let next = self.shared.next_step(until);
             let outcome = match next.map_err(|failure| self.shared.error(failure))? {
@@ -136,7 +136,7 @@ impl Reconnecting {
                 // It is open, or the attempt was cancelled and another one may succeed.
                 Ok(Some(Ok(())) | None) => {}
                 Err(_) => {
-                    let reason = format!("no connection within {}", rounded(&deadline));
+                    let reason = format!("no connection within {}", rounded(&timeout));
                     return Err(self.shared.error(unreachable(reason)));
                 }
             }
@@ -274,7 +274,7 @@ impl Shared {
     async fn open(&self, address: Option<String>) -> Result<Connection, ConnectFailure> {
         let address = address.ok_or_else(|| unreachable("its address is not known"))?;
         let connecting = self.connector.connect(&address);
-        let stream = match timeout(self.options.connect_timeout, connecting).await {
+        let stream = match tokio::time::timeout(self.options.connect_timeout, connecting).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(ConnectFailure::of_stream(&error, error.to_string())),
             Err(_) => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Whole seconds, or milliseconds below one second: the rest of a deadline is never a round
+/// Whole seconds, or milliseconds below one second: the rest of a timeout is never a round
 /// number, and nobody reads its nanoseconds.
 pub(crate) fn rounded(span: &Duration) -> String {
     let millis = (span.as_micros() + 500) / 1_000;

@@ -125,11 +125,11 @@ impl PeerLink for TcpLink {
     fn call(
         &self,
         request: Request,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
         Box::pin(async move {
             let lane = self.lane(request.api_key());
-            lane.call(&request, deadline).await.map_err(LinkError::from)
+            lane.call(&request, timeout).await.map_err(LinkError::from)
         })
     }
 }

@@ -24,7 +24,7 @@ MIRRORED_TOPICS = max(1, round(100 * SCALE))
 CONNECTIONS = max(1, round(10_000 * SCALE))
 TOPICS_PER_PRODUCER = 10
 # Seconds for each step. Only a hang should exceed it.
-PATIENCE = 1200
+TIMEOUT = 1200
 KIB = 1024
 
 
@@ -34,10 +34,10 @@ def one_node():
 
 def create_topics(address, count):
     topics = [f"many-{at}" for at in range(count)]
-    with wire.Connection(address, PATIENCE) as connection:
+    with wire.Connection(address, TIMEOUT) as connection:
         for topic in topics:
             error, _, message = wire.create_topic(connection, topic, PARTITIONS_PER_TOPIC, 1,
-                                                  PATIENCE * 1000)
+                                                  TIMEOUT * 1000)
             assert error == 0, (topic, error, message)
     return topics
 
@@ -49,22 +49,22 @@ def write_everywhere(cluster, topics, **settings):
         client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0,
                            **settings})
         for topic in topics[first:first + TOPICS_PER_PRODUCER]:
-            client.list_topics(topic, timeout=PATIENCE)
+            client.list_topics(topic, timeout=TIMEOUT)
             for partition in range(PARTITIONS_PER_TOPIC):
                 client.produce(topic, value=b"first", partition=partition,
                                on_delivery=lambda error, _, errors=errors: errors.append(error))
-        assert client.flush(PATIENCE) == 0 and not any(errors), next(filter(None, errors), None)
+        assert client.flush(TIMEOUT) == 0 and not any(errors), next(filter(None, errors), None)
 
 
 def timed_start(cluster, topics):
     """Seconds from the spawn until the node is ready and every partition reports its record."""
     began = time.monotonic()
-    cluster.start(wait=False).processes[1].wait_ready(PATIENCE)
-    with wire.Connection(cluster.bootstrap, PATIENCE) as connection:
+    cluster.start(wait=False).processes[1].wait_ready(TIMEOUT)
+    with wire.Connection(cluster.bootstrap, TIMEOUT) as connection:
         for topic in topics:
             harness.eventually(
                 lambda topic=topic: set(wire.log_ends(connection, topic, PARTITIONS_PER_TOPIC))
-                == {1}, PATIENCE, f"a record in each partition of {topic}")
+                == {1}, TIMEOUT, f"a record in each partition of {topic}")
     return time.monotonic() - began
 
 
@@ -91,11 +91,11 @@ def measure_partitions(report):
         cluster.kill()
         start("kill -9")
         began = time.monotonic()
-        cluster.stop(timeout=PATIENCE)
+        cluster.stop(timeout=TIMEOUT)
         report.line(f"{count} partitions: stop by SIGTERM", time.monotonic() - began, "s")
         start("SIGTERM")
         began = time.monotonic()
-        cluster.stop(timeout=PATIENCE)
+        cluster.stop(timeout=TIMEOUT)
         report.line(f"{count} idle partitions: stop by SIGTERM", time.monotonic() - began, "s")
 
 
@@ -130,14 +130,14 @@ def measure_failover(report):
         cli = cluster.mirrors()
         cli.create("bench", source.bootstrap)
         selection = ["--mirror", "bench", "--topics", "many-.*"]
-        cli.must("--start", *selection, timeout=PATIENCE)
+        cli.must("--start", *selection, timeout=TIMEOUT)
         harness.eventually(
             lambda: sum(row["destinationOffset"] == 1 for row in cli.describe("bench")) == count,
-            PATIENCE, "every record copied", interval=1)
-        cluster.wait_in_sync(PATIENCE)
+            TIMEOUT, "every record copied", interval=1)
+        cluster.wait_in_sync(TIMEOUT)
         source.kill()
         began = time.monotonic()
-        cli.must("--stop", *selection, "--wait", timeout=PATIENCE)
+        cli.must("--stop", *selection, "--wait", timeout=TIMEOUT)
         seconds = time.monotonic() - began
         write_everywhere(cluster, topics)
     report.line(f"failover of {count} partitions, 3 processes", seconds * 1000, "ms", None,

@@ -28,7 +28,7 @@ use raft::acl::Operation::*;
 use raft::acl::ResourceType::*;
 use raft::acl::{CLUSTER_NAME, PatternType, Permission};
 
-use crate::fixture::{Fixture, OpenConnection, PATIENCE, eventually};
+use crate::fixture::{Fixture, OpenConnection, WAIT_TIMEOUT, eventually};
 use cases::{Inputs, Right};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -329,7 +329,7 @@ async fn resources_without_acls_can_be_open_and_acls_survive_a_restart() {
 
     fixture.cluster.crash_node(NodeId(1)).await;
     fixture.cluster.start_node(NodeId(1)).await.unwrap();
-    fixture.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    fixture.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     let mut connection = OpenConnection::open(fixture.any()).await;
     assert_eq!(produce_code(connection.call(9, &write).await), 29);
     let addresses = fixture.any().host.peers.neighbours().addresses(NodeId(1));

@@ -10,7 +10,7 @@ use protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use raft::MetadataImage;
 use tokio::net::TcpStream;
 
-use crate::fixture::{Fixture, PATIENCE, address, eventually, over_both_links};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, address, eventually, over_both_links};
 
 over_both_links! {
     five_nodes_have_three_voters_and_survive_an_observer_crash,
@@ -112,7 +112,7 @@ async fn unregister(fixture: &Fixture, stopped: NodeId) {
     assert_eq!(response.error_code, 0, "{response:?}");
     let is_gone = |image: &MetadataImage| image.cluster.broker(stopped).is_none();
     for node in fixture.cluster.brokers().values() {
-        assert!(node.host.wait_for_image(PATIENCE, is_gone).await);
+        assert!(node.host.wait_for_image(WAIT_TIMEOUT, is_gone).await);
     }
     let again: UnregisterBrokerResponse = fixture.call(node, request).await;
     assert_eq!(again.error_code, ErrorCode::BrokerIdNotRegistered.code());
@@ -129,8 +129,8 @@ async fn connect_when_listed(fixture: &Fixture, started: NodeId) {
         broker.is_some_and(|broker| !broker.fenced && broker.listeners[0].port == at.port())
     };
     let listed = tokio::select! {
-        listed = others[0].host.wait_for_image(PATIENCE, lists) => listed,
-        listed = others[1].host.wait_for_image(PATIENCE, lists) => listed,
+        listed = others[0].host.wait_for_image(WAIT_TIMEOUT, lists) => listed,
+        listed = others[1].host.wait_for_image(WAIT_TIMEOUT, lists) => listed,
     };
     assert!(listed, "no node lists node {started}");
     let connected = TcpStream::connect(at).await;

@@ -74,7 +74,7 @@ async fn a_damaged_or_older_metadata_store_deletes_no_log() {
         }
         match start("forgetful", 1, fixture.dir.path()).await {
             Ok(mut cluster) => {
-                cluster.wait_until_ready(crate::fixture::PATIENCE).await.unwrap();
+                cluster.wait_until_ready(crate::fixture::WAIT_TIMEOUT).await.unwrap();
                 let image = cluster.brokers()[&NodeId(1)].host.image();
                 for topic in 0..TOPICS {
                     let name = TopicName::from(format!("t{topic}").as_str());

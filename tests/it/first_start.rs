@@ -10,7 +10,7 @@ use actors::process::dev::DevCluster;
 use protocol::ids::NodeId;
 
 use crate::fixture::{
-    Fixture, PATIENCE, address, eventually, log_to_the_test, over_both_links, spec,
+    Fixture, WAIT_TIMEOUT, address, eventually, log_to_the_test, over_both_links, spec,
 };
 
 over_both_links! {
@@ -39,7 +39,7 @@ async fn a_late_voter_is_waited_for_and_is_a_member(links: LinkMode) {
         );
     }
     cluster.start_node(NodeId(3)).await.unwrap();
-    cluster.wait_until_ready(PATIENCE).await.unwrap();
+    cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     let ids: BTreeSet<String> = cluster_ids(&cluster);
     assert_eq!(ids.len(), 1, "{ids:?}");
     for node in cluster.brokers().values() {

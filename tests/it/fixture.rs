@@ -46,7 +46,7 @@ use tokio::net::TcpStream;
 use self::panics::PanicCheck;
 
 /// Time limit for any condition.
-pub const PATIENCE: Duration = Duration::from_secs(45);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Time limit for one request.
 pub const CALL: Duration = Duration::from_secs(5);
@@ -121,9 +121,9 @@ pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
 
 /// Waits until `condition` holds.
 pub async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while !condition().await {
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "not within {WAIT_TIMEOUT:?}: {what}");
         tokio::time::sleep(POLL).await;
     }
 }
@@ -199,7 +199,7 @@ impl Fixture {
 
     /// For ordinary admin requests. Its connections are new, so that no crash has broken them.
     pub fn admin(&self) -> Admin {
-        Admin::new(ClientSettings::plain("it").client(&self.cluster.bootstrap()), PATIENCE)
+        Admin::new(ClientSettings::plain("it").client(&self.cluster.bootstrap()), WAIT_TIMEOUT)
     }
 
     /// Any running node.
@@ -218,7 +218,7 @@ impl Fixture {
     where
         T: TryFrom<Response, Error = protocol::Error>,
     {
-        Admin::new(self.client.clone(), PATIENCE).send_to(node, request).await.unwrap()
+        Admin::new(self.client.clone(), WAIT_TIMEOUT).send_to(node, request).await.unwrap()
     }
 
     /// Sends a request to a node that may be down. After a failure, the client refreshes its
@@ -308,7 +308,8 @@ impl Fixture {
             BumpPartition { partition_index: id.partition.0, min_leader_epoch: epoch.0 - 1 };
         let topic = BumpTopic { topic_id: id.topic_id.0, partitions: vec![partition] };
         let request = Request::from(BumpLeaderEpochsRequest { topics: vec![topic] });
-        let response = controller_client::call(&self.any().host, request, PATIENCE).await.unwrap();
+        let response =
+            controller_client::call(&self.any().host, request, WAIT_TIMEOUT).await.unwrap();
         assert!(
             matches!(response, Response::BumpLeaderEpochs(response) if response.error_code == 0)
         );
@@ -318,7 +319,7 @@ impl Fixture {
     pub async fn wait_for_images(&self, what: &str, wanted: impl Fn(&MetadataImage) -> bool) {
         for node in self.cluster.brokers().values() {
             assert!(
-                node.host.wait_for_image(PATIENCE, &wanted).await,
+                node.host.wait_for_image(WAIT_TIMEOUT, &wanted).await,
                 "{what} on {}",
                 node.host.node_id()
             );
@@ -373,7 +374,7 @@ impl Fixture {
         let producer = ProducerId(PRODUCERS.fetch_add(1, Ordering::Relaxed));
         let batch = one_record(value).producer(producer, ProducerEpoch(0), Sequence(0)).build();
         let mut last = None;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(leader) = self.seen(id).leader {
                 last = self.write_to(leader, id, batch.clone(), -1).await;
@@ -416,7 +417,7 @@ impl Fixture {
     pub async fn read_from(&self, id: TopicIdPartition, from: i64) -> BTreeMap<i64, String> {
         let mut found = BTreeMap::new();
         let mut next = from;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             let response = match self.seen(id).leader {
                 Some(leader) => self.fetch(leader, id, next).await,
@@ -579,7 +580,7 @@ impl OpenConnection {
     /// closed.
     pub async fn exchange(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         self.stream.write_all(frame).await.ok()?;
-        let response = tokio::time::timeout(PATIENCE, self.read()).await;
+        let response = tokio::time::timeout(WAIT_TIMEOUT, self.read()).await;
         response.expect("a response or the end in time")
     }
 

@@ -13,7 +13,7 @@ use crate::harness::check;
 use crate::harness::clients::client::Client;
 use crate::harness::clients::writer::Writer;
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::{self, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Simulation, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 const LEADER: &str = "node/leader:t-0/partition/t-0";
@@ -48,7 +48,7 @@ fn client(simulation: &Simulation) -> Client {
 }
 
 async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while !condition().await {
         assert!(Instant::now() < end, "never: {what}");
         sleep(Duration::from_millis(5)).await;

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::harness::clients::client::{Client, partition_id};
 use crate::harness::clients::writer::Writer;
-use crate::harness::simulation::{self, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Simulation, WAIT_TIMEOUT};
 
 const HOUR_MS: i64 = 3_600_000;
 const SESSION: Duration = Duration::from_secs(6);
@@ -39,7 +39,7 @@ fn client(simulation: &Simulation) -> Client {
 /// Joins the group as its only member. Returns the coordinator and the member's heartbeat.
 async fn join(client: &Client) -> (NodeId, HeartbeatRequest) {
     let (node, kind) = (client.any_node().await, ShardKind::Group);
-    locate::ensure_topic(&node.host, kind, PATIENCE).await.unwrap();
+    locate::ensure_topic(&node.host, kind, WAIT_TIMEOUT).await.unwrap();
     let image = node.host.image();
     let partition = locate::group_partition(&image, GROUP).unwrap();
     let coordinator = locate::leader(&image, ShardId { kind, partition }).unwrap();

@@ -24,7 +24,7 @@ use tracing::Level;
 use crate::harness::clients::client::{Client, partition_id};
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time};
+use crate::harness::simulation::{Simulation, WAIT_TIMEOUT, in_virtual_time};
 
 const GROUP: &str = "readers";
 const TOPIC: &str = "input";
@@ -291,7 +291,7 @@ async fn story(simulation: &mut Simulation, protocol: Protocol) {
     }));
     nemesis::run(simulation, Options { faults: 8, power_cuts: false }).await;
     is_calm.store(true, Ordering::Relaxed);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !owners.lock().unwrap().is_balanced() && Instant::now() < deadline {
         sleep(Duration::from_millis(100)).await;
     }
@@ -339,7 +339,7 @@ fn no_task_has_two_active_owners_under_faults_with_many_seeds() {
 
 #[test]
 fn checker_detects_two_owners() {
-    let (mut owners, until) = (Owners::default(), Instant::now() + PATIENCE);
+    let (mut owners, until) = (Owners::default(), Instant::now() + WAIT_TIMEOUT);
     assert_eq!(owners.claim("a", &BTreeSet::from([1, 2]), until), Ok(()));
     assert!(owners.claim("b", &BTreeSet::from([2]), until).is_err());
     assert_eq!(owners.claim("a", &BTreeSet::from([1]), until), Ok(()));

@@ -24,7 +24,7 @@ use crate::harness::clients::reader::records_of;
 use crate::harness::clients::writer::Writer;
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{Crash, PATIENCE, Simulation, in_virtual_time};
+use crate::harness::simulation::{Crash, Simulation, WAIT_TIMEOUT, in_virtual_time};
 
 const TOPIC: &str = "jobs";
 const ACCEPT: i8 = 1;
@@ -221,7 +221,7 @@ impl Queue {
     /// Waits until the stored start offset is the log's end, and checks that no record was
     /// skipped. Ends the members, and returns the leader and that offset.
     async fn drain(&mut self) -> (NodeId, i64) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             sleep(Duration::from_secs(1)).await;
             assert!(self.members.try_join_next().is_none(), "a member failed");

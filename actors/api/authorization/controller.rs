@@ -21,12 +21,12 @@ use crate::request::context::RequestContext;
 use crate::request::session::Session;
 
 /// How long a request waits for a voter that is catching up.
-const LOAD_DEADLINE: Duration = Duration::from_secs(2);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Marks the ACLs as loaded if this voter has applied all committed metadata, or does so soon.
 pub(super) async fn load_acls(broker: &Broker) {
     let host = &broker.host;
-    let applied = tokio::time::timeout(LOAD_DEADLINE, describe_quorum::wait_until_applied(host));
+    let applied = tokio::time::timeout(LOAD_TIMEOUT, describe_quorum::wait_until_applied(host));
     if leads(host) || host.quorum_leader().is_some() && applied.await == Ok(true) {
         broker.has_loaded_acls.store(true, Ordering::Release);
     }

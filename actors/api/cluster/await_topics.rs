@@ -28,10 +28,10 @@ pub(crate) const SERVED_WAIT: Duration = Duration::from_secs(4);
 const HOLD: Duration = Duration::from_millis(250);
 
 /// A broker that is silent for this long is no longer waited for.
-const CALL_DEADLINE: Duration = Duration::from_millis(1_250);
+const CALL_TIMEOUT: Duration = Duration::from_millis(1_250);
 
-/// Waits up to `deadline` until all brokers serve the topics, as this node's image has them.
-pub(crate) async fn wait_until_served(host: &Host, names: &[&str], deadline: Duration) {
+/// Waits up to `timeout` until all brokers serve the topics, as this node's image has them.
+pub(crate) async fn wait_until_served(host: &Host, names: &[&str], timeout: Duration) {
     let image = host.image();
     let topics: Vec<AwaitedTopic> = names
         .iter()
@@ -43,7 +43,7 @@ pub(crate) async fn wait_until_served(host: &Host, names: &[&str], deadline: Dur
     }
     let waits: Vec<_> =
         image.cluster.unfenced().map(|broker| wait_for(host, broker.id, &topics)).collect();
-    if tokio::time::timeout(deadline, join_all(waits)).await.is_err() {
+    if tokio::time::timeout(timeout, join_all(waits)).await.is_err() {
         tracing::info!(node = %host.node_id(), "responding before all new partitions serve");
     }
 }
@@ -55,7 +55,7 @@ async fn wait_for(host: &Host, broker: NodeId, topics: &[AwaitedTopic]) {
     };
     loop {
         let request = AwaitTopicsRequest { topics: topics.to_vec() }.into();
-        match leader_client::call(host, broker, request, CALL_DEADLINE, is_expected).await {
+        match leader_client::call(host, broker, request, CALL_TIMEOUT, is_expected).await {
             Ok(response) if response.error_code() == ErrorCode::RequestTimedOut.code() => {}
             Ok(_) => return,
             Err(error) => return tracing::debug!(%error, "not waiting for this broker"),

@@ -29,8 +29,8 @@ const SHARE_VERSION: i16 = 6;
 /// First version with mirrors.
 const MIRROR_VERSION: i16 = 7;
 
-/// Deadline for creating a missing internal topic.
-const TOPIC_DEADLINE: Duration = Duration::from_secs(1);
+/// Timeout for creating a missing internal topic.
+const TOPIC_TIMEOUT: Duration = Duration::from_secs(1);
 
 const SHARE_KEY_TYPE: i8 = 2;
 const MIRROR_KEY_TYPE: i8 = 3;
@@ -52,7 +52,7 @@ pub async fn find_coordinator(
     }
     let kind = kind_of(request.key_type, context.version);
     let available = match &kind {
-        Ok(kind) => locate::ensure_topic(&context.broker.host, *kind, TOPIC_DEADLINE).await,
+        Ok(kind) => locate::ensure_topic(&context.broker.host, *kind, TOPIC_TIMEOUT).await,
         Err(_) => Ok(()),
     };
     if let (Ok(kind), Ok(())) = (&kind, &available)

@@ -14,7 +14,7 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
-use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
+use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::request::context::RequestContext;
 
 /// First version of ConsumerGroupHeartbeat in which members choose their ids (KIP-1082).
@@ -62,7 +62,7 @@ async fn send(
 ) -> Result<GroupResponse, ErrorCode> {
     let group_id = heartbeat.request.group_id.clone();
     let command = GroupCommand::ConsumerHeartbeat(Box::new(heartbeat));
-    call_coordinator(context, &group_id, command, CALL_DEADLINE).await
+    call_coordinator(context, &group_id, command, CALL_TIMEOUT).await
 }
 
 fn compile(regex: &str) -> Result<PatternSet, GroupError> {

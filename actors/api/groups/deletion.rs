@@ -61,8 +61,8 @@ async fn call(
     group_id: &str,
     command: GroupCommand,
 ) -> Result<GroupResponse, ErrorCode> {
-    let deadline = context.broker.host.config.groups.offsets_commit_timeout;
-    call_coordinator(context, group_id, command, deadline).await
+    let timeout = context.broker.host.config.groups.offsets_commit_timeout;
+    call_coordinator(context, group_id, command, timeout).await
 }
 
 /// Handles an OffsetDelete request.

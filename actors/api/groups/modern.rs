@@ -7,7 +7,7 @@ use protocol::error_code::ErrorCode;
 use protocol::messages;
 use raft::acl::{Operation, ResourceType};
 
-use super::{CALL_DEADLINE, GroupError, call_for_member};
+use super::{CALL_TIMEOUT, GroupError, call_for_member};
 use crate::api::{batching, merging};
 use crate::request::context::RequestContext;
 
@@ -90,7 +90,7 @@ async fn request_description(
         GroupKind::Share => GroupCommand::Share(group_id, ShareCommand::Describe),
         GroupKind::Streams => GroupCommand::DescribeStreamsGroup(group_id),
     };
-    Ok(call_for_member(context, id, command, CALL_DEADLINE).await?)
+    Ok(call_for_member(context, id, command, CALL_TIMEOUT).await?)
 }
 
 /// Implements [`Description`]. The generated types have the same fields, but no common trait.

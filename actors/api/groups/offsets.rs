@@ -28,7 +28,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
-use super::{CALL_DEADLINE, call_coordinator, is_from_mirror};
+use super::{CALL_TIMEOUT, call_coordinator, is_from_mirror};
 use crate::api::batching;
 use crate::api::merging;
 use crate::api::records::leader_offsets;
@@ -100,12 +100,12 @@ async fn coordinate<F: Future<Output = Result<GroupCommand, ErrorCode>>>(
 ) -> Vec<i16> {
     let group_id = request.group_id.clone();
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let deadline = context.broker.host.config.groups.offsets_commit_timeout;
+    let timeout = context.broker.host.config.groups.offsets_commit_timeout;
     let command = match command(request).await {
         Ok(command) => command,
         Err(code) => return vec![code.code(); count],
     };
-    match call_coordinator(context, &group_id, command, deadline).await {
+    match call_coordinator(context, &group_id, command, timeout).await {
         Ok(GroupResponse::CommitOffsets(response)) => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.map(|partition| partition.error_code).collect()
@@ -202,7 +202,7 @@ async fn fetch_group(
         });
     }
     let command = command(group.clone());
-    let result = match call_coordinator(context, &group.group_id, command, CALL_DEADLINE).await {
+    let result = match call_coordinator(context, &group.group_id, command, CALL_TIMEOUT).await {
         Ok(GroupResponse::FetchOffsets(mut result, mirrored)) => {
             // A consumer names its partitions, and must wait for their leaders. Tools need not.
             match raise_to_log_starts(context, &mut result, &mirrored).await {

@@ -14,7 +14,7 @@ use protocol::messages::{
 };
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
-use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
+use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::coordinators::share_states;
 use crate::request::context::RequestContext;
 
@@ -25,7 +25,7 @@ pub(super) async fn call(
     command: ShareCommand,
 ) -> Result<GroupResponse, ErrorCode> {
     let command = GroupCommand::Share(group_id.to_owned(), command);
-    call_coordinator(context, group_id, command, CALL_DEADLINE).await
+    call_coordinator(context, group_id, command, CALL_TIMEOUT).await
 }
 
 /// Handles a ShareGroupHeartbeat request.

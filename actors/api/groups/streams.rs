@@ -24,7 +24,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::is_internal;
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
-use super::{CALL_DEADLINE, GroupError, call_coordinator, client_identity};
+use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::api::admin::creation::create_topics;
 use crate::request::context::RequestContext;
 
@@ -68,7 +68,7 @@ async fn try_heartbeat(
     let heartbeat = StreamsHeartbeat { request, api_version: context.version, client };
     let command = GroupCommand::StreamsHeartbeat(Box::new(heartbeat));
     let (mut response, missing) =
-        match call_coordinator(context, &group_id, command, CALL_DEADLINE).await? {
+        match call_coordinator(context, &group_id, command, CALL_TIMEOUT).await? {
             GroupResponse::StreamsHeartbeat(response, missing) => (response, missing),
             other => return Err(other.into()),
         };

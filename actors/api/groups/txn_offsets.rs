@@ -40,7 +40,7 @@ const ABORTABLE_FROM: i16 = 4;
 const TOPIC_IDS_FROM: i16 = 6;
 
 /// How long the source may take to accept offsets, before the client has to send them again.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(4);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Offsets that go to the source of a mirror once they are pending here.
 struct ForwardedOffsets {
@@ -200,7 +200,7 @@ async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes: Vec
     let mut answer = None;
     if codes.iter().all(|code| **code == 0) {
         let call = sources.commit_offsets(&offsets.mirror, offsets.request);
-        answer = timeout(SOURCE_PATIENCE, call).await.ok().flatten();
+        answer = timeout(SOURCE_TIMEOUT, call).await.ok().flatten();
     }
     let result = match answer {
         Some(Ok(_)) => return,

@@ -16,11 +16,11 @@ use crate::host::peers::Plane;
 use crate::request::broker::Broker;
 
 /// How long to wait for a port that has just been set, and how often to check.
-const OPEN_DEADLINE: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const OPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Deadline for the response of a broker.
-const BROKER_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for the response of a broker.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds where the mirrors' ports lead and, if requested, their addresses.
 pub(super) async fn add(host: &Host, mirrors: &mut [DescribedMirror], with_addresses: bool) {
@@ -40,7 +40,7 @@ pub(super) async fn add(host: &Host, mirrors: &mut [DescribedMirror], with_addre
 async fn query(host: &Host, node: NodeId, mirror: &str) -> BrokerBootstrapPort {
     let request = DescribeBootstrapPortRequest { mirror: mirror.to_owned() };
     let link = host.peers.link(node, Plane::Data);
-    let problem = match link.call(request.into(), BROKER_DEADLINE).await {
+    let problem = match link.call(request.into(), BROKER_TIMEOUT).await {
         Ok(Response::DescribeBootstrapPort(response)) => match response.port {
             Some(port) => return port,
             None => Problem::PortNotOpen,
@@ -55,7 +55,7 @@ pub async fn here(
     broker: &Broker,
     request: &DescribeBootstrapPortRequest,
 ) -> DescribeBootstrapPortResponse {
-    let until = Instant::now() + OPEN_DEADLINE;
+    let until = Instant::now() + OPEN_TIMEOUT;
     loop {
         let port = broker.bootstrap_ports.lock().get(request.mirror.as_str()).cloned();
         if port.is_some() || Instant::now() >= until {

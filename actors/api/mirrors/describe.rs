@@ -42,14 +42,14 @@ use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport, own_log};
 use crate::request::broker::Broker;
 
-/// Deadline for the report of one partition.
-const REPORT_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for the report of one partition.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Deadline for the response of another broker.
-const LEADER_DEADLINE: Duration = Duration::from_secs(3);
+/// Timeout for the response of another broker.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Deadline for reading states from the coordinators.
-const STATES_DEADLINE: Duration = Duration::from_secs(3);
+/// Timeout for reading states from the coordinators.
+const STATES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Rows by mirror, topic name and partition.
 pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
@@ -303,7 +303,7 @@ fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> 
 pub(super) async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> {
     let (sender, reply) = oneshot::channel();
     partition.mirror(MirrorInput::Describe(RpcReplyPort::from(sender)));
-    tokio::time::timeout(REPORT_DEADLINE, reply).await.ok()?.ok()
+    tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()
 }
 
 /// Whether a log that is not stopped was compared with the source's.
@@ -403,7 +403,7 @@ async fn query_broker(
         })
     };
     let request = Request::from(request);
-    match leader_client::call(&broker.host, node, request, LEADER_DEADLINE, leads).await {
+    match leader_client::call(&broker.host, node, request, LEADER_TIMEOUT, leads).await {
         Ok(Response::DescribeMirrorDetails(response)) => flat(response),
         Ok(other) => {
             tracing::error!(%node, key = ?other.api_key(), "an unexpected response type");
@@ -446,7 +446,7 @@ async fn complete(
             continue;
         }
         let requested: Vec<TopicIdPartition> = unreported.iter().map(|(_, at, _)| *at).collect();
-        let stored = mirror_states::read(&broker.shards, mirror, requested, STATES_DEADLINE).await;
+        let stored = mirror_states::read(&broker.shards, mirror, requested, STATES_TIMEOUT).await;
         for (key, at, role) in unreported {
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);

@@ -16,7 +16,7 @@ use crate::host::peers::Plane;
 use crate::request::context::RequestContext;
 
 /// Short, because a silent broker must not delay the next renewal for the others.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a request begins or ends a drain, or changes what it does to the bootstrap port. Only
 /// such requests are audited, because a drain renews its lease every second.
@@ -71,7 +71,7 @@ pub async fn everywhere(
     let brokers = Vec::from_iter(image.cluster.unfenced().map(|broker| broker.id));
     let calls = brokers.into_iter().map(|node| async move {
         let link = host.peers.link(node, Plane::Data);
-        if let Err(error) = link.call(lease.clone().into(), DEADLINE).await {
+        if let Err(error) = link.call(lease.clone().into(), TIMEOUT).await {
             tracing::debug!(%node, %error, "a broker did not get the lease of a drain");
         }
     });
@@ -85,7 +85,7 @@ pub async fn here(host: &Host, request: &ApplyDrainLeaseRequest) -> ApplyDrainLe
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;
     // A lease ends only once this broker knows of the stop that has followed the drain.
-    if !duration.is_zero() || host.wait_for_image(DEADLINE, has_caught_up).await {
+    if !duration.is_zero() || host.wait_for_image(TIMEOUT, has_caught_up).await {
         let image = host.image();
         let topics = request.topics.iter().filter_map(|name| {
             let topic = image.topics.by_name(name)?;

@@ -15,8 +15,8 @@ use crate::host::leader_client;
 use crate::partition::mirror::MirrorInput;
 use crate::request::context::RequestContext;
 
-/// Deadline for notifying another leader.
-const DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for notifying another leader.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of the requested topics that are already active in this mirror.
 pub(super) fn already_active<'a>(
@@ -51,8 +51,7 @@ pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>, di
         let request = Request::from(RetryMirrorTopicsRequest { topics: topics.clone(), discard });
         async move {
             let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, topics);
-            let outcome =
-                leader_client::call(&broker.host, leader, request, DEADLINE, leads).await;
+            let outcome = leader_client::call(&broker.host, leader, request, TIMEOUT, leads).await;
             if let Err(error) = outcome {
                 tracing::debug!(%leader, %error, "the leader was not notified");
             }

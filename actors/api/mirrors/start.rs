@@ -42,14 +42,14 @@ use crate::mirrors::source::survey::TopicListing;
 use crate::mirrors::start_parts::parts;
 use crate::request::context::RequestContext;
 
-/// Deadline for each of the two requests to the source.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for each of the two requests to the source.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The same for topics that exist here, which can start while the source is down.
-const OPTIONAL_DEADLINE: Duration = Duration::from_secs(2);
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the mirror's actor, and how often to check.
-const HANDLE_DEADLINE: Duration = Duration::from_secs(5);
+const HANDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDLE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why the whole request or one topic is refused.
@@ -298,10 +298,10 @@ async fn list_source(
         !lists_all && request.topics.iter().all(|topic| is_resolved(topic) && exists_here(topic));
     let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
     let names = (!lists_all).then(|| names.collect());
-    let deadline = if is_optional { OPTIONAL_DEADLINE } else { SOURCE_DEADLINE };
+    let timeout = if is_optional { OPTIONAL_TIMEOUT } else { SOURCE_TIMEOUT };
     let list = async {
         let mirror = handle(context, &request.mirror_name).await?;
-        mirror.list_topics(names, deadline).await.map_err(|error| refusal_of(&error))
+        mirror.list_topics(names, timeout).await.map_err(|error| refusal_of(&error))
     };
     match list.await {
         Ok(listing) => Ok(Some(listing)),
@@ -316,7 +316,7 @@ fn is_resolved(topic: &StartMirrorTopic) -> bool {
 
 /// The mirror on this broker. Waits for one that was just created or is restarting.
 async fn handle(context: &RequestContext, mirror: &str) -> Result<MirrorHandle, StartError> {
-    let end = Instant::now() + HANDLE_DEADLINE;
+    let end = Instant::now() + HANDLE_TIMEOUT;
     loop {
         if let Some(handle) = context.broker.mirrors.get(mirror) {
             return Ok(handle);

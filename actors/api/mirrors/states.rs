@@ -11,8 +11,8 @@ use raft::MirrorDesired;
 use crate::coordinators::mirror_states;
 use crate::request::context::RequestContext;
 
-/// Deadline for reading the states.
-const STATES_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for reading the states.
+const STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The named topics of the mirror with this desired state that have a partition in a state which
 /// `accepts` refuses: that partition and its state.
@@ -43,7 +43,7 @@ pub(super) async fn unfit(
         return BTreeMap::new();
     }
     let shards = &context.broker.shards;
-    let states = mirror_states::read(shards, mirror, partitions, STATES_DEADLINE).await;
+    let states = mirror_states::read(shards, mirror, partitions, STATES_TIMEOUT).await;
     let states = states.iter().filter_map(|(at, state)| Some((at, state.as_ref().ok()?.state)));
     let unfit = states.filter(|(_, state)| !accepts(*state));
     unfit

@@ -29,8 +29,8 @@ use crate::request::broker::Broker;
 /// How long a leader reads its logs for one request.
 const READ_TIME: Duration = Duration::from_secs(2);
 
-/// Deadline for the response of a leader.
-const LEADER_DEADLINE: Duration = Duration::from_secs(5);
+/// Timeout for the response of a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The search for a commit begins this long before the transaction's oldest aborted record: its
 /// other records may be older, and the producer's clock ahead of the source's.
@@ -104,7 +104,7 @@ async fn query_leader(
     let leader = leader.ok_or(Problem::CountLacksLeader)?;
     let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &scan.topics);
     let called =
-        leader_client::call(&broker.host, leader, scan.clone().into(), LEADER_DEADLINE, leads);
+        leader_client::call(&broker.host, leader, scan.clone().into(), LEADER_TIMEOUT, leads);
     let response = ScanMirrorLogsResponse::try_from(called.await.map_err(Problem::other)?);
     Ok(response.map_err(Problem::other)?.removals)
 }

@@ -22,7 +22,7 @@ const WINDOW_MS: i64 = 120_000;
 /// The least time between two samples. It limits their number, and a gap seems longer by less.
 const STEP_MS: i64 = 250;
 
-/// Well within the deadline of a description. The caller requests the rest again.
+/// Well within the timeout of a description. The caller requests the rest again.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Sets the longest gap in the rows of `topics` that this broker leads, if their logs can be read.

@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::host::leader_client;
 
 /// The time for all leaders to respond.
-const DEADLINE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends one ListOffsets request for `timestamp` to each leader. Partitions whose leader is
 /// missing or does not respond are left out.
@@ -46,7 +46,7 @@ async fn query_leader(
         led.iter().any(|id| now.topics.partition(*id).is_some_and(|it| it.leader == Some(leader)))
     };
     let request = request_for(image, led, timestamp).into();
-    let response = leader_client::call(host, leader, request, DEADLINE, leads).await;
+    let response = leader_client::call(host, leader, request, TIMEOUT, leads).await;
     let Ok(Response::ListOffsets(response)) = response else { return Vec::new() };
     let mut offsets = Vec::new();
     for topic in response.topics {

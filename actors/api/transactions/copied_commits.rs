@@ -19,7 +19,7 @@ use protocol::messages::find_transaction_response::TransactionPart;
 use protocol::messages::{EndTxnRequest, FindTransactionRequest, FindTransactionResponse};
 use raft::{MetadataImage, MirrorDesired, MirrorStop, PartitionImage, StopState, TopicImage};
 
-use super::CALL_DEADLINE;
+use super::CALL_TIMEOUT;
 use crate::api::records::serving_replica::{AllowedReplicas, serving_replica};
 use crate::host::Host;
 use crate::host::peers::Plane;
@@ -133,7 +133,7 @@ async fn search(
                 .collect(),
         };
         calls.push(async move {
-            host.peers.link(leader, Plane::Data).call(request.into(), CALL_DEADLINE).await
+            host.peers.link(leader, Plane::Data).call(request.into(), CALL_TIMEOUT).await
         });
     }
     let mut parts = Vec::new();

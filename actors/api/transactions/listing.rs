@@ -14,7 +14,7 @@ use protocol::messages::{
 use raft::acl::Operation::Describe;
 use raft::acl::ResourceType::{Topic, TransactionalId};
 
-use super::{CALL_DEADLINE, call_coordinator};
+use super::{CALL_TIMEOUT, call_coordinator};
 use crate::api::{batching, merging};
 use crate::coordinators::locate;
 use crate::request::context::RequestContext;
@@ -76,7 +76,7 @@ async fn list_all(
     let (mut all, filter) = (Vec::new(), TransactionFilter::of(request));
     for shard in shards.map_err(|refusal| refusal.code())? {
         let command = TransactionCommand::List(Arc::clone(&filter));
-        match shard.call_for(context.sender(), command, CALL_DEADLINE).await {
+        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
             Ok(TransactionResponse::Listed(states)) => all.extend(states),
             Ok(_) => return Err(ErrorCode::UnknownServerError),
             // Its transactions have moved to another node.

@@ -26,11 +26,11 @@ use crate::host::leader_client;
 use crate::runtime::retries::Retries;
 
 /// Longer than the coordinator waits for its own log.
-const DEADLINE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long an add is repeated while the previous transaction is still ending. A client would wait
 /// longer, and send its records again.
-const CONCURRENT_PATIENCE: Duration = Duration::from_millis(100);
+const CONCURRENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// What the version of a request says about its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,10 +129,10 @@ impl Transaction<'_> {
     /// Has the coordinator confirm that the partitions are part of the transaction, or add them.
     pub(crate) async fn verify(&self, host: &Arc<Host>, partitions: &Unverified<'_>) -> Verdicts {
         // A producer that has followed a failover writes before it looks for its coordinator.
-        if Box::pin(locate::ensure_topic(host, ShardKind::Transaction, DEADLINE)).await.is_err() {
+        if Box::pin(locate::ensure_topic(host, ShardKind::Transaction, TIMEOUT)).await.is_err() {
             return Verdicts::all(ErrorCode::CoordinatorNotAvailable);
         }
-        let (mut retries, end) = (Retries::BETWEEN_NODES, Instant::now() + CONCURRENT_PATIENCE);
+        let (mut retries, end) = (Retries::BETWEEN_NODES, Instant::now() + CONCURRENT_TIMEOUT);
         loop {
             let verdicts = self.call(host, partitions).await;
             if self.protocol != TransactionProtocol::ImplicitAdd
@@ -151,7 +151,7 @@ impl Transaction<'_> {
         };
         let leads = |image: &MetadataImage| self.coordinator(image) == Some(node);
         let request = self.request(partitions).into();
-        let response = match leader_client::call(host, node, request, DEADLINE, leads).await {
+        let response = match leader_client::call(host, node, request, TIMEOUT, leads).await {
             Ok(Response::AddPartitionsToTxn(response)) => response,
             Ok(_) => return Verdicts::all(ErrorCode::UnknownServerError),
             Err(error) => {

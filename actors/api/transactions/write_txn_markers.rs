@@ -26,7 +26,7 @@ use crate::partition::{Acks, AppendRequest};
 use crate::request::broker::Broker;
 
 /// How long a marker may take to be committed: Kafka's default `request.timeout.ms`.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first `transaction.version` in which a marker raises the producer's epoch.
 const OWN_EPOCH_FROM: i8 = 2;
@@ -110,7 +110,7 @@ async fn begin(
         guard,
         taken: None,
     });
-    let code = timeout(DEADLINE, written).map(|written| match written {
+    let code = timeout(TIMEOUT, written).map(|written| match written {
         Ok(Ok(_)) => ErrorCode::None,
         Ok(Err(error)) => error.code(),
         Err(_elapsed) => ErrorCode::RequestTimedOut,
@@ -128,7 +128,7 @@ fn end_offsets(
     let not_ready = ErrorCode::NotLeaderOrFollower;
     let shard = locate::shard::<GroupMachine>(&broker.shards, partition).map_err(|_| not_ready)?;
     Ok(Box::pin(async move {
-        match shard.call(command, DEADLINE).await {
+        match shard.call(command, TIMEOUT).await {
             Ok(GroupResponse::EndTransaction(code)) if code != ErrorCode::NotCoordinator => code,
             Ok(_) | Err(_) => not_ready,
         }

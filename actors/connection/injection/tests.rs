@@ -22,7 +22,7 @@ use protocol::messages::{
 use super::*;
 use crate::connection::Connection;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::test_nodes::{PATIENCE, TestNodes, at};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at};
 
 const CODE: i16 = ErrorCode::KafkaStorageError.code();
 
@@ -232,9 +232,9 @@ async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
         let (nodes, topic) = with_topic().await;
         let (client, request) = (connect(&nodes, "app").await.unwrap(), records(topic, 1));
         add(&nodes, ApiKey::Produce, action, |_| ());
-        let write = async || Some(results(client.call(&request, PATIENCE).await.ok()?)[0].1);
+        let write = async || Some(results(client.call(&request, WAIT_TIMEOUT).await.ok()?)[0].1);
         assert_eq!(<[_; 2]>::from(tokio::join!(write(), write())), offsets);
-        assert_eq!(nodes.produce(1, at(topic, 0), 1, PATIENCE).await, Ok(log_end));
+        assert_eq!(nodes.produce(1, at(topic, 0), 1, WAIT_TIMEOUT).await, Ok(log_end));
     }
 }
 
@@ -244,7 +244,7 @@ async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session(
     let client = connect(&nodes, "app").await.unwrap();
     let fetch = async |session_id, session_epoch, topics| {
         let request = FetchRequest { session_id, session_epoch, topics, ..Default::default() };
-        FetchResponse::try_from(client.call(&request.into(), PATIENCE).await.unwrap()).unwrap()
+        FetchResponse::try_from(client.call(&request.into(), WAIT_TIMEOUT).await.unwrap()).unwrap()
     };
     let partitions = [0, 1].map(|partition| FetchPartition { partition, ..Default::default() });
     let topic = FetchTopic { topic: "t".into(), topic_id: topic.0, partitions: partitions.into() };

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::*;
 use crate::connection::Connection;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::test_nodes::{PATIENCE, TestNodes};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT};
 
 const SESSION: Duration = Duration::from_secs(60);
 const ALICE: &str = "\0alice\0secret";
@@ -54,7 +54,7 @@ impl Client {
     async fn exchange(&mut self, frames: &[u8]) -> Option<Bytes> {
         // Responses can still be read once the other side has closed.
         let _ = self.0.write_all(frames).await;
-        let length = timeout(LOGIN_DEADLINE / 2, self.0.read_u32()).await.unwrap().ok()?;
+        let length = timeout(LOGIN_TIMEOUT / 2, self.0.read_u32()).await.unwrap().ok()?;
         let mut frame = vec![0; length as usize];
         self.0.read_exact(&mut frame).await.unwrap();
         Some(frame.into())
@@ -121,14 +121,14 @@ async fn request_pipelined_behind_a_login_is_served_only_if_that_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn frame_limit_and_deadline_apply_only_until_the_login() {
+async fn frame_limit_and_timeout_apply_only_until_the_login() {
     let nodes = node().await;
     assert_eq!(Client::connect(&nodes).exchange(&40_001_u32.to_be_bytes()).await, None);
     let (mut late, mut prompt) = (Client::connect(&nodes), Client::connect(&nodes));
     assert_eq!(prompt.log_in(ALICE).await, Some(0));
     for expected in [Some(0), Some(0), None] {
         assert_eq!(late.code(ApiVersionsRequest::default(), 0).await, expected);
-        sleep(LOGIN_DEADLINE * 2 / 3).await;
+        sleep(LOGIN_TIMEOUT * 2 / 3).await;
     }
     assert_eq!(prompt.code(message(&"x".repeat(50_000)), 1).await, Some(34));
     assert!(prompt.is_served().await);
@@ -193,7 +193,7 @@ async fn scram_session_is_renewed_until_its_user_is_deleted() {
     let wrong_password = open(&nodes, "wrong").await.unwrap_err().to_string();
     let connection = open(&nodes, "secret").await.unwrap();
     sleep(SESSION * 2).await;
-    connection.call(&DescribeClusterRequest::default().into(), PATIENCE).await.unwrap();
+    connection.call(&DescribeClusterRequest::default().into(), WAIT_TIMEOUT).await.unwrap();
     nodes.agree(&carol(None));
     timeout(SESSION, connection.closed()).await.unwrap();
     assert_eq!(open(&nodes, "secret").await.unwrap_err().to_string(), wrong_password);

@@ -17,7 +17,7 @@ use crate::mirrors::shared::MirrorShared;
 const INTERVAL: Duration = Duration::from_millis(400);
 
 /// Probes overlap, so this also limits their number: at most ten for each address.
-const DEADLINE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Never returns.
 pub(super) async fn run(shared: &MirrorShared, mirror_client: &Client) {
@@ -28,7 +28,7 @@ pub(super) async fn run(shared: &MirrorShared, mirror_client: &Client) {
 /// Keeps the list of the source's brokers current, which is also a probe of one of them.
 async fn list_brokers(client: &Client) {
     loop {
-        drop(client.refresh(DEADLINE).await);
+        drop(client.refresh(TIMEOUT).await);
         sleep(INTERVAL).await;
     }
 }
@@ -63,7 +63,7 @@ async fn probe(shared: &MirrorShared, options: &ClientOptions, address: String) 
         options.backoff,
         options.seed,
     );
-    if let Err(net::Error::NotAuthenticated { .. }) = link.connection(DEADLINE).await {
+    if let Err(net::Error::NotAuthenticated { .. }) = link.connection(TIMEOUT).await {
         shared.has_response.store(true, Ordering::Relaxed);
     }
     link.disconnect();

@@ -20,8 +20,8 @@ use crate::mirrors::source::{self, CallError, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
 
-/// Deadline for all responses: an operator is waiting for them.
-const DEADLINE: Duration = Duration::from_millis(800);
+/// Timeout for all responses: an operator is waiting for them.
+const TIMEOUT: Duration = Duration::from_millis(800);
 
 /// A partition whose end at the source no fetch reports.
 #[derive(Debug, Clone)]
@@ -60,11 +60,11 @@ async fn refresh(
     shared: &MirrorShared,
     partitions: Vec<UnfetchedPartition>,
 ) -> Result<(), CallError> {
-    let until = Instant::now() + DEADLINE;
+    let until = Instant::now() + TIMEOUT;
     let names: BTreeSet<TopicName> =
         partitions.iter().map(|one| one.partition.topic.clone()).collect();
     let names: Vec<TopicName> = names.into_iter().collect();
-    let metadata = client.call_any(metadata_request(Some(&names)), DEADLINE).await?;
+    let metadata = client.call_any(metadata_request(Some(&names)), TIMEOUT).await?;
     let survey = Survey::new(MetadataResponse::try_from(metadata)?).with_local_ids(&host.image());
     check_cluster(host, &shared.name, survey.cluster_id.as_deref()).map_err(CallError::Source)?;
     let mut led: BTreeMap<i32, Vec<UnfetchedPartition>> = BTreeMap::new();

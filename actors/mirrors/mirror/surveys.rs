@@ -10,9 +10,9 @@ use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicName};
 use storage::ReadView;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_DEADLINE, Reply, source_error};
+use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
 use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::survey::{Missing, Survey, TopicFault};
 use crate::mirrors::source::{self, CallError, SurveyPlan};
@@ -20,8 +20,8 @@ use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::{respond, send_after};
 use crate::runtime::runtimes::AbortOnDrop;
 
-/// Deadline for one survey.
-const SURVEY_DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for one survey.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Minimum interval between surveys, so that concurrent queries share one.
 const SURVEY_PAUSE: Duration = Duration::from_millis(20);
@@ -37,8 +37,8 @@ const MISSING_UNCONFIRMED: Duration = Duration::from_secs(30);
 /// at a few seconds.
 const WATCHED_FAILURES: u32 = 2;
 
-/// Deadline for an epoch query: thousands of partitions may send one at once.
-const EPOCH_QUERY_DEADLINE: Duration = Duration::from_secs(15);
+/// Timeout for an epoch query: thousands of partitions may send one at once.
+const EPOCH_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A query that waits for the next survey.
 #[derive(Debug)]
@@ -232,7 +232,7 @@ impl MirrorState {
         let number = self.surveys.number;
         let (client, myself) = (self.client.clone(), self.myself.clone());
         let task = self.host.runtimes.spawn_data(async move {
-            let outcome = source::survey(client, plan, SURVEY_DEADLINE).await;
+            let outcome = source::survey(client, plan, SURVEY_TIMEOUT).await;
             if myself.cast(MirrorMsg::Surveyed { number, outcome }).is_err() {
                 tracing::trace!("the mirror is gone");
             }
@@ -380,15 +380,18 @@ impl MirrorState {
         let id = partition.id();
         let client = self.client.clone();
         let samples = Arc::clone(&self.host.mirror_permits.source_samples);
-        let source = SourceLog { client, partition, leader, deadline: REQUEST_DEADLINE, samples };
+        let source = SourceLog { client, partition, leader, timeout: REQUEST_TIMEOUT, samples };
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
         let pushed = stop.and_then(|stop| Some(stop.push_back.as_ref()?.pushed.source_epoch));
         self.spawn(async move {
             // By then the caller has timed out, and will retry.
-            let result =
-                timeout(EPOCH_QUERY_DEADLINE, source.common_prefix(&log, epoch, pushed)).await;
+            let result = tokio::time::timeout(
+                EPOCH_QUERY_TIMEOUT,
+                source.common_prefix(&log, epoch, pushed),
+            )
+            .await;
             let Ok(end) = result else { return };
             let end = end.map_err(|failure| match failure {
                 // Only this broker is down; the retry finds the new leader.

@@ -29,8 +29,8 @@ use crate::runtime::mailbox::{respond, send_after};
 /// The pause before the first sync after a start.
 const EARLY_SYNC_PAUSE: Duration = Duration::from_millis(500);
 
-/// Deadline for recording a cluster id at the controller.
-const RECORD_DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for recording a cluster id at the controller.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl MirrorState {
     /// Handles a change of this mirror in the image.
@@ -167,7 +167,7 @@ impl MirrorState {
         let host = Arc::clone(&self.host);
         let mirror = self.shared.name.clone();
         self.spawn(async move {
-            let response = controller_client::call(&host, request.into(), RECORD_DEADLINE).await;
+            let response = controller_client::call(&host, request.into(), RECORD_TIMEOUT).await;
             if let Ok(Response::RecordSourceClusterId(response)) = &response
                 && response.error_code == 0
             {

@@ -22,8 +22,8 @@ use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
 use crate::mirrors::source::CallError;
 use crate::mirrors::source::common_epoch::SourceLog;
 
-/// Deadline for each query.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for each query.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The progress of the comparison with the source's current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl MirrorFetcherState {
             client: self.client.clone(),
             partition: assigned.partition.clone(),
             leader: self.id.broker,
-            deadline: DEADLINE,
+            timeout: TIMEOUT,
             samples: Arc::clone(&self.host.mirror_permits.source_samples),
         };
         let (view, myself) = (Arc::clone(view), self.myself.clone());

@@ -30,7 +30,7 @@ pub(super) struct Fetch {
     /// Partitions with a new position. With a source before version 12, a separate request checks
     /// that its log continues from there; later ones check that with each fetch.
     pub(super) unchecked: Vec<EpochCheck>,
-    pub(super) deadline: Duration,
+    pub(super) timeout: Duration,
     /// Whether to measure the round trip too.
     pub(super) probe: bool,
 }
@@ -49,15 +49,15 @@ pub struct SourceResponse {
 impl Fetch {
     /// Sends the request and waits for the response.
     pub(super) async fn run(self) -> Result<SourceResponse, CallError> {
-        let Fetch { client, broker, lane, client_id, mut request, unchecked, deadline, probe } =
+        let Fetch { client, broker, lane, client_id, mut request, unchecked, timeout, probe } =
             self;
         let link = client.reconnecting(broker, lane);
-        let connection = link.connection(deadline).await?;
+        let connection = link.connection(timeout).await?;
         let version = connection.version(ApiKey::Fetch).ok_or_else(|| {
             CallError::Link(format!("broker {broker} supports none of our Fetch versions"))
         })?;
         if version < LAST_FETCHED_EPOCH_FROM {
-            let compared = compare(&connection, &unchecked, deadline).await;
+            let compared = compare(&connection, &unchecked, timeout).await;
             if let Some(response) = compared.map_err(|error| CallError::Link(error.to_string()))? {
                 return Ok(SourceResponse { body: response, ..SourceResponse::default() });
             }
@@ -66,9 +66,8 @@ impl Fetch {
         }
         let (request, began) = (Request::from(request), Instant::now());
         // The probe goes just ahead of the fetch, so neither waits for the other.
-        let probe =
-            async { if probe { connection.round_trip(deadline).await.ok() } else { None } };
-        let fetch = connection.call_as(&client_id, &request, deadline);
+        let probe = async { if probe { connection.round_trip(timeout).await.ok() } else { None } };
+        let fetch = connection.call_as(&client_id, &request, timeout);
         let (round_trip, result) = join(probe, fetch).await;
         let response = match result {
             Ok(response) => {
@@ -92,14 +91,14 @@ impl Fetch {
 async fn compare(
     connection: &Connection,
     unchecked: &[EpochCheck],
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Option<FetchResponse>, Error> {
     // Before version 2 (Kafka 2.1) the response is not reliable.
     if unchecked.is_empty() || connection.version(ApiKey::OffsetForLeaderEpoch).is_none() {
         return Ok(None);
     }
     let request = Request::from(epoch_check::request(unchecked));
-    let response = connection.call(&request, deadline).await?;
+    let response = connection.call(&request, timeout).await?;
     let response = OffsetForLeaderEpochResponse::try_from(response)?;
     Ok(epoch_check::refusals(unchecked, &response))
 }

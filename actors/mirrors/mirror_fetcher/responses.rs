@@ -27,14 +27,14 @@ use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::mailbox::respond;
 use crate::runtime::runtimes::AbortOnDrop;
 
-/// Deadline for one append.
-const APPEND_DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for one append.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// More than this of a partition is appended in several steps, so that other writes get a turn.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Deadline for looking up a log's start.
-const LOG_START_DEADLINE: Duration = Duration::from_secs(10);
+/// Timeout for looking up a log's start.
+const LOG_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause between the fetches of a partition that has no disk space.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(4);
@@ -84,7 +84,7 @@ impl Append {
         loop {
             let (first, next) = take_first(&mut rest, APPEND_BYTES_MAX);
             let position = partition
-                .mirror_append(leader_epoch, fetched_from, first, source, APPEND_DEADLINE)
+                .mirror_append(leader_epoch, fetched_from, first, source, APPEND_TIMEOUT)
                 .await?;
             let next = next.filter(|_| !is_released.load(Ordering::Relaxed));
             let Some(next) = next else { return Ok(position) };
@@ -439,7 +439,7 @@ impl MirrorFetcherState {
         let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
-            let start = source::log_start(client, partition, broker, LOG_START_DEADLINE).await;
+            let start = source::log_start(client, partition, broker, LOG_START_TIMEOUT).await;
             let message = MirrorFetcherMsg::LogStartFound { partition: id, valid_from, start };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");

@@ -19,10 +19,10 @@ use super::*;
 use crate::mirrors::fake_source::{self, BROKER};
 use crate::partition::{PartitionHandle, PartitionMsg, PartitionShared};
 use crate::supervision::registry::Registry;
-use crate::test_nodes::{PATIENCE, TestNodes, record, stored};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, record, stored};
 
 async fn next<M>(messages: &mut mpsc::UnboundedReceiver<M>) -> M {
-    tokio::time::timeout(PATIENCE, messages.recv()).await.unwrap().unwrap()
+    tokio::time::timeout(WAIT_TIMEOUT, messages.recv()).await.unwrap().unwrap()
 }
 
 struct Fetcher {
@@ -74,7 +74,7 @@ impl Fetcher {
         } else {
             // The source responds to no fetch: the test does.
             let client = fake_source::start(|_| unreachable!(), |_| None).await;
-            client.refresh(PATIENCE).await.unwrap();
+            client.refresh(WAIT_TIMEOUT).await.unwrap();
             client
         };
         let args = MirrorFetcherArgs {
@@ -132,7 +132,7 @@ impl Fetcher {
     async fn release(&self) {
         let handle = MirrorFetcherHandle::new(self.actor.clone());
         let released = handle.release(self.partition.id()).unwrap();
-        tokio::time::timeout(PATIENCE, released).await.unwrap().unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, released).await.unwrap().unwrap();
     }
 
     /// Delivers the response to a request.
@@ -249,7 +249,7 @@ async fn release_waits_for_the_append_in_flight() {
     tokio::task::yield_now().await;
     assert!(released.try_recv().is_err());
     reply.send(appended(3)).unwrap();
-    tokio::time::timeout(PATIENCE, released).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, released).await.unwrap().unwrap();
 }
 
 #[tokio::test]

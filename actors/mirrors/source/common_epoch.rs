@@ -35,8 +35,8 @@ pub struct SourceLog {
     pub partition: SourcePartition,
     /// The broker that leads it.
     pub leader: i32,
-    /// Deadline for each request.
-    pub deadline: Duration,
+    /// Timeout for each request.
+    pub timeout: Duration,
     /// The node's permits for samples in memory.
     pub samples: Arc<SamplePermits>,
 }
@@ -57,9 +57,9 @@ impl SourceLog {
             LeaderEpoch::NONE => (log.log_end(), false),
             _ => self.prefix_end(log, epoch).await?,
         };
-        let SourceLog { client, partition, leader, deadline, .. } = self;
+        let SourceLog { client, partition, leader, timeout, .. } = self;
         let source_start =
-            source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
+            source::list_offset(client, partition, *leader, source::EARLIEST, *timeout).await?;
         let pushed_end = match pushed_epoch.filter(|epoch| *epoch != LeaderEpoch::NONE) {
             Some(epoch) => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
             None => None,
@@ -154,7 +154,7 @@ impl SourceLog {
     /// As [`SourceLog::common_prefix`].
     pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, CallError> {
         let (client, partition) = (self.client.clone(), self.partition.clone());
-        source::epoch_end(client, partition, self.leader, epoch, self.deadline).await
+        source::epoch_end(client, partition, self.leader, epoch, self.timeout).await
     }
 
     /// Whether the last record that both logs have at `offsets` differs at the source. `None` if
@@ -185,17 +185,17 @@ impl SourceLog {
         &self,
         from: Offset,
     ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
-        let SourceLog { client, partition, leader, deadline, samples } = self;
+        let SourceLog { client, partition, leader, timeout, samples } = self;
         if samples.fetches.available_permits() == 0 {
             let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
             let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
             let at = Position { partition: id, topic_id: partition.topic_id, offset: from.0 };
-            if let Some(found) = client.peek(*leader, at, 0, *deadline).await {
+            if let Some(found) = client.peek(*leader, at, 0, *timeout).await {
                 return Ok(source::check_sample(partition, found)?.map(|sample| (sample, permit)));
             }
         }
         let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
-        Ok(source::sample(client, partition, *leader, from, *deadline)
+        Ok(source::sample(client, partition, *leader, from, *timeout)
             .await?
             .map(|sample| (sample, permit)))
     }

@@ -28,12 +28,12 @@ pub use self::samples::Sample;
 use super::{CallError, SourceSettings, SurveyPlan, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
-/// Deadline for each request.
-const DEADLINE_MS: u16 = 10_000;
-const DEADLINE: Duration = Duration::from_millis(DEADLINE_MS as u64);
+/// Timeout for each request.
+const TIMEOUT_MS: u16 = 10_000;
+const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 
 /// How long to wait for elections at the source, and how often to check.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
 
 /// The timestamp with which ListOffsets requests the first offset on the broker's own disk.
@@ -124,7 +124,7 @@ impl RangeQuery<'_> {
         if topics.is_empty() || (self.position == StartPosition::Earliest && !self.with_sizes) {
             return Ok(CopyRanges::new());
         }
-        let until = Instant::now() + ELECTION_PATIENCE;
+        let until = Instant::now() + ELECTION_TIMEOUT;
         loop {
             match Box::pin(self.attempt(topics)).await {
                 Err(CallError::Source(SourceError::NotLeader)) if Instant::now() < until => {
@@ -138,7 +138,7 @@ impl RangeQuery<'_> {
     async fn attempt(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
         let names = topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
         let plan = SurveyPlan { topics: Some(names), mirrors_of: None };
-        let survey = super::survey(self.client.clone(), plan, DEADLINE).await?;
+        let survey = super::survey(self.client.clone(), plan, TIMEOUT).await?;
         let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
         for topic in survey.topic_names() {
@@ -225,8 +225,8 @@ impl RangeQuery<'_> {
             timestamp,
         );
         request.isolation_level = isolation_level;
-        request.timeout_ms = DEADLINE_MS.into();
-        let response = self.client.call(leader, request, DEADLINE).await?;
+        request.timeout_ms = TIMEOUT_MS.into();
+        let response = self.client.call(leader, request, TIMEOUT).await?;
         let response = ListOffsetsResponse::try_from(response)?;
         let found: BTreeMap<_, _> = response
             .results()
@@ -248,7 +248,7 @@ impl RangeQuery<'_> {
         partitions: &[SourcePartition],
     ) -> Option<BTreeMap<(String, i32), i64>> {
         let request = DescribeLogDirsRequest { topics: Some(log_dir_topics(partitions)) };
-        let response = self.client.call(leader, request, DEADLINE).await.ok()?;
+        let response = self.client.call(leader, request, TIMEOUT).await.ok()?;
         let directories = DescribeLogDirsResponse::try_from(response).ok()?.results;
         let mut sizes = BTreeMap::new();
         for topic in directories.into_iter().flat_map(|directory| directory.topics) {

@@ -18,8 +18,8 @@ use crate::host::Host;
 use crate::mirrors::source;
 
 /// Time for the whole search, and for one request in it.
-const SEARCH_DEADLINE: Duration = Duration::from_secs(10);
-const CALL_DEADLINE: Duration = Duration::from_secs(3);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of clusters to query: a chain is rarely longer than three.
 const CLUSTERS_MAX: usize = 8;
@@ -43,7 +43,7 @@ pub async fn find(
     let mut found = BTreeMap::new();
     let image = host.image();
     let Some(ours) = image.cluster.id() else { return found };
-    let end = Instant::now() + SEARCH_DEADLINE;
+    let end = Instant::now() + SEARCH_TIMEOUT;
     let after = vec![format!("here (mirror {mirror})")];
     let client = source::client(host, config, mirror);
     let mut hops = VecDeque::from([Hop { client, after, topics }]);
@@ -87,7 +87,7 @@ pub async fn mirrored_back(
 
 /// The cluster's id, or that it did not report one.
 async fn name(client: &Client) -> String {
-    let view = client.refresh(CALL_DEADLINE).await.unwrap_or_else(|_| client.view());
+    let view = client.refresh(CALL_TIMEOUT).await.unwrap_or_else(|_| client.view());
     view.cluster_id.unwrap_or_else(|| "without an id".to_owned())
 }
 
@@ -102,12 +102,12 @@ async fn active_mirrors(
     client: &Client,
     topics: &BTreeSet<String>,
 ) -> Option<Vec<(ListedMirror, BTreeSet<String>)>> {
-    let list = client.call_any(ListMirrorsRequest::default(), CALL_DEADLINE).await.ok()?;
+    let list = client.call_any(ListMirrorsRequest::default(), CALL_TIMEOUT).await.ok()?;
     let list = ListMirrorsResponse::try_from(list).ok()?;
     if list.mirrors.is_empty() {
         return None;
     }
-    let described = client.describe_mirrors(Vec::new(), CALL_DEADLINE).await.ok()?;
+    let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await.ok()?;
     let described = DescribeMirrorDetailsResponse::try_from(described).ok()?;
     let mut active = Vec::new();
     for listed in list.mirrors {

@@ -13,7 +13,7 @@ use protocol::messages::metadata_response::MetadataResponseTopic;
 use super::topic_settings::TOPIC;
 use super::*;
 use crate::mirrors::fake_source;
-use crate::test_nodes::PATIENCE;
+use crate::test_nodes::WAIT_TIMEOUT;
 
 const TOPIC_NAME: &str = "new";
 
@@ -50,12 +50,13 @@ async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
     // Each survey requests a missing topic twice: from any broker, then from each one.
     for (unknown, is_missing) in [(2, false), (4, true)] {
         let client = source(unknown).await;
-        let found = survey_for_start(client, Some(vec![topic.clone()]), PATIENCE).await.unwrap();
+        let found =
+            survey_for_start(client, Some(vec![topic.clone()]), WAIT_TIMEOUT).await.unwrap();
         assert_eq!(found.missing(&topic).is_some(), is_missing, "{found:?}");
     }
     for (unknown, is_missing) in [(1, false), (2, true)] {
         let client = source(unknown).await;
-        let found = topic_configs(client, vec![topic.clone()], PATIENCE).await.unwrap();
+        let found = topic_configs(client, vec![topic.clone()], WAIT_TIMEOUT).await.unwrap();
         assert_eq!(found[&topic].is_err(), is_missing, "{found:?}");
     }
 }
@@ -80,9 +81,9 @@ async fn unrequested_and_repeated_topics_are_dropped() {
         Some(DescribeConfigsResponse { results, ..Default::default() }.into())
     };
     let (client, topic) = (fake_source::start(other, handler).await, TopicName::from(TOPIC_NAME));
-    let found = survey_for_start(client.clone(), Some(vec![topic.clone()]), PATIENCE).await;
+    let found = survey_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
     assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
-    let found = topic_configs(client, vec![topic.clone()], PATIENCE).await.unwrap();
+    let found = topic_configs(client, vec![topic.clone()], WAIT_TIMEOUT).await.unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(found[&topic].as_ref().unwrap().effective["retention.ms"], "2");
 }

@@ -47,14 +47,14 @@ pub type TopicSettings = BTreeMap<TopicName, Result<SourceSettings, SourceError>
 pub async fn topic_configs(
     client: Client,
     topics: Vec<TopicName>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<TopicSettings, CallError> {
     let allowance = Allowance::of(&client);
-    let mut described = describe_topics(&client, &topics, &allowance, deadline).await?;
+    let mut described = describe_topics(&client, &topics, &allowance, timeout).await?;
     if !described.unknown.is_empty() {
         // The broker that responded may not have learned of a new topic yet.
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        let retried = describe_topics(&client, &described.unknown, &allowance, deadline).await?;
+        let retried = describe_topics(&client, &described.unknown, &allowance, timeout).await?;
         described.settings.extend(retried.settings);
     }
     Ok(described.settings)
@@ -72,13 +72,13 @@ async fn describe_topics(
     client: &Client,
     topics: &[TopicName],
     allowance: &Allowance,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Descriptions, CallError> {
     let mut described = Descriptions::default();
     for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
         let calls = round
             .chunks(CONFIGS_BATCH)
-            .map(|names| describe_batch(client, names, allowance, deadline));
+            .map(|names| describe_batch(client, names, allowance, timeout));
         for batch in try_join_all(calls).await? {
             described.settings.extend(batch.settings);
             described.unknown.extend(batch.unknown);
@@ -92,13 +92,13 @@ async fn describe_batch(
     client: &Client,
     names: &[TopicName],
     allowance: &Allowance,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Descriptions, CallError> {
     let request = DescribeConfigsRequest::for_resources(
         names.iter().map(|name| (TOPIC, name.as_str())),
         None,
     );
-    let response = DescribeConfigsResponse::try_from(client.call_any(request, deadline).await?)?;
+    let response = DescribeConfigsResponse::try_from(client.call_any(request, timeout).await?)?;
     let mut described = Descriptions::default();
     let mut awaited = BTreeSet::from_iter(names);
     for result in response.results {

@@ -13,7 +13,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission};
 
-use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
+use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
@@ -79,7 +79,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     let changes = after.decide_record_mirror_acls(&request)?;
     if !changes.records.is_empty() {
         let response: RecordMirrorAclsResponse =
-            expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
+            expect(controller_client::call(host, request.into(), CALL_TIMEOUT).await)?;
         if response.error_code != 0 {
             let message = response.error_message.unwrap_or_default();
             return Err(Problem::CommandRefused { message }.into());
@@ -111,7 +111,7 @@ pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsRespon
         permission_type: ANY,
     };
     let response: DescribeAclsResponse =
-        expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
+        expect(context.client.call_any(all, SOURCE_TIMEOUT).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
         ErrorCode::SecurityDisabled => Err(Problem::NoSourceAuthorizer.into()),

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use super::group_settings::SourceGroupSettings;
 use super::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use super::{
-    SOURCE_DEADLINE, SyncContext, group_settings, groups, join_errors, list_source, settings,
+    SOURCE_TIMEOUT, SyncContext, group_settings, groups, join_errors, list_source, settings,
 };
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::TopicListing;
@@ -157,9 +157,7 @@ impl Comparer<'_> {
             BTreeMap::new()
         } else {
             let client = self.context.client.clone();
-            source::topic_configs(client, absent.clone(), SOURCE_DEADLINE)
-                .await
-                .unwrap_or_default()
+            source::topic_configs(client, absent.clone(), SOURCE_TIMEOUT).await.unwrap_or_default()
         };
         let (denied, others): (Vec<TopicName>, Vec<TopicName>) =
             absent.into_iter().partition(|name| {
@@ -227,7 +225,7 @@ impl Comparer<'_> {
         let names =
             self.image.mirror_topics(self.context.mirror()).map(|topic| topic.name.clone());
         let names = names.filter(|name| !self.ignored.matches(name)).collect();
-        let found = source::topic_configs(client.clone(), names, SOURCE_DEADLINE).await?;
+        let found = source::topic_configs(client.clone(), names, SOURCE_TIMEOUT).await?;
         let mut refusing = Vec::new();
         let mut differing = Vec::new();
         let mut errors = Vec::new();

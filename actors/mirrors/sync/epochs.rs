@@ -18,8 +18,8 @@ use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::Survey;
 use crate::runtime::crash_point::is_skipped;
 
-/// Deadline for the controller.
-const DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for the controller.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), Error> {
     let image = context.host.image();
@@ -41,7 +41,7 @@ pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), E
         return Ok(());
     }
     let request = Request::from(BumpLeaderEpochsRequest { topics });
-    match controller_client::call(&context.host, request, DEADLINE).await {
+    match controller_client::call(&context.host, request, TIMEOUT).await {
         Ok(Response::BumpLeaderEpochs(response)) if response.error_code == 0 => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let refused = partitions.filter(|partition| partition.error_code != 0);

@@ -20,7 +20,7 @@ use raft::{ExplicitSettings, ResourceKind};
 use super::groups::SourceGroups;
 use super::offsets::GroupQuery;
 use super::settings::{self, SET};
-use super::{SOURCE_DEADLINE, SyncContext, expect, join_errors, offsets};
+use super::{SOURCE_TIMEOUT, SyncContext, expect, join_errors, offsets};
 use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
 
@@ -211,7 +211,7 @@ pub(super) async fn read(
             None,
         );
         let response: DescribeConfigsResponse =
-            expect(context.client.call_any(request, SOURCE_DEADLINE).await)?;
+            expect(context.client.call_any(request, SOURCE_TIMEOUT).await)?;
         for result in response.results {
             if part.contains(&result.resource_name) {
                 let group = result.resource_name.clone();

@@ -26,7 +26,7 @@ use protocol::messages::{
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, expect, share_groups};
+use super::{SOURCE_TIMEOUT, expect, share_groups};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 
@@ -176,7 +176,7 @@ async fn list(
     patterns: &TopicPatterns,
     allowance: &Allowance,
 ) -> Result<Listed, Error> {
-    let response = client.call(broker, ListGroupsRequest::default(), SOURCE_DEADLINE).await;
+    let response = client.call(broker, ListGroupsRequest::default(), SOURCE_TIMEOUT).await;
     let response: ListGroupsResponse = expect(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
@@ -230,7 +230,7 @@ async fn fetch_part(
             }
             None => OffsetFetchRequest::for_groups(part),
         };
-        let response = client.call(broker, request, SOURCE_DEADLINE).await;
+        let response = client.call(broker, request, SOURCE_TIMEOUT).await;
         if parts.split_if_too_large(part, &response)? {
             continue;
         }
@@ -345,7 +345,7 @@ mod tests {
         let limits = net::ResponseLimits { parts_bytes_max: 1 << 20, ..Default::default() };
         let client = fake_source::start_with(limits, |_| Default::default(), respond).await;
         // Opens the connection, which shows the versions.
-        client.call(BROKER, ListGroupsRequest::default(), SOURCE_DEADLINE).await.unwrap();
+        client.call(BROKER, ListGroupsRequest::default(), SOURCE_TIMEOUT).await.unwrap();
         let names: Vec<_> = (0..30).map(|number| number.to_string()).collect();
         let is_wanted: TopicFilter<'_> = &|topic| topic.topic_id == Uuid::from_u128(1);
         let found =

@@ -14,7 +14,7 @@ use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use raft::{MetadataImage, TopicImage};
 
-use super::{CALL_DEADLINE, SyncContext, expect};
+use super::{CALL_TIMEOUT, SyncContext, expect};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
 
@@ -135,7 +135,7 @@ async fn call_leaders(
                 topics.any(|topic| topic.led_by(leader).next().is_some())
             };
             let (host, request) = (&context.host, Request::from(request));
-            let response = leader_client::call(host, leader, request, CALL_DEADLINE, leads).await;
+            let response = leader_client::call(host, leader, request, CALL_TIMEOUT, leads).await;
             expect(response).map(|response: LocateOffsetsResponse| (requested, response))
         }
     });

@@ -14,7 +14,7 @@ use raft::{MetadataImage, MirrorEventKind};
 use super::groups::{self, SourceGroups};
 use super::offsets::{self, Committed};
 use super::rounds::{self, Release};
-use super::{SOURCE_DEADLINE, SyncContext, group_settings, join_errors};
+use super::{SOURCE_TIMEOUT, SyncContext, group_settings, join_errors};
 use crate::mirrors::error::Error;
 use crate::mirrors::history;
 use crate::mirrors::source::{CallError, check_cluster};
@@ -154,7 +154,7 @@ async fn read(
     image: &MetadataImage,
     config: &MirrorConfig,
 ) -> Result<SourceGroups, Error> {
-    let cluster = context.client.refresh(SOURCE_DEADLINE).await;
+    let cluster = context.client.refresh(SOURCE_TIMEOUT).await;
     let cluster = cluster.map_err(CallError::from)?;
     check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())?;
     let topics: BTreeMap<&str, TopicId> =

@@ -25,13 +25,13 @@ use tokio::time::Instant;
 use super::locate::{START, locate_offsets};
 use super::origins::Origins;
 use super::rounds::Release;
-use super::{CALL_DEADLINE, SyncContext, expect, expiry, share_groups};
+use super::{CALL_TIMEOUT, SyncContext, expect, expiry, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
 
 /// How long a coordinator may take to load its state, and how often it is polled.
-const LOADING_PATIENCE: Duration = Duration::from_secs(5);
+const LOADING_TIMEOUT: Duration = Duration::from_secs(5);
 const LOADING_PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits in progress at a time. They leave room for other requests on a link.
@@ -296,11 +296,11 @@ pub(super) async fn load_stored(
     errors: &mut Vec<Error>,
 ) -> StoredOffsets {
     let host = &context.host;
-    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await {
+    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_TIMEOUT).await {
         errors.push(refusal.into());
         return StoredOffsets::default();
     }
-    let until = Instant::now() + LOADING_PATIENCE;
+    let until = Instant::now() + LOADING_TIMEOUT;
     loop {
         let mut refused = Refused::default();
         let known = known_offsets(context, groups.to_vec(), &mut refused).await;
@@ -362,7 +362,7 @@ async fn known_offsets(
             names.iter().any(|group| coordinator(image, group) == Some(node))
         };
         let response =
-            leader_client::call(&context.host, node, request, CALL_DEADLINE, leads).await;
+            leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
         let groups = match is_share {
             true => expect(response).map(|response| share_groups::as_commits(response, &|_| true)),
             false => expect(response).map(|response: OffsetFetchResponse| response.groups),
@@ -443,7 +443,7 @@ async fn send(
         true => share_groups::as_change(&context.host.image(), request).into(),
         false => request.into(),
     };
-    let response = leader_client::call(&context.host, node, request, CALL_DEADLINE, leads).await;
+    let response = leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
     let codes: Vec<i16> = if shares.contains(group) {
         let response: AlterShareGroupOffsetsResponse = expect(response)?;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);

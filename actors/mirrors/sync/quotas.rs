@@ -11,7 +11,7 @@ use protocol::messages::{
     RecordMirrorQuotasResponse,
 };
 
-use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
+use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync_status::StepResult;
@@ -50,7 +50,7 @@ async fn copy(context: &SyncContext, patterns: Vec<String>) -> StepResult {
     let changes = host.image().decide_record_mirror_quotas(&request)?.records.len();
     if changes > 0 {
         let response: RecordMirrorQuotasResponse =
-            expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
+            expect(controller_client::call(host, request.into(), CALL_TIMEOUT).await)?;
         if response.error_code != 0 {
             let message = response.error_message.unwrap_or_default();
             return Err(Problem::CommandRefused { message }.into());
@@ -74,7 +74,7 @@ pub(super) fn name(part: &SourceEntity) -> &str {
 pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, Error> {
     let all = DescribeClientQuotasRequest::default();
     let response: DescribeClientQuotasResponse =
-        expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
+        expect(context.client.call_any(all, SOURCE_TIMEOUT).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         ErrorCode::ClusterAuthorizationFailed => return Err(Problem::ClusterSettingsDenied.into()),

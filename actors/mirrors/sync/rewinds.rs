@@ -13,7 +13,7 @@ use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::{MetadataImage, ResourceKind};
 
 use super::offsets::{self, GroupOffsets, GroupQuery, StoredOffsets};
-use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, groups};
+use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, groups};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
@@ -132,8 +132,7 @@ async fn list_groups(context: &SyncContext, node: NodeId) -> Result<Vec<ListedGr
         topic.is_some_and(|topic| topic.led_by(node).next().is_some())
     };
     let request = ListGroupsRequest::default().into();
-    let response =
-        leader_client::call(&context.host, node, request, CALL_DEADLINE, is_coordinator);
+    let response = leader_client::call(&context.host, node, request, CALL_TIMEOUT, is_coordinator);
     let response: ListGroupsResponse = expect(response.await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response.groups),
@@ -147,7 +146,7 @@ async fn source_offsets(
     start: &PlannedStart,
 ) -> Result<GroupOffsets, Error> {
     let config = image.mirror_config(context.mirror())?;
-    context.client.refresh(SOURCE_DEADLINE).await.map_err(CallError::from)?;
+    context.client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
     let topics = start.topics.iter().filter_map(|id| image.topics.by_id(*id));
     let topics: BTreeMap<&str, TopicId> = topics.map(|topic| (&*topic.name, topic.id)).collect();
     let source = groups::read(&context.client, &config, &topics, None).await?;

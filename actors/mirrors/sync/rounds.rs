@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::groups::SourceGroups;
 use super::locate::{self, Located};
 use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, SyncContext};
+use super::{SOURCE_TIMEOUT, SyncContext};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, SurveyPlan};
@@ -247,7 +247,7 @@ fn is_stopped(topic: &TopicImage) -> bool {
 
 async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, Error> {
     let plan = SurveyPlan { topics, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await?;
+    let survey = source::survey(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
     Ok(survey.with_local_ids(&context.host.image()))
 }
 
@@ -275,7 +275,7 @@ async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImag
         queries.push(async move {
             let led = Vec::from_iter(led);
             // The ends stay unknown if the leader does not respond, which holds the round back.
-            source::log_ends(&context.client, &led, *leader, SOURCE_DEADLINE).await.ok()
+            source::log_ends(&context.client, &led, *leader, SOURCE_TIMEOUT).await.ok()
         });
     }
     let responses = join_all(queries).await;

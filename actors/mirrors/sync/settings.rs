@@ -17,7 +17,7 @@ use raft::{ExplicitSettings, ResourceKind};
 use super::delayed_settings::{Delay, DelayedSettings};
 use super::locate::CopiedTopics;
 use super::write_rules::refuses_more;
-use super::{SOURCE_DEADLINE, SyncContext, join_errors, refusal, send_to_controller};
+use super::{SOURCE_TIMEOUT, SyncContext, join_errors, refusal, send_to_controller};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::{self, SourceSettings};
 
@@ -59,7 +59,7 @@ pub(super) async fn sync(
     if names.is_empty() {
         return Ok(());
     }
-    let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await;
+    let found = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());

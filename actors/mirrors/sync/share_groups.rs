@@ -32,7 +32,7 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::group_parts::{Parts, count_offsets, keep_requested};
-use super::{SOURCE_DEADLINE, expect};
+use super::{SOURCE_TIMEOUT, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source;
 use crate::mirrors::source::allowance::Allowance;
@@ -42,7 +42,7 @@ use crate::partition::mirror::services::SourcePartition;
 /// Groups per request, unless their response is too large.
 const GROUPS_MAX: usize = 1_000;
 
-/// What each group adds to the deadline of a request. Kafka can take 16 ms to describe a group.
+/// What each group adds to the timeout of a request. Kafka can take 16 ms to describe a group.
 const TIME_PER_GROUP: Duration = Duration::from_millis(50);
 
 /// These requests have their own connection. Kafka can take seconds to compute the groups' lag,
@@ -142,8 +142,8 @@ pub(in crate::mirrors) async fn fetch(
     let mut parts = Parts::new(names, GROUPS_MAX);
     while let Some(part) = parts.next() {
         let count = u32::try_from(part.len()).unwrap_or(u32::MAX);
-        let deadline = SOURCE_DEADLINE + TIME_PER_GROUP * count;
-        let describe = || client.call_on(broker, LANE, all_of(part), deadline);
+        let timeout = SOURCE_TIMEOUT + TIME_PER_GROUP * count;
+        let describe = || client.call_on(broker, LANE, all_of(part), timeout);
         let first_response = describe().await;
         if parts.split_if_too_large(part, &first_response)? {
             continue;
@@ -228,7 +228,7 @@ async fn log_ends(
     }
     let names: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
     let request = metadata_request(Some(&Vec::from_iter(names)));
-    let survey = Survey::new(expect(client.call(broker, request, SOURCE_DEADLINE).await)?);
+    let survey = Survey::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
     for partition in partitions.iter().filter(|partition| seen.insert(partition.id())) {
@@ -236,9 +236,9 @@ async fn log_ends(
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    let queries = by_leader.iter().map(|(leader, partitions)| {
-        source::log_ends(client, partitions, *leader, SOURCE_DEADLINE)
-    });
+    let queries = by_leader
+        .iter()
+        .map(|(leader, partitions)| source::log_ends(client, partitions, *leader, SOURCE_TIMEOUT));
     let results = join_all(Vec::from_iter(queries)).await;
     let mut ends = BTreeMap::new();
     for ends_of_leader in results.into_iter().filter_map(Result::ok) {

@@ -18,7 +18,7 @@ use raft::{ExplicitSettings, Listing, MetadataImage};
 
 use super::settings::{effective, to_copy};
 use super::{
-    CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, join_errors, refusal, send_to_controller,
+    CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, join_errors, refusal, send_to_controller,
 };
 use crate::host::controller_client::{self, Forwarding};
 use crate::mirrors::error::Error;
@@ -63,7 +63,7 @@ pub(super) async fn start(
     }
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
     let names = new.iter().map(|(name, _)| (*name).clone()).collect();
-    let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await?;
+    let found = source::topic_configs(context.client.clone(), names, SOURCE_TIMEOUT).await?;
     let (mut topics, mut errors) = (Vec::new(), Vec::new());
     for (name, listed) in new {
         match found.get(name) {
@@ -129,7 +129,7 @@ async fn create(
             .iter()
             .all(|one| one.error_code != 0 || image.topics.by_name(&one.name).is_some())
     };
-    host.wait_for_image(CALL_DEADLINE, is_seen).await;
+    host.wait_for_image(CALL_TIMEOUT, is_seen).await;
     let results = response.topics.iter();
     let refused = results
         .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
@@ -159,7 +159,7 @@ async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Err
         let mut topics = stopped.filter_map(|one| image.topics.by_name(&one.name));
         !topics.any(|topic| topic.is_active_in(context.mirror()))
     };
-    context.host.wait_for_image(CALL_DEADLINE, is_seen).await;
+    context.host.wait_for_image(CALL_TIMEOUT, is_seen).await;
     let results = response.topics.iter();
     let refused = results
         .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))

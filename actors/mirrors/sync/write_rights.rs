@@ -9,7 +9,7 @@ use protocol::messages::{
 };
 use raft::acl::Operation;
 
-use super::{SOURCE_DEADLINE, SyncContext, expect};
+use super::{SOURCE_TIMEOUT, SyncContext, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
 
@@ -40,7 +40,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
         include_cluster_authorized_operations: true,
         ..Default::default()
     };
-    let response: DescribeClusterResponse = match client.call_any(request, SOURCE_DEADLINE).await {
+    let response: DescribeClusterResponse = match client.call_any(request, SOURCE_TIMEOUT).await {
         Err(net::Error::Unsupported { .. }) => return Ok(false),
         response => expect(response)?,
     };
@@ -60,7 +60,7 @@ pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {
         ..metadata_request(Some(&names))
     };
     let response: MetadataResponse =
-        expect(context.client.call_any(request, SOURCE_DEADLINE).await)?;
+        expect(context.client.call_any(request, SOURCE_TIMEOUT).await)?;
     let described: Vec<_> =
         response.topics.into_iter().filter(|topic| topic.error_code == 0).collect();
     if described.iter().any(|topic| topic.topic_authorized_operations < 0) {

@@ -16,7 +16,7 @@ use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// How long a client may take for the handshake.
-const DEADLINE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves a connection to its end. Must be called on the data runtime.
 pub(super) async fn serve(
@@ -56,7 +56,7 @@ async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
         return Box::pin(connection.run()).await;
     };
     let Connection { broker, listener, listener_name, stream, peer, closed } = connection;
-    let accepted = closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))).await;
+    let accepted = closed.run_until_cancelled(Box::pin(tls.accept(stream, TIMEOUT))).await;
     match accepted {
         Some(Ok((stream, user))) => {
             let session = match user {

@@ -24,7 +24,7 @@ use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::login_threads::LoginThreads;
 
 /// How long to wait for the accept loops to end.
-const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a node keeps its sockets: they survive restarts of the edge, and end with the node.
 #[derive(Debug, Default)]
@@ -255,7 +255,7 @@ impl Sockets {
     pub async fn close(&self) {
         self.give_up();
         let mut released = self.released.lock().await;
-        if tokio::time::timeout(CLOSE_DEADLINE, released.recv()).await.is_err() {
+        if tokio::time::timeout(CLOSE_TIMEOUT, released.recv()).await.is_err() {
             tracing::warn!("a listener did not end: its port stays bound for now");
         }
     }

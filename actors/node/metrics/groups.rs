@@ -21,7 +21,7 @@ use crate::error::Refusal;
 use crate::request::broker::Broker;
 
 /// The time for all coordinators to respond.
-const STEP_DEADLINE: Duration = Duration::from_secs(2);
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Every series repeats the id, so groups with longer ones are left out.
 pub(super) const GROUP_ID_BYTES_MAX: usize = 255;
@@ -99,9 +99,9 @@ async fn add_shard(
         Ok(shard) => shard,
         Err(refusal) => return matches!(refusal, Refusal::NotCoordinator),
     };
-    let end = Instant::now() + STEP_DEADLINE;
+    let end = Instant::now() + STEP_TIMEOUT;
     let list = GroupCommand::ListGroups(Arc::default());
-    let Ok(GroupResponse::ListGroups(listed)) = shard.call(list, STEP_DEADLINE).await else {
+    let Ok(GroupResponse::ListGroups(listed)) = shard.call(list, STEP_TIMEOUT).await else {
         return false;
     };
     let fits = |group_id: &str| group_id.len() <= GROUP_ID_BYTES_MAX;

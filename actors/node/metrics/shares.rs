@@ -7,7 +7,7 @@ use super::groups::GROUP_ID_BYTES_MAX;
 use crate::request::broker::Broker;
 
 /// How long a scrape waits for the share partitions to report their totals.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 const SESSIONS: Definition = Definition {
     name: "heliograph_share_sessions",
@@ -24,7 +24,7 @@ const DELIVERIES: Definition = Definition {
 pub async fn collect(broker: &Broker, families: &mut Families) {
     families.add(&SESSIONS, &[], broker.share_sessions.count() as f64);
     let image = broker.host.image();
-    for (key, totals) in broker.share_sessions.partitions.totals(DEADLINE).await {
+    for (key, totals) in broker.share_sessions.partitions.totals(TIMEOUT).await {
         let Some(topic) = image.topics.name_of(key.id().topic_id) else { continue };
         if key.group.len() > GROUP_ID_BYTES_MAX {
             continue;

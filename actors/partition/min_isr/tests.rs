@@ -8,7 +8,7 @@ use raft::{
 };
 
 use super::*;
-use crate::test_nodes::{PATIENCE, TestNodes, at, eventually};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, eventually};
 
 /// A partition on `replicas`, of which only node 1 is in sync although two are required.
 async fn alone_in_sync(topic: &str, replicas: &[i32]) -> (TestNodes, TopicIdPartition) {
@@ -27,14 +27,14 @@ fn high_watermark(nodes: &TestNodes, id: TopicIdPartition) -> i64 {
 
 async fn write_three_with_acks_1(nodes: &TestNodes, id: TopicIdPartition) {
     for offset in 0..3 {
-        assert_eq!(nodes.produce(1, id, 1, PATIENCE).await, Ok(offset));
+        assert_eq!(nodes.produce(1, id, 1, WAIT_TIMEOUT).await, Ok(offset));
     }
 }
 
 #[tokio::test]
 async fn minimum_is_capped_by_the_number_of_replicas() {
     let (nodes, id) = alone_in_sync("t", &[1]).await;
-    assert_eq!(nodes.produce(1, id, -1, PATIENCE).await, Ok(0));
+    assert_eq!(nodes.produce(1, id, -1, WAIT_TIMEOUT).await, Ok(0));
 }
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn mirror_states_need_one_replica_but_group_offsets_follow_the_setting() {
 async fn high_watermark_stands_still_until_the_minimum_is_lowered() {
     let (mut nodes, id) = alone_in_sync("t", &[1, 2]).await;
     write_three_with_acks_1(&nodes, id).await;
-    assert_eq!(nodes.produce(1, id, -1, PATIENCE).await, Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(nodes.produce(1, id, -1, WAIT_TIMEOUT).await, Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(high_watermark(&nodes, id), 0);
     nodes.agree(&[MetadataRecord::Config(ConfigRecord {
         resource: ResourceKind::Topic,

@@ -1,6 +1,6 @@
 //! What a mirror partition needs from others: the source (through its mirror), the coordinator
 //! that stores its state, and the controller. It defines the calls only; each returns once, within
-//! a deadline that the implementation sets.
+//! a timeout that the implementation sets.
 
 use std::fmt;
 use std::sync::{Arc, Weak};

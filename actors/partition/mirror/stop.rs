@@ -31,10 +31,10 @@ use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
 /// How long the ISR may take to replicate a control batch; after that the machine tries again.
-const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long one attempt waits for the transaction coordinators.
-const COORDINATORS_PATIENCE: Duration = Duration::from_secs(1);
+const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MirrorRunner {
     /// Lets the coordinators that wait for a marker know once none will be copied any more.
@@ -59,7 +59,7 @@ impl MirrorRunner {
         let (generation, leader_epoch) = (self.generation, self.leader_epoch);
         self.host.runtimes.spawn_data(async move {
             let mut retries = Retries::doubling_ms(5, 100);
-            let end = Instant::now() + COORDINATORS_PATIENCE;
+            let end = Instant::now() + COORDINATORS_TIMEOUT;
             let awaited = loop {
                 let awaited = services.awaited_coordinator(at.clone()).await;
                 if awaited.is_none() || !retries.wait_before(end).await {
@@ -193,7 +193,7 @@ fn append_control(partition: &mut PartitionState, batches: bytes::Bytes) -> Pend
 
 async fn committed(pending: PendingAppend) -> Result<(), Error> {
     let no_reply = || Error::NoReply { what: "the in-sync replicas" };
-    let reply = tokio::time::timeout(COMMIT_DEADLINE, pending).await.map_err(|_| no_reply())?;
+    let reply = tokio::time::timeout(COMMIT_TIMEOUT, pending).await.map_err(|_| no_reply())?;
     reply.map_err(|_| no_reply())?.map(|_| ())
 }
 

@@ -34,7 +34,7 @@ use crate::process::internal_client::best_broker;
 use crate::request::broker::Broker;
 
 /// Time limit for each step of a command.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The controls of one development cluster.
 #[derive(Debug)]
@@ -135,7 +135,7 @@ impl Controls {
     }
 }
 
-/// Repeats `attempt` for as long as it fails with [`not_yet`], up to the deadline.
+/// Repeats `attempt` for as long as it fails with [`not_yet`], up to the timeout.
 async fn retry<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -151,8 +151,8 @@ where
             tokio::time::sleep(pauses()).await;
         }
     });
-    let outcome = tokio::time::timeout(DEADLINE, attempts).await;
-    outcome.map_err(|_| not_yet(format!("not done after {DEADLINE:?}: {last_reason}")))?
+    let outcome = tokio::time::timeout(TIMEOUT, attempts).await;
+    outcome.map_err(|_| not_yet(format!("not done after {TIMEOUT:?}: {last_reason}")))?
 }
 
 /// A temporary error, which [`retry`] retries.

@@ -153,8 +153,8 @@ impl Nodes {
             .filter(|voter| state_of(voter) != NodeState::Running)
             .count();
         if config.roles.broker && absent * 2 < voters.len() {
-            let deadline = config.timing.broker_session + REGISTRATION_WAIT;
-            cluster::wait_until_ready(node.as_slice(), deadline).await;
+            let timeout = config.timing.broker_session + REGISTRATION_WAIT;
+            cluster::wait_until_ready(node.as_slice(), timeout).await;
         }
     }
 }

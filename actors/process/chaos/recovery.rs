@@ -18,8 +18,8 @@ use crate::request::broker::Broker;
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// Deadline for checking a node's contact with the controller.
-const CONTACT_DEADLINE: Duration = Duration::from_secs(2);
+/// Timeout for checking a node's contact with the controller.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is still wrong with a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +75,7 @@ async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), Pr
         let node = member.broker().ok_or(Problem::NodeDown(id))?;
         // On its own runtime, because the check may open links.
         let check = node.host.runtimes.spawn_data(check_contact(Arc::clone(&node), since));
-        let checked = tokio::time::timeout(CONTACT_DEADLINE, AbortOnDropHandle::new(check)).await;
+        let checked = tokio::time::timeout(CONTACT_TIMEOUT, AbortOnDropHandle::new(check)).await;
         checked.ok().and_then(Result::ok).ok_or(Problem::NoContact(id))??;
     }
     // The nodes publish metadata a moment after they have received it.

@@ -23,8 +23,8 @@ use crate::request::broker::Broker;
 
 const NOT_FOUND: &str = "no such page: try /metrics, /healthz, /readyz or /api/openapi.json\n";
 
-/// Below the 10 s that Prometheus waits by default, and above the deadlines of a scrape's steps.
-const SCRAPE_DEADLINE: Duration = Duration::from_secs(8);
+/// Below the 10 s that Prometheus waits by default, and above the timeouts of a scrape's steps.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(8);
 
 type Node = State<(ClusterHandle, NodeId)>;
 type Unavailable = (StatusCode, String);
@@ -72,7 +72,7 @@ async fn collect(broker: Arc<Broker>) -> Result<Bytes, Unavailable> {
     // Collecting may open links, which have to end with the node.
     let runtime = broker.host.runtimes.data.clone();
     let text = AbortOnDropHandle::new(runtime.spawn(async move { metrics::text(&broker).await }));
-    let text = tokio::time::timeout(SCRAPE_DEADLINE, text).await;
+    let text = tokio::time::timeout(SCRAPE_TIMEOUT, text).await;
     let text = text.map_err(|_| unavailable("the node did not collect its metrics in time"))?;
     let text = text.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;
     Ok(text.into())

@@ -15,7 +15,7 @@ use storage::CompactionReach;
 use storage::epochs::EpochStart;
 use tokio::task::JoinSet;
 
-use super::{APPEND_DEADLINE, Applied, Follower, RoundOutcome};
+use super::{APPEND_TIMEOUT, Applied, Follower, RoundOutcome};
 use crate::error::Error;
 use crate::partition::{
     Divergence, FollowerPosition, PartitionHandle, Partitions, ReplicaAppend, same_epochs,
@@ -77,7 +77,7 @@ async fn apply_partition(
     match ErrorCode::from_code(data.error_code) {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
-            let reset = partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await;
+            let reset = partition.out_of_range(leader_epoch, start, APPEND_TIMEOUT).await;
             return reset.map(|_| Applied::Truncated);
         }
         code => return Err(Error::from_code(code)),
@@ -95,10 +95,10 @@ async fn apply_partition(
         let divergence =
             Divergence { leader_epoch, common, committed: Offset(data.high_watermark) };
         let before = partition.shared().view().map(|view| FollowerPosition::of(&view));
-        let after = partition.diverged(divergence, APPEND_DEADLINE).await?;
+        let after = partition.diverged(divergence, APPEND_TIMEOUT).await?;
         if before == Some(after) {
             // The logs diverge below this one's start, so a retry would get the same response.
-            partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;
+            partition.out_of_range(leader_epoch, start, APPEND_TIMEOUT).await?;
         }
         return Ok(Applied::Truncated);
     }
@@ -115,7 +115,7 @@ async fn apply_partition(
         newer_epochs: data.newer_epochs.iter().map(epoch_start).collect(),
         compacted: data.compaction_reaches.iter().map(compaction_reach).collect(),
     };
-    partition.replica_append(append, APPEND_DEADLINE).await.map(|_| applied)
+    partition.replica_append(append, APPEND_TIMEOUT).await.map(|_| applied)
 }
 
 /// Where this log diverges from the leader's, according to records that both should have.

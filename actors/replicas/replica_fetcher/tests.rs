@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::host::peers::PeerService;
 use crate::runtime::runtimes::RuntimeHandles;
-use crate::test_nodes::{PATIENCE, TestNodes, at, eventually, mirrored};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, eventually, mirrored};
 
 /// The session that the leader opens.
 const SESSION: i32 = 5;
@@ -99,7 +99,7 @@ impl Follower {
     }
 
     async fn next_fetch(&mut self) -> (FetchRequest, oneshot::Sender<FetchResponse>) {
-        tokio::time::timeout(PATIENCE, self.fetches.recv()).await.unwrap().unwrap()
+        tokio::time::timeout(WAIT_TIMEOUT, self.fetches.recv()).await.unwrap().unwrap()
     }
 
     /// Serves the next fetch. Returns its session epoch and the partitions it added, with

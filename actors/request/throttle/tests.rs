@@ -12,7 +12,7 @@ use raft::{ClientQuota, EntityName, MetadataRecord, QuotaEntity, QuotaValue};
 use super::*;
 use crate::connection::Connection;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::test_nodes::{PATIENCE, TestNodes, at};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -118,7 +118,7 @@ async fn with_batches(count: usize, bytes: usize) -> (TestNodes, TopicId) {
     for _ in 0..count {
         let mut batch = BatchBuilder::new();
         batch.append(TimestampMs(1), None, Some(&vec![0; bytes]), &[]);
-        nodes.produce_batch(1, at(topic_id, 0), batch.build(), -1, PATIENCE).await.unwrap();
+        nodes.produce_batch(1, at(topic_id, 0), batch.build(), -1, WAIT_TIMEOUT).await.unwrap();
     }
     set_quota(&mut nodes, QuotaKey::ConsumerByteRate, Some(10_000.0));
     tokio::time::pause();

@@ -17,7 +17,7 @@ use super::watch::Watch;
 use crate::workload::{Entry, Writer};
 
 /// How long writes may be refused after the command has begun.
-const WRITE_DEADLINE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between attempts to write.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The number of the first record after the failover, above all that the load has used.
@@ -87,7 +87,7 @@ async fn first_write(mut writer: Writer, started: Instant) -> Result<(i32, Entry
     loop {
         match writer.send(&batch).await {
             Ok(()) => return Ok((partition, writer.history.acknowledged[0], started.elapsed())),
-            Err(error) if started.elapsed() > WRITE_DEADLINE => {
+            Err(error) if started.elapsed() > WRITE_TIMEOUT => {
                 bail!("partition {partition} still refuses writes: {error}")
             }
             Err(error) if error.code().is_some_and(ErrorCode::is_retriable) => {

@@ -20,7 +20,7 @@ use super::watch::KeptUp;
 use crate::workload;
 
 /// Time limit for a follower to catch up with its leader.
-const REPLICAS_DEADLINE: Duration = Duration::from_secs(10);
+const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval for a follower's files.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -184,7 +184,7 @@ async fn read_up_to(replica: &Path, last: i64) -> Result<Vec<RecordBatch>> {
     let began = Instant::now();
     loop {
         let batches = segments::read(replica)?;
-        if segments::last_offset(&batches) >= last || began.elapsed() > REPLICAS_DEADLINE {
+        if segments::last_offset(&batches) >= last || began.elapsed() > REPLICAS_TIMEOUT {
             return Ok(batches);
         }
         tokio::time::sleep(PAUSE).await;

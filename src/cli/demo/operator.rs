@@ -11,7 +11,7 @@ use tools::layout::fit;
 use tools::terminal_width;
 
 /// Time limit for one command. Some of them would otherwise wait forever.
-const DEADLINE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The exit code of `status` for another verdict than READY. It does not end the demo, because
 /// somebody else's Kafka may have users that the standby lacks.
 const NOT_READY: i32 = 2;
@@ -45,9 +45,9 @@ impl Operator {
         let command = format!("heliograph standby {}", arguments.join(" "));
         let prompt = fit(&format!("$ {command}"), terminal_width());
         tools::say(&format!("\n{}", terminal::style(prompt).bold()));
-        let status = tokio::time::timeout(DEADLINE, self.execute(arguments, on_line))
+        let status = tokio::time::timeout(TIMEOUT, self.execute(arguments, on_line))
             .await
-            .with_context(|| format!("`{command}` did not end within {DEADLINE:?}"))?
+            .with_context(|| format!("`{command}` did not end within {TIMEOUT:?}"))?
             .with_context(|| format!("cannot run `{command}`"))?;
         tools::say("\n");
         ensure!(matches!(status.code(), Some(0 | NOT_READY)), "`{command}` failed ({status})");

@@ -30,7 +30,7 @@ const MEMBERS: usize = 2;
 
 const WRITE_PERIOD: Duration = Duration::from_millis(100);
 const POLL_PERIOD: Duration = Duration::from_millis(500);
-const DEADLINE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
 pub async fn run(stage: &Stage, operator: &Operator) -> Result<Infallible> {
@@ -80,7 +80,7 @@ async fn produce(topic: &Topic, partition: i32) {
 
 /// Runs a member of the group, and replaces it when it fails.
 async fn consume(bootstrap: &str, topic: &Topic) {
-    let admin = Admin::new(stage::client(bootstrap), DEADLINE);
+    let admin = Admin::new(stage::client(bootstrap), TIMEOUT);
     let consumer = Consumer {
         admin,
         group: GROUP,

@@ -22,9 +22,9 @@ use tools::interrupt::Interrupt;
 /// Nodes of each cluster.
 const NODES: usize = 3;
 /// Time limit for a cluster to become ready to create topics.
-const READY_DEADLINE: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for a running source to list its brokers.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(10);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The two clusters.
 #[derive(Debug)]
@@ -105,10 +105,10 @@ impl Stage {
     async fn until_ready(&self) -> Result<()> {
         let primary = async {
             let Some(primary) = self.primary() else { return Ok(()) };
-            primary.wait_until_ready(READY_DEADLINE).await.context("primary")
+            primary.wait_until_ready(READY_TIMEOUT).await.context("primary")
         };
         let standby =
-            async { self.standby.wait_until_ready(READY_DEADLINE).await.context("standby") };
+            async { self.standby.wait_until_ready(READY_TIMEOUT).await.context("standby") };
         tokio::try_join!(primary, standby).map(|_both| ())
     }
 
@@ -227,6 +227,6 @@ async fn unless_interrupted<T>(
 
 async fn reach(bootstrap: &str) -> Result<Source> {
     let unreachable = || format!("--source {bootstrap} does not answer; is it a Kafka broker?");
-    client(bootstrap).refresh(SOURCE_DEADLINE).await.with_context(unreachable)?;
+    client(bootstrap).refresh(SOURCE_TIMEOUT).await.with_context(unreachable)?;
     Ok(Source::Elsewhere { bootstrap: bootstrap.to_owned() })
 }

@@ -10,7 +10,7 @@ use client::mirrors::rows::PartitionRow;
 use mirror::MirroringState;
 
 /// Time limit for each wait.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between descriptions of the mirror.
 const PERIOD: Duration = Duration::from_millis(50);
 /// The interval of [`eventually`], which is short enough to time the restart of an actor.
@@ -95,7 +95,7 @@ impl<'a> Watch<'a> {
         self.until("not all partitions are STOPPED after", is_over).await
     }
 
-    /// `failure` begins the error message, and ends in a preposition for the deadline.
+    /// `failure` begins the error message, and ends in a preposition for the timeout.
     async fn until(
         &self,
         failure: &str,
@@ -107,7 +107,7 @@ impl<'a> Watch<'a> {
             if is_over(&rows)? {
                 return Ok(rows);
             }
-            ensure!(began.elapsed() <= DEADLINE, "{failure} {DEADLINE:?}: {}", summary(&rows));
+            ensure!(began.elapsed() <= TIMEOUT, "{failure} {TIMEOUT:?}: {}", summary(&rows));
             tokio::time::sleep(PERIOD).await;
         }
     }
@@ -151,7 +151,7 @@ pub async fn eventually<T>(check: impl AsyncFn() -> Option<T>) -> Result<T> {
         if let Some(found) = check().await {
             return Ok(found);
         }
-        ensure!(began.elapsed() < DEADLINE, "timed out after {DEADLINE:?}");
+        ensure!(began.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -66,8 +66,8 @@ impl Admin {
         positions: &[Position],
         options: FetchOptions,
     ) -> Result<Vec<(Position, Result<Fetched>)>> {
-        let deadline = self.attempt_deadline() + options.wait;
-        let call = self.client.call_on(leader, FETCH_LANE, request(positions, options), deadline);
+        let timeout = self.attempt_timeout() + options.wait;
+        let call = self.client.call_on(leader, FETCH_LANE, request(positions, options), timeout);
         let response = FetchResponse::try_from(Box::pin(call).await?)?;
         check(format!("broker {leader}"), response.error_code, None)?;
         // A response names its topics either by name or by id.

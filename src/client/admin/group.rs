@@ -158,8 +158,8 @@ impl Group {
         let call = async {
             let (admin, broker) = (&self.admin, self.coordinator().await?);
             let request = request(admin.version(broker, COORDINATOR_LANE, key).await?);
-            let deadline = admin.attempt_deadline() + wait;
-            let response = admin.client.call_on(broker, COORDINATOR_LANE, request, deadline);
+            let timeout = admin.attempt_timeout() + wait;
+            let response = admin.client.call_on(broker, COORDINATOR_LANE, request, timeout);
             Ok::<T, Error>(T::try_from(response.await?)?)
         };
         Box::pin(call).await.inspect_err(|error| self.on_error(error))

@@ -140,7 +140,7 @@ impl Admin {
         &self,
         request: &ElectLeadersRequest,
     ) -> Result<ElectLeadersResponse> {
-        let brief = self.with_timeout(self.attempt_deadline());
+        let brief = self.with_timeout(self.attempt_timeout());
         self.retry(|| brief.elect_leaders(request)).await
     }
 }

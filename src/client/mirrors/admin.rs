@@ -38,7 +38,7 @@ use crate::error::check_mirror;
 use crate::{Error, Result};
 
 /// How long a preview is repeated while partitions elect leaders, here or at the source.
-const PREVIEW_PATIENCE: Duration = Duration::from_secs(10);
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two previews, each of which queries all leaders.
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 /// How long a broker holds back a description while partitions are being stopped.
@@ -207,7 +207,7 @@ impl MirrorAdmin {
     }
 
     async fn send_preview(&self, request: PreviewMirrorStartRequest) -> Result<Vec<TopicPreview>> {
-        let until = Instant::now() + PREVIEW_PATIENCE;
+        let until = Instant::now() + PREVIEW_TIMEOUT;
         loop {
             let response: PreviewMirrorStartResponse = self.send(request.clone().into()).await?;
             let previews = Vec::from_iter(response.topics.into_iter().map(TopicPreview::from));

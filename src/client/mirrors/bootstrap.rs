@@ -14,7 +14,7 @@ use crate::Result;
 
 /// Time limit for a description that is needed only for a note. It outlasts the time that a
 /// broker waits for a silent one.
-const NOTE_PATIENCE: Duration = Duration::from_secs(5);
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an operator should know about the port after a stop or a start, or after a preview.
 #[derive(Debug)]
@@ -125,6 +125,6 @@ fn port_warnings(description: &Description) -> impl Iterator<Item = PortNote> {
 
 async fn describe_briefly(admin: &MirrorAdmin, mirror: &str) -> Description {
     let described =
-        tokio::time::timeout(NOTE_PATIENCE, Box::pin(admin.describe_with_ports(Some(mirror))));
+        tokio::time::timeout(NOTE_TIMEOUT, Box::pin(admin.describe_with_ports(Some(mirror))));
     described.await.ok().and_then(Result::ok).unwrap_or_default()
 }

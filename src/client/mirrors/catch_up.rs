@@ -17,13 +17,13 @@ use crate::{Error, Result};
 
 /// How long partitions stay FAILED before that is the result: some errors clear with the first
 /// retries, and a start itself retries old failures.
-const FAILURE_PATIENCE: Duration = Duration::from_secs(5);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for the copy of committed offsets.
 const OFFSETS_TIMEOUT_MS: i32 = 10_000;
 
 /// How long offset topics are awaited while a partition that is not awaited holds them back.
-const HOLDUP_PATIENCE: Duration = Duration::from_secs(10);
+const HOLDUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The partitions at the end of the wait.
 pub struct CaughtUp {
@@ -145,7 +145,7 @@ impl CatchUp {
         let is_awaited = |row: &PartitionRow| !self.has_reached_target(row) && !has_ended(row);
         let only_held = rows.iter().filter(|row| is_awaited(row)).all(waits_for_other_topics);
         self.held_since = only_held.then(|| self.held_since.unwrap_or(now));
-        self.is_held = self.held_since.is_some_and(|since| now - since >= HOLDUP_PATIENCE);
+        self.is_held = self.held_since.is_some_and(|since| now - since >= HOLDUP_TIMEOUT);
         let done = rows.iter().filter(|row| self.is_done(row)).count();
         let begun = rows.iter().filter(|row| !row.is(MirroringState::Stopped));
         self.begun.extend(begun.map(|row| (row.topic.clone(), row.partition)));
@@ -159,8 +159,7 @@ impl CatchUp {
             && topics.iter().all(|topic| self.described.contains(*topic));
         let ended_since = self.ended_since.filter(|_| is_settled).unwrap_or(now);
         self.ended_since = is_settled.then_some(ended_since);
-        let is_final =
-            (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_PATIENCE;
+        let is_final = (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_TIMEOUT;
         WaitStatus {
             is_over: is_settled && is_final,
             lag: lag(rows),
@@ -245,9 +244,9 @@ mod tests {
         assert_eq!(status.blocker.unwrap().reason, rows[1].reason);
         // A retry restarts the wait.
         assert!(!progress.status(&["a"], &[row("a", 0, 0), row("a", 1, -1)], now).is_over);
-        let later = now + FAILURE_PATIENCE;
+        let later = now + FAILURE_TIMEOUT;
         assert!(!progress.status(&["a"], &rows, later).is_over);
-        assert!(progress.status(&["a"], &rows, later + FAILURE_PATIENCE).is_over);
+        assert!(progress.status(&["a"], &rows, later + FAILURE_TIMEOUT).is_over);
         let topic = progress.summary(&rows).remove(0);
         assert_eq!((topic.partitions, topic.caught_up, topic.failed), (2, 1, 1));
         assert_eq!((topic.topic.as_str(), topic.lag), ("a", Count::Unknown));
@@ -261,13 +260,13 @@ mod tests {
         );
         let paused = PartitionRow { state: "PAUSED".into(), ..row("b", 0, 5) };
         let rows = [row("a", 0, 0), paused];
-        let later = now + FAILURE_PATIENCE;
+        let later = now + FAILURE_TIMEOUT;
         for at in [now, later] {
             let over = progress.status(&["a", "b", "c"], &rows, at).is_over;
             assert!(!over, "a topic that was never described is still to come");
         }
         assert!(!progress.status(&["a", "b"], &rows, later).is_over);
-        assert!(progress.status(&["a", "b"], &rows, later + FAILURE_PATIENCE).is_over);
+        assert!(progress.status(&["a", "b"], &rows, later + FAILURE_TIMEOUT).is_over);
         let mut deleted = CatchUp::default();
         assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over);
         assert!(!deleted.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);

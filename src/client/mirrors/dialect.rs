@@ -14,7 +14,7 @@ use protocol::messages::{ListMirrorsRequest, StopMirrorTopicsRequest};
 
 use super::admin::MirrorAdmin;
 use super::request::TopicRequest;
-use crate::admin::{Admin, CONNECT_DEADLINE};
+use crate::admin::{Admin, CONNECT_TIMEOUT};
 use crate::error::check_mirror;
 use crate::{Error, Result};
 
@@ -23,26 +23,26 @@ const INTERNAL_TOPICS: &str = "__.*";
 
 /// Whether the cluster mirrors, but is not Heliograph.
 pub async fn is_foreign(client: &Client) -> Result<bool> {
-    Ok(client.dialect(CONNECT_DEADLINE).await? == Dialect::Kip1279)
+    Ok(client.dialect(CONNECT_TIMEOUT).await? == Dialect::Kip1279)
 }
 
 /// Sends a mirroring request. A description covers the whole cluster. Fails only if the request
 /// has failed as a whole.
 pub(super) async fn send(admin: &Admin, mut request: Request) -> Result<Response> {
     let client = admin.client();
-    let deadline = admin.timeout();
-    let dialect = client.dialect(CONNECT_DEADLINE).await?;
+    let timeout = admin.timeout();
+    let dialect = client.dialect(CONNECT_TIMEOUT).await?;
     if dialect != Dialect::Heliograph
         && let Request::DescribeMirrorDetails(describe) = request
     {
-        return checked(describe_foreign(client, describe.mirror_names, deadline).await?);
+        return checked(describe_foreign(client, describe.mirror_names, timeout).await?);
     }
     if dialect == Dialect::Kip1279 {
         if request.api_key().is_mirror_extension() {
             return Err(Error::NeedsHeliograph(request.api_key()));
         }
         if let Request::StopMirrorTopics(stop) = &mut request {
-            resolve_patterns(client, stop, deadline).await?;
+            resolve_patterns(client, stop, timeout).await?;
         }
     }
     checked(admin.deliver(request).await?)
@@ -58,15 +58,15 @@ pub(super) fn only_heliograph(error: Error, action: &str) -> Error {
 async fn describe_foreign(
     client: &Client,
     names: Vec<String>,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Response> {
-    let mut response = client.describe_mirrors(names, deadline).await?;
+    let mut response = client.describe_mirrors(names, timeout).await?;
     if let Response::DescribeMirrorDetails(described) = &mut response
         && let [mirror] = &mut described.mirrors[..]
         && mirror.error_code == 0
         && mirror.topics.is_empty()
         && let Response::ListMirrors(list) =
-            client.call_any(ListMirrorsRequest::default(), deadline).await?
+            client.call_any(ListMirrorsRequest::default(), timeout).await?
         && list.error_code == 0
         && !list.mirrors.iter().any(|listed| listed.mirror_name == mirror.mirror_name)
     {
@@ -79,7 +79,7 @@ async fn describe_foreign(
 async fn resolve_patterns(
     client: &Client,
     stop: &mut StopMirrorTopicsRequest,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     let patterns = match PatternSet::new(&stop.patterns) {
         Ok(patterns) if patterns.is_empty() => return Ok(()),
@@ -88,7 +88,7 @@ async fn resolve_patterns(
             return check_mirror("", ErrorCode::InvalidConfig.code(), Some(&error.to_string()));
         }
     };
-    let response = client.describe_mirrors(vec![stop.mirror_name.clone()], deadline).await?;
+    let response = client.describe_mirrors(vec![stop.mirror_name.clone()], timeout).await?;
     let Response::DescribeMirrorDetails(described) = response else { return Ok(()) };
     let codes = described.mirrors.iter().map(|mirror| mirror.error_code);
     for code in codes.chain([described.error_code]) {

@@ -39,9 +39,9 @@ use super::start::{Verdict, judge, outcome_after};
 use crate::Result;
 
 /// How long partitions may take to compare their log with the source's.
-const COMPARISON_DEADLINE: Duration = Duration::from_secs(60);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the second start may take to reach every partition.
-const TRUNCATION_DEADLINE: Duration = Duration::from_secs(30);
+const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval for states.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -252,7 +252,7 @@ async fn wait_until_compared(
             || row.is(MirroringState::EpochFencing)
             || is_blocked(row)
     };
-    let deadline = Instant::now() + COMPARISON_DEADLINE;
+    let deadline = Instant::now() + COMPARISON_TIMEOUT;
     loop {
         let mut rows = admin.describe(Some(mirror)).await.map_err(Error::Client)?;
         rows.retain(|row| topics.contains(&row.topic));
@@ -307,7 +307,7 @@ async fn truncate(
     let was_blocked = |row: &PartitionRow| {
         blocked.iter().any(|old| old.topic == row.topic && old.partition == row.partition)
     };
-    let deadline = Instant::now() + TRUNCATION_DEADLINE;
+    let deadline = Instant::now() + TRUNCATION_TIMEOUT;
     loop {
         let mut still_blocked = admin.describe(Some(mirror)).await?;
         still_blocked.retain(|row| is_blocked(row) && was_blocked(row));

@@ -16,7 +16,7 @@ use crate::admin::group::commits::Commits;
 const GROUPS_IN_FLIGHT: usize = 32;
 
 /// Time limit for reading all groups, so that a slow coordinator does not delay a stop's summary.
-const DEADLINE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds to each row with gaps the groups whose committed offsets are not past those gaps yet. If
 /// the groups cannot be read, the rows are left unchanged.
@@ -24,7 +24,7 @@ pub async fn add_groups(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
     if rows.iter().all(|row| row.destination.gaps.is_none()) {
         return;
     }
-    let lookup = tokio::time::timeout(DEADLINE, Box::pin(positions(admin)));
+    let lookup = tokio::time::timeout(TIMEOUT, Box::pin(positions(admin)));
     let Ok(Ok(groups)) = lookup.await else { return };
     for row in rows {
         let Some(gaps) = &mut row.destination.gaps else { continue };

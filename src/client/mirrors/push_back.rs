@@ -59,9 +59,9 @@ use crate::admin::offsets::{OffsetSpec, topic_names};
 use crate::admin::{Admin, TIMEOUT};
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
-const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The same for Kafka's default `transaction.max.timeout.ms`, if a drain's timeout allows it.
-const TRANSACTION_PATIENCE_MAX: Duration = Duration::from_secs(930);
+const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
 
 /// One run of a push-back. It may be dropped at any point, and a later run continues its work.
 pub struct PushBack<'a> {
@@ -213,9 +213,9 @@ impl<'a> PushBack<'a> {
         let run_id = producer_ids.records;
         self.store.take_over(&mut self.partitions, run_id).await?;
 
-        let patience = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
-        let patience = patience.clamp(TRANSACTION_PATIENCE, TRANSACTION_PATIENCE_MAX);
-        let plan = self.plan(patience).await?;
+        let timeout = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
+        let timeout = timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX);
+        let plan = self.plan(timeout).await?;
         let mut refusals = plan.refusals();
         if plan.records_to_export > 0 && refusals.is_empty() {
             self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
@@ -227,7 +227,7 @@ impl<'a> PushBack<'a> {
             return Err(Error::Refused(refusals));
         }
 
-        Box::pin(self.wait_for_pending_offsets(&groups, patience)).await?;
+        Box::pin(self.wait_for_pending_offsets(&groups, timeout)).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await
     }

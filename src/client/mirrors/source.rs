@@ -10,8 +10,8 @@ use super::admin::MirrorAdmin;
 use super::rows::PartitionRow;
 use crate::topic::Topic;
 
-/// Deadline for the source's first response.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for the source's first response.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why [`check_cluster`] has failed.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub async fn check_cluster(
     source: &Client,
 ) -> Result<(), Error> {
     // If the source does not respond, the caller reports that for each topic.
-    let Ok(view) = source.refresh(SOURCE_DEADLINE).await else { return Ok(()) };
+    let Ok(view) = source.refresh(SOURCE_TIMEOUT).await else { return Ok(()) };
     let found = view.cluster_id.unwrap_or_default();
     let known = admin.list().await?.into_iter().find(|row| row.mirror == mirror);
     let expected = known.map(|row| row.source_cluster_id).unwrap_or_default();

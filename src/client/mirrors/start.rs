@@ -21,7 +21,7 @@ use super::{dialect, rewinds};
 use crate::{Error, Result};
 
 /// Time limit for reading the previous states, which are needed only for a note.
-const NOTE_PATIENCE: Duration = Duration::from_secs(2);
+const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the previews allow a start.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ pub async fn run(
         return Ok(outcome_after(&previews, request.topics, &admin.start(request, policy).await?));
     }
     // Only for the note below. If the mirror itself is at fault, the request fails and says so.
-    let before = tokio::time::timeout(NOTE_PATIENCE, admin.describe(Some(request.mirror))).await;
+    let before = tokio::time::timeout(NOTE_TIMEOUT, admin.describe(Some(request.mirror))).await;
     let before = before.ok().and_then(Result::ok).unwrap_or_default();
     let outcomes = admin.start(request, policy).await?;
     let mut outcome = outcome_after(&previews, request.topics, &outcomes);

@@ -31,7 +31,7 @@ use crate::admin::Admin;
 use crate::admin::configs::Resource;
 use crate::topic::Topic;
 
-const SETTINGS_DEADLINE: Duration = Duration::from_secs(20);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// Compares the cluster of `admin` with `source`.
@@ -224,7 +224,7 @@ fn missing_partitions(rows: &[PartitionRow], source: &Topic) -> Vec<PartitionRep
 }
 
 async fn is_compacted(client: &Client, topic: &str) -> crate::Result<bool> {
-    let admin = Admin::fail_fast(client.clone()).with_timeout(SETTINGS_DEADLINE);
+    let admin = Admin::fail_fast(client.clone()).with_timeout(SETTINGS_TIMEOUT);
     let settings = admin.settings(&Resource::topic(topic), &[CLEANUP_POLICY]).await?;
     let mut policies = settings.get(CLEANUP_POLICY).into_iter().flat_map(|list| list.split(','));
     Ok(policies.any(|policy| policy.trim() == "compact"))

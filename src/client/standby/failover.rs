@@ -19,9 +19,9 @@ use crate::mirrors::stop::{self, Stopped, source};
 use crate::{Error, Result};
 
 /// How long the mirror's own fetches are watched for a sign of a slow source.
-const FETCH_PATIENCE: Duration = Duration::from_secs(3);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this long, a failover goes on without knowing what it will lose.
-const PREVIEW_PATIENCE: Duration = Duration::from_secs(8);
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// A broker computes the time of a response from its age, so that time varies a little.
 const JITTER_MS: i64 = 100;
@@ -143,7 +143,7 @@ impl Standby {
         admin: &MirrorAdmin,
         silent: &mut Vec<&'a PartitionRow>,
     ) -> Vec<&'a PartitionRow> {
-        let until = Instant::now() + FETCH_PATIENCE;
+        let until = Instant::now() + FETCH_TIMEOUT;
         let mut fetched = Vec::new();
         let seems_current =
             |row: &&PartitionRow| row.is(MirroringState::Mirroring) && row.lag.is_some();
@@ -169,7 +169,7 @@ impl Standby {
 
 /// A preview that fails or is slow must not prevent a failover, so its error is only reported.
 async fn preview_in_time(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Stopped {
-    let preview = timeout(PREVIEW_PATIENCE, Box::pin(stop::preview_losses(admin, request))).await;
+    let preview = timeout(PREVIEW_TIMEOUT, Box::pin(stop::preview_losses(admin, request))).await;
     let preview = preview.unwrap_or_else(|_| Err(Error::Failed("the count took too long".into())));
     preview.unwrap_or_else(|error| Stopped { check_error: Some(error), ..Stopped::default() })
 }

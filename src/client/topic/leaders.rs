@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use protocol::messages::MetadataResponse;
 
-use super::{DEADLINE, Topic};
+use super::{CALL_TIMEOUT, Topic};
 use crate::admin::topics::metadata_request;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,7 +53,8 @@ impl Topic {
     async fn poll(&self, broker: i32) -> (i32, Option<MetadataResponse>) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let request = metadata_request(Some(&[self.name.to_string()]));
-        let response = self.admin.client().call_on(broker, METADATA_LANE, request, DEADLINE).await;
+        let response =
+            self.admin.client().call_on(broker, METADATA_LANE, request, CALL_TIMEOUT).await;
         (broker, response.ok().and_then(|response| response.try_into().ok()))
     }
 }

@@ -25,18 +25,18 @@ pub struct Pipeline {
     topic: Topic,
     partition: i32,
     connection: Connection,
-    deadline: Duration,
+    timeout: Duration,
     calls: VecDeque<MaybeDone<LocalBoxFuture<'static, WriteResult>>>,
 }
 
 impl Pipeline {
-    /// Connects to the leader. The `deadline` applies to that, and to each write.
-    pub async fn open(topic: &Topic, partition: i32, deadline: Duration) -> Result<Pipeline> {
+    /// Connects to the leader. The `timeout` applies to that, and to each write.
+    pub async fn open(topic: &Topic, partition: i32, timeout: Duration) -> Result<Pipeline> {
         let client = topic.admin.client();
         let leader = client.reconnecting(topic.leader(partition)?, topic.lane(partition));
-        let connection = leader.connection(deadline).await?;
+        let connection = leader.connection(timeout).await?;
         let calls = VecDeque::new();
-        Ok(Pipeline { topic: topic.clone(), partition, connection, deadline, calls })
+        Ok(Pipeline { topic: topic.clone(), partition, connection, timeout, calls })
     }
 
     /// Whether the leader appends batches and markers in the order in which they were sent. Kafka
@@ -47,7 +47,7 @@ impl Pipeline {
 
     /// Sends a batch with acks=all.
     pub async fn send_batch(&mut self, batch: Bytes) {
-        let request = self.topic.produce_request(self.partition, batch, self.deadline);
+        let request = self.topic.produce_request(self.partition, batch, self.timeout);
         let name = self.topic.name.clone();
         self.send(request, move |response| base_offset(&name, response).map(Some)).await;
     }
@@ -84,8 +84,8 @@ impl Pipeline {
             let withheld = Error::Failed("an earlier write has failed".to_owned());
             return self.calls.push_back(MaybeDone::Done(Err(withheld)));
         }
-        let (connection, deadline) = (self.connection.clone(), self.deadline);
-        let call = async move { decode(connection.call(&request, deadline).await?) };
+        let (connection, timeout) = (self.connection.clone(), self.timeout);
+        let call = async move { decode(connection.call(&request, timeout).await?) };
         // Tokio's budget must not postpone the request, which is queued when it is first polled.
         self.calls.push_back(maybe_done(tokio::task::unconstrained(call).boxed_local()));
         self.poll_once().await;

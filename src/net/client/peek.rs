@@ -23,7 +23,7 @@ pub const PEEK_BYTES: u16 = 16 * 1024;
 /// Peeks have their own connection, so that other requests do not wait behind a 16 MiB response.
 const LANE: u16 = u16::MAX - 1;
 
-/// What each partition adds to the deadline: the time for [`PEEK_BYTES`] at 0.5 MB/s.
+/// What each partition adds to the timeout: the time for [`PEEK_BYTES`] at 0.5 MB/s.
 const TIME_PER_PARTITION: Duration = Duration::from_millis(32);
 
 /// Where to read a partition from.
@@ -39,7 +39,7 @@ pub(super) type Peeks = BTreeMap<(i32, i8), Arc<Batcher<Position, PartitionData>
 
 impl Client {
     /// Fetches up to [`PEEK_BYTES`] from a partition. Concurrent calls share one request, whose
-    /// deadline is extended for each partition in it.
+    /// timeout is extended for each partition in it.
     ///
     /// Returns `None` if the first batch is larger than that, or if the request failed. The caller
     /// then has to send its own fetch.
@@ -48,7 +48,7 @@ impl Client {
         leader: i32,
         position: Position,
         isolation_level: i8,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Option<PartitionData> {
         let key = (leader, isolation_level);
         let new_batcher = || Arc::new(Batcher::new(IN_FLIGHT_MAX));
@@ -56,8 +56,8 @@ impl Client {
         let send = |positions: Vec<Position>| async move {
             let request = FetchRequest { isolation_level, ..request(&positions) };
             let count = u32::try_from(positions.len()).unwrap_or(u32::MAX);
-            let deadline = deadline + TIME_PER_PARTITION * count;
-            let response = Box::pin(self.call_on(leader, LANE, request, deadline)).await?;
+            let timeout = timeout + TIME_PER_PARTITION * count;
+            let response = Box::pin(self.call_on(leader, LANE, request, timeout)).await?;
             let Response::Fetch(response) = response else { return Ok(Vec::new()) };
             Ok::<_, Error>(results(&positions, &response))
         };

@@ -149,7 +149,7 @@ async fn client_follows_a_broker_to_its_new_address() {
     assert_eq!(name_of(client.call(2, request(), SECOND).await.unwrap()), "after");
 }
 
-/// With an equal share of the deadline, none of the brokers would have time for the handshake.
+/// With an equal share of the timeout, none of the brokers would have time for the handshake.
 #[tokio::test]
 async fn client_reconnects_to_a_high_latency_cluster_of_many_brokers() {
     let distant = distant_broker("distant", 0, vec![], Duration::from_millis(300)).await;

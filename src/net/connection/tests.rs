@@ -1,4 +1,4 @@
-//! Tests of the client side: order, pipelining, deadlines, versions, closing.
+//! Tests of the client side: order, pipelining, timeouts, versions, closing.
 
 use std::time::Duration;
 

@@ -84,7 +84,7 @@ async fn out_of_order_responses_reach_their_callers_despite_a_dropped_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_to_a_silent_peer_fails_before_its_deadline() {
+async fn a_call_to_a_silent_peer_fails_before_its_timeout() {
     let mut network = Network::new();
     let call = network.call();
     let _silent = network.accept("a:1").await;

@@ -115,11 +115,11 @@ impl TlsContext {
     /// It reads the stores and signs on the calling thread, which should serve only logins.
     ///
     /// # Errors
-    /// The handshake failed or outlasted `deadline`, or no mapping rule matches the certificate.
+    /// The handshake failed or outlasted `timeout`, or no mapping rule matches the certificate.
     pub async fn accept(
         &self,
         socket: impl Stream + 'static,
-        deadline: Duration,
+        timeout: Duration,
     ) -> io::Result<(BoxedStream, Option<String>)> {
         let loaded = self.shared.load().map_err(io::Error::other)?;
         let server = loaded.server.clone().ok_or(io::ErrorKind::Unsupported)?;
@@ -129,7 +129,7 @@ impl TlsContext {
                 Some(cause) => io::Error::new(error.kind(), trust::reason(cause)),
                 None => error,
             };
-        let stream = TlsStream(tokio::time::timeout(deadline, handshake).await?.map_err(explain)?);
+        let stream = TlsStream(tokio::time::timeout(timeout, handshake).await?.map_err(explain)?);
         let certificate = stream.0.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let user = certificate.zip(loaded.config.principal_rules.as_ref()).map(|(own, rules)| {
             let subject = subject(own)?;

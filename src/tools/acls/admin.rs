@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use client::admin::{Admin, CONNECT_DEADLINE};
+use client::admin::{Admin, CONNECT_TIMEOUT};
 use client::check_code;
 use net::Dialect;
 use protocol::messages::create_acls_request::AclCreation;
@@ -28,7 +28,7 @@ pub async fn describe(admin: &Admin, filter: &Resource) -> Result<Acls> {
 /// on a resource type that it does not know.
 pub async fn describe_all(admin: &Admin) -> Result<Acls> {
     let mut acls = find(admin, ANY, None, ANY).await?;
-    if admin.client().dialect(CONNECT_DEADLINE).await? == Dialect::Heliograph {
+    if admin.client().dialect(CONNECT_TIMEOUT).await? == Dialect::Heliograph {
         acls.extend(find(admin, ResourceType::ClusterMirror as i8, None, ANY).await?);
     }
     Ok(acls)

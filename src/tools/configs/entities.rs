@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
 use client::admin::configs::Resource;
-use client::admin::{Admin, CONNECT_DEADLINE};
+use client::admin::{Admin, CONNECT_TIMEOUT};
 use client::{Error, check_code};
 use net::{Dialect, EndpointType};
 use protocol::error_code::ErrorCode;
@@ -86,7 +86,7 @@ pub async fn alter(
 
 async fn is_heliograph_mirror(admin: &Admin, entity: &Entity) -> Result<bool> {
     Ok(entity.kind == EntityType::Mirrors
-        && admin.client().dialect(CONNECT_DEADLINE).await? == Dialect::Heliograph)
+        && admin.client().dialect(CONNECT_TIMEOUT).await? == Dialect::Heliograph)
 }
 
 fn resource(entity: &Entity) -> Resource {

@@ -16,7 +16,7 @@ use crate::terminal_width;
 use crate::waiting;
 
 /// How long to wait without `--wait`.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stops the topics, or previews that.
 pub(super) async fn run(
@@ -24,8 +24,8 @@ pub(super) async fn run(
     request: &TopicRequest<'_>,
     mode: StopMode,
 ) -> Result<Printout> {
-    let patience = if mode == StopMode::Briefly { PATIENCE } else { Duration::MAX };
-    let options = waiting::with_progress("stopped", patience);
+    let timeout = if mode == StopMode::Briefly { WAIT_TIMEOUT } else { Duration::MAX };
+    let options = waiting::with_progress("stopped", timeout);
     let stopped = match mode {
         StopMode::DryRun => Box::pin(stop::preview(admin, request)).await?,
         StopMode::Briefly | StopMode::UntilStopped => stop::run(admin, request, options).await?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use client::admin::{Admin, CONNECT_DEADLINE, TIMEOUT};
+use client::admin::{Admin, CONNECT_TIMEOUT, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::rows::ListRow;
 use config::SourceSecurity;
@@ -101,7 +101,7 @@ impl Options {
         let admin = MirrorAdmin::new(machine.client(&servers, &settings));
         let connecting = async {
             // Kafka has no mirrors to list, and that error would be hard to understand.
-            if admin.client().dialect(CONNECT_DEADLINE).await? != net::Dialect::Heliograph {
+            if admin.client().dialect(CONNECT_TIMEOUT).await? != net::Dialect::Heliograph {
                 bail!("it is not Heliograph; --on names the standby, and --from names Kafka");
             }
             Ok(admin.list().await?)
@@ -218,7 +218,7 @@ impl Kafka {
     pub async fn connect(connection: &Connection, endpoint: Endpoint) -> Result<Kafka> {
         let (servers, settings) = endpoint.client_settings()?;
         let client = connection.machine.client(&servers, &settings);
-        let first_contact = client.refresh(CONNECT_DEADLINE);
+        let first_contact = client.refresh(CONNECT_TIMEOUT);
         let view = with_spinner("Connecting to Kafka", first_contact).await;
         view.map_err(client::Error::from)
             .with_context(|| format!("Cannot use Kafka at {servers}"))?;

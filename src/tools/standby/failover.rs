@@ -19,10 +19,10 @@ use crate::progress::with_spinner;
 use crate::waiting::with_progress;
 
 /// Time limit for the stored result of the last check, which is only advice.
-const ADVICE_DEADLINE: Duration = Duration::from_secs(2);
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a stop waits for a missing transaction coordinator, which may be restarting.
-const COORDINATOR_PATIENCE: Duration = Duration::from_secs(10);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 const COORDINATOR_POLL_PAUSE: Duration = Duration::from_secs(2);
 
 const HELP: &str = "\
@@ -154,7 +154,7 @@ pub(super) async fn unless_blocked(
 ) -> Step<Stopped> {
     let blocked = async {
         let mut since = Instant::now();
-        while since.elapsed() < COORDINATOR_PATIENCE {
+        while since.elapsed() < COORDINATOR_TIMEOUT {
             sleep(COORDINATOR_POLL_PAUSE).await;
             if !lacks_coordinator(connection).await {
                 since = Instant::now();
@@ -175,14 +175,14 @@ pub(super) async fn unless_blocked(
 
 async fn lacks_coordinator(connection: &Connection) -> bool {
     let checking = connection.admin.check(&connection.mirror, Duration::ZERO);
-    let Ok(Ok(readiness)) = timeout(ADVICE_DEADLINE, checking).await else { return false };
+    let Ok(Ok(readiness)) = timeout(ADVICE_TIMEOUT, checking).await else { return false };
     readiness.findings.iter().any(Finding::is_missing_coordinator)
 }
 
 /// Shows some problems of the last check, with their commands.
 async fn show_problems(dialog: &Dialog, connection: &Connection, is_shown: fn(&Finding) -> bool) {
     let checking = Status::check(connection, Duration::ZERO);
-    if let Ok(Ok(status)) = timeout(ADVICE_DEADLINE, Box::pin(checking)).await {
+    if let Ok(Ok(status)) = timeout(ADVICE_TIMEOUT, Box::pin(checking)).await {
         status.show_problems(dialog, status.problems().filter(|problem| is_shown(problem)));
     }
 }

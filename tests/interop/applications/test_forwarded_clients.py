@@ -11,7 +11,7 @@ from confluent_kafka import KafkaException
 from harness.clients import confluent, load, transactions
 from harness.clients.connect import Connect
 from harness.clients.products import java_program
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
+from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 from harness.packages.package_sources import build_go
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600),
@@ -42,7 +42,7 @@ def wait_output(cluster, expected):
         records = load.read_all(cluster.bootstrap, "copy-out", PARTITIONS)
         assert sorted(value.decode() for *_, value in records) == sorted(expected)
         return True
-    harness.eventually(is_complete, PATIENCE_S, f"the output on {cluster.name}", interval=0.2)
+    harness.eventually(is_complete, TIMEOUT_S, f"the output on {cluster.name}", interval=0.2)
 
 
 def fail_over_during_a_transaction(standby):
@@ -137,7 +137,7 @@ def test_connect_source_is_exact_once_its_failed_task_is_restarted(kafka, standb
         fail_over_during_a_transaction(standby)
         task = "/connectors/in/tasks/0"
         harness.eventually(lambda: connect.call("GET", f"{task}/status")["state"] == "FAILED",
-                           PATIENCE_S, "the task's failure", interval=0.5)
+                           TIMEOUT_S, "the task's failure", interval=0.5)
         connect.call("POST", f"{task}/restart")
         write()
         wait_output(standby, written)

@@ -11,7 +11,7 @@ from collections import Counter
 import harness
 import pytest
 from harness.clients import load
-from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, PATIENCE_S, ForwardingStandby
+from harness.mirroring.forwarding_standby import KAFKA_SETTINGS, TIMEOUT_S, ForwardingStandby
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
 
@@ -62,7 +62,7 @@ class WordCount:
         self.wait_counted(range(self.input.sent + 1, self.input.sent + LINES_PER_SECOND))
 
     def wait_counted(self, numbers):
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while missing := set(map(str, numbers)) - counts(self.cluster).keys():
             self.assert_running()
             assert time.monotonic() < deadline, f"not counted: {sorted(missing)[:20]}"
@@ -90,7 +90,7 @@ def assert_exact(cluster, numbers):
         found = counts(cluster)
         assert (found - expected, expected - found) == ({}, {})
         return True
-    harness.eventually(is_exact, PATIENCE_S, f"exact counts on {cluster.name}", interval=0.5)
+    harness.eventually(is_exact, TIMEOUT_S, f"exact counts on {cluster.name}", interval=0.5)
 
 
 @pytest.fixture

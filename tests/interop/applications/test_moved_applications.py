@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(1200)
 HERE = Path(__file__).parent
 WORDS = "to be or not that is the question".split()
 PARTITIONS = 2
-PATIENCE_S = 240
+TIMEOUT_S = 240
 ALL_TOPICS = "--mirror", "move", "--topics", ".*"
 
 
@@ -52,7 +52,7 @@ def drain(kafka, standby):
     create_mirror(kafka, standby)
     copy(standby)
     standby.mirrors().must("--stop", *ALL_TOPICS, "--drain", "--quiet-period", "1s",
-                           timeout=PATIENCE_S)
+                           timeout=TIMEOUT_S)
     kafka.kill()
 
 
@@ -86,7 +86,7 @@ def wait_counts(cluster, steps, isolation="read_committed", process=None):
         if process is None or process.alive():
             assert counts(cluster, isolation) == expected
         return True
-    harness.eventually(is_decided, PATIENCE_S, f"the counts {steps}", interval=0.5)
+    harness.eventually(is_decided, TIMEOUT_S, f"the counts {steps}", interval=0.5)
     assert counts(cluster, isolation) == expected
 
 
@@ -96,7 +96,7 @@ def wait_committed(cluster, rounds, topic="lines"):
     with contextlib.closing(confluent.consumer(cluster, "word-count")) as consumer:
         harness.eventually(
             lambda: sum(at.offset for at in consumer.committed(partitions, 10))
-            >= rounds * len(WORDS), PATIENCE_S, "the group's offsets", interval=0.5)
+            >= rounds * len(WORDS), TIMEOUT_S, "the group's offsets", interval=0.5)
 
 
 @pytest.fixture
@@ -116,7 +116,7 @@ def flink(running, tmp_path):
 def take_savepoint(job, cluster, steps, command="stop"):
     """Ends the job once the output, committed or not, has these steps."""
     wait_counts(cluster, steps, "read_uncommitted", job)
-    job.child.communicate(command.encode(), PATIENCE_S)
+    job.child.communicate(command.encode(), TIMEOUT_S)
     assert job.child.returncode == 0
     return re.search(r"^savepoint: (.*)", job.log.read_text(), re.MULTILINE)[1]
 
@@ -153,7 +153,7 @@ def test_flink_restore_fails_after_a_disaster_until_the_sink_is_new(kafka, stand
     # The standby cannot know that the older transaction was copied in full either.
     for savepoint in (prepared, committed):
         with flink(standby, savepoint) as job:
-            assert job.child.wait(PATIENCE_S) == 1
+            assert job.child.wait(TIMEOUT_S) == 1
             assert "InvalidPidMappingException" in job.log.read_text()
     write_words(standby)
     with flink(standby, committed, new_sink="sink-2") as job:
@@ -166,7 +166,7 @@ def test_debezium_recovers_its_schema_history_after_a_drain(kafka, standby, runn
 
     def recover(cluster, *statements):
         with running([*program, cluster.bootstrap, *statements]) as process:
-            assert process.child.wait(PATIENCE_S) == 0
+            assert process.child.wait(TIMEOUT_S) == 0
         return re.findall(r"^table: (.*)", process.log.read_text(), re.MULTILINE)
     recover(kafka, "CREATE TABLE orders (id INT)", "ALTER TABLE orders ADD price INT")
     drain(kafka, standby)
@@ -190,7 +190,7 @@ def test_faust_recovers_its_table_after_a_drain(kafka, standby, faust):
         with faust(cluster) as worker:
             # After a recovery Faust resumes its input before it seeks to the committed offsets,
             # so it can repeat or skip records that are waiting by then.
-            harness.eventually(lambda: "Worker ready" in worker.log.read_text(), PATIENCE_S,
+            harness.eventually(lambda: "Worker ready" in worker.log.read_text(), TIMEOUT_S,
                                "the recovery of the table")
             write_words(cluster)
             wait_counts(cluster, steps, process=worker)
@@ -242,11 +242,11 @@ def test_streams_group_holds_up_only_its_own_drain_and_continues(kafka, standby,
     with count(kafka) as streams:
         wait_counts(kafka, [1], process=streams)
         copy(standby)
-        cli.must("--stop", *drain("unrelated"), timeout=PATIENCE_S)
+        cli.must("--stop", *drain("unrelated"), timeout=TIMEOUT_S)
         # The group has no offsets in this topic: only its topology names it.
         assert_drain_waits(cli, "members", *drain(".*-changelog"))
         streams.stop()
-    cli.must("--stop", *drain("lines|counts|word-count-.*"), timeout=PATIENCE_S)
+    cli.must("--stop", *drain("lines|counts|word-count-.*"), timeout=TIMEOUT_S)
     kafka.kill()
     with count(standby) as streams:
         wait_counts(standby, [1, 2], process=streams)

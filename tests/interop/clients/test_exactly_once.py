@@ -14,7 +14,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from harness.clients import load
-from harness.clients.workload import CLIENT_SETTINGS, PATIENCE_S
+from harness.clients.workload import CLIENT_SETTINGS, TIMEOUT_S
 from harness.clusters import servers
 from harness.packages.package_sources import build_go
 
@@ -78,7 +78,7 @@ class Application:
             # For this call, librdkafka never refreshes metadata in which a leader is missing.
             self.observer.list_topics(self.partitions[0].topic, 3)
             return [self.observer.get_watermark_offsets(at, 3)[1] for at in self.partitions]
-        ends = harness.eventually(written, PATIENCE_S, "the ends of the input")
+        ends = harness.eventually(written, TIMEOUT_S, "the ends of the input")
         self._wait_committed([end + 1 for end in ends])
 
     def finish(self):
@@ -93,7 +93,7 @@ class Application:
             offsets = [one.offset for one in self.observer.committed(self.partitions, 3)]
             assert all(offset >= end for offset, end in zip(offsets, wanted)), offsets
             return True
-        harness.eventually(reached, PATIENCE_S, f"commits up to {wanted}", interval=0.1)
+        harness.eventually(reached, TIMEOUT_S, f"commits up to {wanted}", interval=0.1)
 
 
 def kill_coordinators(cluster, application):
@@ -200,6 +200,6 @@ def test_streams_count_exactly_while_everything_is_killed(processes, protocol, t
         words = Counter(word for line in lines for word in line.split())
         with contextlib.suppress(AssertionError):
             harness.eventually(lambda: sum(map(len, counts().values())) >= words.total(),
-                               PATIENCE_S, interval=0.5)
+                               TIMEOUT_S, interval=0.5)
         # Without a cache, each step of each count is written: none may be missing or repeated.
         assert counts() == {word: list(range(1, total + 1)) for word, total in words.items()}

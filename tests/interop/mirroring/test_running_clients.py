@@ -20,7 +20,7 @@ FAILURES = ("killed", "frozen")
 ROWS = list(itertools.product(LIBRARIES, ("default", "sample")))
 CLIENTS = list(itertools.product(ROWS, ROLES))
 # By default, some clients return to their bootstrap servers only after five minutes.
-PATIENCE_S = 600
+TIMEOUT_S = 600
 
 
 def documented(failure, row, role):
@@ -94,7 +94,7 @@ def failover(failure, tmp_path_factory):
         failover.wait_noticed()
         failover.stop()
         failover.wait_followed(
-            [client for client in CLIENTS if documented(failure, *client) != "never"], PATIENCE_S)
+            [client for client in CLIENTS if documented(failure, *client) != "never"], TIMEOUT_S)
         for row in ROWS:
             cells = [measured(failover, row, role) for role in ROLES]
             print("\n|", " | ".join([*row, failure, *cells]), "|", end="")
@@ -122,5 +122,5 @@ def test_client_follows_as_the_guide_says(failure, failover, row, role):
         check_consumer(failover, row, role)
     if failure == "frozen" and row[1] == "sample":
         # Defaults get there too in the end, so only a comparison shows that a sample helps.
-        by_default = [failover.delay((row[0], "default"), one) or PATIENCE_S for one in ROLES]
+        by_default = [failover.delay((row[0], "default"), one) or TIMEOUT_S for one in ROLES]
         assert failover.delay(row, role) < max(by_default) / 2

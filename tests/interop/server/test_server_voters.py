@@ -99,11 +99,11 @@ def test_node_formatted_standalone_again_waits_for_the_older_cluster_or_yields_t
             node.settings[BOOTSTRAP_SERVERS] = addresses
         first = cluster.nodes[1]
 
-        def start_alone_with_new_disk(patience_ms):
+        def start_alone_with_new_disk(timeout_ms):
             cluster.kill()
             cluster.lose_disk(1)
             format_standalone(first)
-            first.settings["broker.session.timeout.ms"] = patience_ms
+            first.settings["broker.session.timeout.ms"] = timeout_ms
             return cluster.start(1, wait=False).processes[1]
         format_standalone(first)
         cluster.start()

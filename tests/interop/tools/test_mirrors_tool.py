@@ -306,7 +306,7 @@ def test_stop_waits_and_prints_a_summary(cli, source, unique):
     lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
-    # On a busy machine, the source's second response may miss the tool's deadline.
+    # On a busy machine, the source's second response may miss the tool's timeout.
     lost = ["0"]
     if lines[-2].startswith("The source did not report its latest offsets in time"):
         del lines[-2]

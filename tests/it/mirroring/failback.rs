@@ -8,7 +8,7 @@ use std::time::Duration;
 use actors::host::peers::LinkMode;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 
-use crate::fixture::{Fixture, PATIENCE, eventually};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, eventually};
 use crate::mirroring::commands::MIRROR;
 
 const NODE: NodeId = NodeId(1);
@@ -37,7 +37,7 @@ async fn failover_and_failback_survive_leader_restarts() {
     old.cluster.crash_node(NODE).await;
     old.cluster.start_node(NODE).await.unwrap();
     wait_for_noted_epoch(&old, id, epoch).await;
-    old.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    old.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     old.reconnect().await;
 
     old.create_mirror(&new.cluster.bootstrap()).await;
@@ -51,7 +51,7 @@ async fn failover_and_failback_survive_leader_restarts() {
     wait_for_noted_epoch(&new, id, epoch).await;
     old.cluster.crash_node(NODE).await;
     old.cluster.start_node(NODE).await.unwrap();
-    old.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    old.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     old.reconnect().await;
     new.produce(id, "after the election").await;
     wait_until_equal(&old, &new, "t").await;
@@ -81,7 +81,7 @@ async fn empty_partition_fails_back_after_a_restart() {
     old.produce(id, "late").await;
     new.cluster.crash_node(NODE).await;
     new.cluster.start_node(NODE).await.unwrap();
-    new.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    new.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     new.reconnect().await;
     let row = new.wait_for_mirror_state("t", 0, "STOPPED").await;
     assert_eq!((row.source_offset, row.lag), (0, 0), "as of the stop");

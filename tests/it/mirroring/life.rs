@@ -9,7 +9,7 @@ use protocol::messages::{
     DeleteMirrorRequest, DeleteMirrorResponse, PreviewMirrorStopRequest, PreviewMirrorStopResponse,
 };
 
-use crate::fixture::{Fixture, PATIENCE, eventually};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, eventually};
 use crate::mirroring::commands::Start;
 
 const NODE: NodeId = NodeId(1);
@@ -26,7 +26,7 @@ impl Fixture {
     pub async fn restart(&mut self) {
         self.cluster.crash_node(NODE).await;
         self.cluster.start_node(NODE).await.unwrap();
-        self.cluster.wait_until_ready(PATIENCE).await.unwrap();
+        self.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
         self.reconnect().await;
     }
 

@@ -9,7 +9,7 @@ use actors::partition::SourceBounds;
 use bytes::Bytes;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TopicIdPartition};
 
-use crate::fixture::{Fixture, PATIENCE, eventually, over_both_links};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, eventually, over_both_links};
 
 over_both_links! { log_start_above_the_high_watermark_is_applied_once_that_catches_up }
 
@@ -48,7 +48,10 @@ async fn log_start_above_the_high_watermark_is_applied_once_that_catches_up(link
         high_watermark: Offset(15),
         leader_epoch: LeaderEpoch(0),
     };
-    partition.mirror_append(epoch, Offset::ZERO, Bytes::new(), bounds, PATIENCE).await.unwrap();
+    partition
+        .mirror_append(epoch, Offset::ZERO, Bytes::new(), bounds, WAIT_TIMEOUT)
+        .await
+        .unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(view(&destination, leader, id).log_start(), Offset(0), "waits for the followers");
     fetches.mend();

@@ -21,7 +21,7 @@ use protocol::messages::{
     StartMirrorTopicsResponse,
 };
 
-use crate::fixture::{Fixture, OpenConnection, PATIENCE};
+use crate::fixture::{Fixture, OpenConnection, WAIT_TIMEOUT};
 use crate::mirroring::commands::pause;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,7 +207,7 @@ async fn a_partition_that_is_not_stopped_cannot_start(here: &mut Fixture) {
     assert!(why.starts_with(&state), "{why}");
 
     here.cluster.start_node(down).await.unwrap();
-    here.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    here.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     here.reconnect().await;
     here.wait_for_mirror_state("orders", without_leader, "STOPPED").await;
     here.start_mirroring("orders").await;

@@ -22,7 +22,7 @@ use protocol::messages::{
     OffsetFetchResponse,
 };
 
-use crate::fixture::{Fixture, PATIENCE, eventually, over_local_links};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, eventually, over_local_links};
 use crate::mirroring::commands::{MIRROR, MIRROR_CONFIG, TOPIC_CONFIG};
 
 over_local_links! {
@@ -95,7 +95,7 @@ impl Pair {
     async fn restart_standby(&mut self) {
         self.standby.cluster.crash_node(NodeId(1)).await;
         self.standby.cluster.start_node(NodeId(1)).await.unwrap();
-        self.standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+        self.standby.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
         self.standby.reconnect().await;
         self.standby.wait_for_mirror_state("t", 0, "MIRRORING").await;
     }
@@ -106,7 +106,7 @@ impl Pair {
         let mut offset = -1;
         eventually("the offsets are copied", async || {
             let is_copied = mirror
-                .copy_offsets(CopyPurpose::Start, PATIENCE)
+                .copy_offsets(CopyPurpose::Start, WAIT_TIMEOUT)
                 .await
                 .is_ok_and(|left| left.partitions.is_empty());
             offset = self.standby.committed(group, "t").await.0;
@@ -301,7 +301,7 @@ async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkM
     pair.standby.commit("local", "t", 2).await;
     pair.standby.cluster.crash_node(node).await;
     pair.standby.cluster.start_node(node).await.unwrap();
-    pair.standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    pair.standby.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     pair.standby.reconnect().await;
     for (group, offset) in [("behind", 5), ("ahead", 7), ("local", 2)] {
         assert_eq!(position(&pair.standby, group).await, offset, "{group}");
@@ -343,7 +343,7 @@ async fn offline_partition_delays_offsets_only_until_the_stop(links: LinkMode) {
     let refused = fetch_position(&standby, coordinator, "billing").await;
     assert_eq!(refused, Err(ErrorCode::CoordinatorLoadInProgress));
     standby.cluster.start_node(leader).await.unwrap();
-    standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    standby.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
     standby.reconnect().await;
     assert_eq!(position(&standby, "billing").await, 3);
 
@@ -404,7 +404,7 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
     assert_eq!(
-        mirror.copy_offsets(CopyPurpose::Start, PATIENCE).await.unwrap(),
+        mirror.copy_offsets(CopyPurpose::Start, WAIT_TIMEOUT).await.unwrap(),
         UncopiedOffsets::default()
     );
     let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;

@@ -10,7 +10,7 @@ use protocol::api::Request;
 use protocol::ids::{LeaderEpoch, NodeId, ProducerId, TopicIdPartition};
 use protocol::messages::{ResumeMirrorTopicsResponse, StartMirroringRequest};
 
-use crate::fixture::{Fixture, PATIENCE, eventually};
+use crate::fixture::{Fixture, WAIT_TIMEOUT, eventually};
 use crate::mirroring::commands::{MIRROR, pause, resume, start, stop};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -95,9 +95,9 @@ impl Pair {
         // The response is lost if the killed node is the controller, too.
         tokio::select! {
             () = stopped.cancelled() => {}
-            result = self.here.client.call(other.0, request, PATIENCE) => {
+            result = self.here.client.call(other.0, request, WAIT_TIMEOUT) => {
                 result.unwrap();
-                let reached = tokio::time::timeout(PATIENCE, stopped.cancelled()).await;
+                let reached = tokio::time::timeout(WAIT_TIMEOUT, stopped.cancelled()).await;
                 assert!(reached.is_ok(), "{point} was not reached");
             }
         }

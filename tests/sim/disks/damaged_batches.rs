@@ -18,7 +18,7 @@ use crate::harness::clients::reader::Reader;
 use crate::harness::clients::writer::{Acknowledged, Writer};
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 const TOPIC: &str = "repaired";
 
@@ -52,7 +52,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, poll).await.expect(what);
+    tokio::time::timeout(WAIT_TIMEOUT, poll).await.expect(what);
 }
 
 /// Writes for a moment; everything is acknowledged.

@@ -18,7 +18,7 @@ use crate::harness::clients::writer::{Acknowledged, Writer, write_once};
 use crate::harness::faults::mover::Mover;
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation, log_directory};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT, log_directory};
 
 const TOPIC: &str = "restored";
 
@@ -69,7 +69,7 @@ async fn wait_until(simulation: &Simulation, wanted: impl Fn(&PartitionImage) ->
             sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, poll).await.expect("the partition reaches its state");
+    tokio::time::timeout(WAIT_TIMEOUT, poll).await.expect("the partition reaches its state");
 }
 
 /// The records that a node has set aside.

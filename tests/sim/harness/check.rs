@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::harness::clients::client::{isr, partition_id};
 use crate::harness::clients::reader::{ReadRecords, records_of};
 use crate::harness::clients::writer::Acknowledged;
-use crate::harness::simulation::{PATIENCE, Simulation};
+use crate::harness::simulation::{Simulation, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 /// One replica's log, by offset.
@@ -32,11 +32,11 @@ pub struct History {
 /// Waits until all replicas of a partition are in sync and equally long.
 ///
 /// # Errors
-/// They are not within [`PATIENCE`]; the text has the position of each.
+/// They are not within [`WAIT_TIMEOUT`]; the text has the position of each.
 pub async fn settle(simulation: &Simulation, topic: &str, partition: i32) -> Result<(), String> {
     let nodes: Vec<Arc<Broker>> = simulation.running.lock().unwrap().values().cloned().collect();
     let all_nodes: BTreeSet<_> = nodes.iter().map(|node| node.host.node_id()).collect();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let id = partition_id(&nodes[0], topic, partition);
         let positions: Vec<_> = nodes.iter().map(|node| position(node, id)).collect();

@@ -26,7 +26,7 @@ use crate::harness::seeds::command_to_repeat;
 use crate::harness::trace::Trace;
 
 /// Virtual time after which a cluster counts as stuck.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The running nodes, shared with clients. Nodes that have ended are removed.
 pub type Running = Arc<Mutex<BTreeMap<NodeId, Arc<Broker>>>>;
@@ -172,7 +172,7 @@ impl Simulation {
         };
         let process = ProcessHandle::start().await.unwrap();
         let cluster = DevCluster::start(&process, &spec).await.unwrap();
-        cluster.wait_until_ready(PATIENCE).await.unwrap();
+        cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
         let running = Arc::new(Mutex::new(cluster.brokers().clone()));
         let random = Entropy::seeded(seed ^ 0x5eed);
         Simulation { random, trace, running, to_source, cluster, disks, stores, _process: process }
@@ -312,7 +312,10 @@ impl Simulation {
                 self.restart(node).await;
             }
         }
-        self.cluster.wait_until_ready(PATIENCE).await.expect("the healed cluster becomes ready");
+        self.cluster
+            .wait_until_ready(WAIT_TIMEOUT)
+            .await
+            .expect("the healed cluster becomes ready");
     }
 
     /// All directed pairs of different nodes.

@@ -13,7 +13,7 @@ use crate::harness::mirroring::clients::Producer;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::SETTINGS;
 use crate::harness::mirroring::site::{Site, TOPIC};
-use crate::harness::simulation::{self, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Simulation, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 /// A source with a coordinator on each of its three nodes, and a standby that copies all groups.
@@ -53,7 +53,7 @@ fn longest_delay(groups: usize, round_trip: Duration) -> Duration {
             source.commit(0, offset).await;
             let began = Instant::now();
             while standby.committed(0).await != Some(offset) {
-                assert!(began.elapsed() < PATIENCE, "offset {offset} is not copied");
+                assert!(began.elapsed() < WAIT_TIMEOUT, "offset {offset} is not copied");
                 sleep(Duration::from_millis(50)).await;
             }
             delays.push(began.elapsed());

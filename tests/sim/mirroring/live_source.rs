@@ -12,7 +12,7 @@ use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::mirroring::tool::Tool;
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// Stops the topic while the source gets `count` records, ten in a second. Returns whether the
 /// stop reports that the topic is growing.
@@ -21,7 +21,7 @@ async fn stop_amid_writes(pair: &mut Pair, count: u32) -> bool {
     pair.converge().await;
     let (admin, topics) = (Tool::new(pair).standby(), TopicSelector::parse(TOPIC));
     let request = TopicRequest::new(MIRROR, &topics);
-    let stopping = stop::run(&admin, &request, WaitOptions::silent(PATIENCE));
+    let stopping = stop::run(&admin, &request, WaitOptions::silent(WAIT_TIMEOUT));
     let writing = async {
         for _ in 0..count {
             pair.write(1).await;

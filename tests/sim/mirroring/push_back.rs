@@ -29,7 +29,7 @@ use crate::harness::mirroring::site::{Records, Site, TOPIC, retry};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
 use crate::harness::mirroring::workload::{Workload, group_offsets, settled_records};
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::{Crash, PATIENCE, Snapshot};
+use crate::harness::simulation::{Crash, Snapshot, WAIT_TIMEOUT};
 
 /// A topic that an application writes on the standby, and that cannot be pushed back.
 const CHANGELOG: &str = "changelog";
@@ -194,7 +194,8 @@ impl Story<'_> {
         let topics = self.mirrored_topics();
         let request = TopicRequest::new(MIRROR, &topics);
         let admin = self.command.tool.standby();
-        let stopped = stop::run(&admin, &request, WaitOptions::silent(PATIENCE)).await.unwrap();
+        let stopped =
+            stop::run(&admin, &request, WaitOptions::silent(WAIT_TIMEOUT)).await.unwrap();
         assert!(stopped.outcome.failures.is_empty(), "{:?}", stopped.outcome);
 
         if failover == Failover::OpenTransaction {
@@ -257,7 +258,8 @@ impl Story<'_> {
 
     /// A push-back with `--drain`, which begins while the applications still run.
     async fn push_and_drain(&mut self) -> Report {
-        self.command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
+        self.command.options.drain =
+            Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
         let pushing = self.command.repeat(self.pair.below(FAULTS_MAX + 1));
         // An application that pauses for too long finds the topic read-only, and gives up.
         let pause_max = if self.pair.below(4) == 0 { QUIET_PERIOD * 3 } else { QUIET_PERIOD / 2 };
@@ -368,7 +370,8 @@ async fn lose_pushed_records(pair: &mut Pair, rewritten: u64) {
     restore(&mut story.pair.standby, &backup).await;
     write(story.pair, 4..4 + rewritten).await;
 
-    story.command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
+    story.command.options.drain =
+        Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
     let result = Box::pin(story.command.run()).await;
     let Err(Error::InPartition { cause, .. }) = &result else {
         panic!("the loss was not noticed: {result:?}");

@@ -11,7 +11,7 @@ use protocol::messages::{MetadataRequest, MetadataResponse};
 use raft::MetadataImage;
 
 use crate::harness::network::{Route, address_of};
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 /// The brokers that a node lists to a client that connects as soon as it can.
 async fn listed_by(simulation: &Simulation, node: NodeId, request: MetadataRequest) -> Vec<i32> {
@@ -25,7 +25,7 @@ async fn listed_by(simulation: &Simulation, node: NodeId, request: MetadataReque
     };
     let options = ConnectionOptions::default();
     let connection = Connection::open(stream, address.clone(), &options).await.unwrap();
-    let response = connection.call(&request.into(), PATIENCE).await.unwrap();
+    let response = connection.call(&request.into(), WAIT_TIMEOUT).await.unwrap();
     let brokers = MetadataResponse::try_from(response).unwrap().brokers;
     brokers.into_iter().map(|broker| broker.node_id).collect()
 }
@@ -63,7 +63,7 @@ fn metadata_lists_a_broker_when_all_are_fenced_or_the_request_is_invalid() {
         simulation.chaos().execute(pause).await.unwrap();
         let host = simulation.running.lock().unwrap()[&node].host.clone();
         let all_fenced = |image: &MetadataImage| image.cluster.unfenced().next().is_none();
-        assert!(host.wait_for_image(PATIENCE, all_fenced).await);
+        assert!(host.wait_for_image(WAIT_TIMEOUT, all_fenced).await);
         assert_eq!(listed_by(simulation, node, MetadataRequest::default()).await, [1]);
     });
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::ids::NodeId;
 use raft::{FeatureLevel, MetadataImage, MetadataRecord};
 
-use crate::harness::simulation::{self, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Simulation, WAIT_TIMEOUT};
 
 fn level_of_a_newer_release() -> Vec<MetadataRecord> {
     let name = raft::HELIOGRAPH_VERSION.to_owned();
@@ -22,7 +22,7 @@ async fn assert_ends(simulation: &Simulation, node: NodeId) {
             }
         }
     };
-    let why = tokio::time::timeout(PATIENCE, ended).await.expect("the node ends");
+    let why = tokio::time::timeout(WAIT_TIMEOUT, ended).await.expect("the node ends");
     assert!(why.contains("writes the formats of heliograph.version 99"), "{why}");
 }
 

@@ -12,7 +12,7 @@ use protocol::messages::AllocateProducerIdsRequest;
 use crate::harness::check;
 use crate::harness::clients::client::Client;
 use crate::harness::clients::writer::Writer;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 const TOPIC: &str = "kept";
 
@@ -73,16 +73,16 @@ fn calls_to_a_silent_controller_move_on_to_its_successor() {
         let silent = nodes[&NodeId(1)].host.quorum_leader().unwrap();
         nodes.remove(&silent);
         for other in nodes.keys() {
-            simulation.faults(*other, silent).delay(2 * PATIENCE, 2 * PATIENCE);
+            simulation.faults(*other, silent).delay(2 * WAIT_TIMEOUT, 2 * WAIT_TIMEOUT);
             simulation.faults(silent, *other).cut();
         }
         let mut calls = tokio::task::JoinSet::new();
         for (id, node) in nodes {
             let (broker_id, broker_epoch) = (id.0, node.host.broker_epoch().0);
             let request = AllocateProducerIdsRequest { broker_id, broker_epoch }.into();
-            calls.spawn(
-                async move { controller_client::call(&node.host, request, PATIENCE).await },
-            );
+            calls.spawn(async move {
+                controller_client::call(&node.host, request, WAIT_TIMEOUT).await
+            });
         }
         for response in calls.join_all().await {
             assert_eq!(response.unwrap().error_code(), 0);

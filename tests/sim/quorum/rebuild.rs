@@ -17,7 +17,7 @@ use crate::harness::clients::client::Client;
 use crate::harness::clients::writer::{Acknowledged, Writer, write_once};
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 use crate::quorum::voter_changes::{CONTROLLERS, assert_members, client, host, wait_in_sync};
 
 const TOPIC: &str = "kept";
@@ -62,7 +62,7 @@ async fn wait_until(holds: impl Fn() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, poll).await.expect("the condition holds");
+    timeout(WAIT_TIMEOUT, poll).await.expect("the condition holds");
 }
 
 /// Waits until a node has ended because of the rebuild.
@@ -72,7 +72,7 @@ async fn assert_ends(simulation: &mut Simulation, node: NodeId) {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, ended).await.expect("the node ends");
+    timeout(WAIT_TIMEOUT, ended).await.expect("the node ends");
     let why = simulation.why_ended(node).await.unwrap();
     assert!(why.contains("was rebuilt"), "{why}");
     simulation.running.lock().unwrap().remove(&node);

@@ -6,30 +6,30 @@ use actors::coordinators::{ShardId, ShardKind, locate, mirror_states};
 use actors::runtime::entropy::Entropy;
 
 use crate::harness::clients::client::{Client, partition_id};
-use crate::harness::simulation::{self, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Simulation, WAIT_TIMEOUT};
 
-/// Longer than it takes to fence a broker, and shorter than the deadline of one call.
-const DEADLINE: Duration = Duration::from_secs(4);
+/// Longer than it takes to fence a broker, and shorter than the timeout of one call.
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 async fn read_from_silent_coordinator(simulation: &mut Simulation) {
     let client = Client::new("admin", &simulation.running, Entropy::seeded(1), &simulation.trace);
     client.create_topic("t", 1, &[]).await;
     client.wait_for_topic("t", 1).await;
     let (any, kind) = (client.any_node().await, ShardKind::MirrorState);
-    locate::ensure_topic(&any.host, kind, PATIENCE).await.unwrap();
+    locate::ensure_topic(&any.host, kind, WAIT_TIMEOUT).await.unwrap();
     let (image, at) = (any.host.image(), partition_id(&any, "t", 0));
     let partition = locate::mirror_partition(&image, "dr", at).unwrap();
     let silent = locate::leader(&image, ShardId { kind, partition }).unwrap();
     let caller = simulation.nodes().into_iter().find(|node| *node != silent).unwrap();
     let shards = simulation.running.lock().unwrap()[&caller].shards.clone();
-    assert!(mirror_states::read(&shards, "dr", [at], PATIENCE).await[&at].is_ok());
+    assert!(mirror_states::read(&shards, "dr", [at], WAIT_TIMEOUT).await[&at].is_ok());
 
     for (from, to) in simulation.pairs() {
         if from == silent || to == silent {
-            simulation.faults(from, to).delay(PATIENCE, PATIENCE);
+            simulation.faults(from, to).delay(WAIT_TIMEOUT, WAIT_TIMEOUT);
         }
     }
-    let read = mirror_states::read(&shards, "dr", [at], DEADLINE).await;
+    let read = mirror_states::read(&shards, "dr", [at], TIMEOUT).await;
     assert!(read[&at].is_ok(), "{read:?}");
 }
 

@@ -10,7 +10,7 @@ use crate::harness::check;
 use crate::harness::clients::client::Client;
 use crate::harness::clients::writer::Writer;
 use crate::harness::faults::firewall::{A_WHILE, block, controller};
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 const TOPIC: &str = "kept";
 
@@ -37,7 +37,7 @@ async fn serves_without(simulation: &mut Simulation, victim: NodeId, is_silent: 
     assert!(simulation.trace.tail(usize::MAX).contains(&warning));
     let mut written = Vec::new();
     for writer in writers {
-        written.push(timeout(PATIENCE, writer.finish()).await.expect("writes succeed"));
+        written.push(timeout(WAIT_TIMEOUT, writer.finish()).await.expect("writes succeed"));
     }
     simulation.heal().await;
     for (partition, acknowledged) in (0..).zip(written) {
@@ -97,7 +97,7 @@ fn controller_stays_and_fences_if_a_majority_can_call_it_or_none_can_take_over()
                 sleep(A_WHILE).await;
             }
             simulation.faults(others[0], leader).cut();
-            assert!(host.wait_for_image(PATIENCE, |image| is_fenced(image, others[0])).await);
+            assert!(host.wait_for_image(WAIT_TIMEOUT, |image| is_fenced(image, others[0])).await);
             sleep(A_WHILE).await;
             assert_eq!(controller(simulation), Some(leader));
         });

@@ -19,7 +19,7 @@ use crate::harness::clients::client::Client;
 use crate::harness::clients::writer::Writer;
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 const TOPIC: &str = "kept";
 pub(super) const CONTROLLERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -65,7 +65,7 @@ async fn send(client: &Client, request: impl Into<Request>) -> Option<ErrorCode>
 pub(super) async fn assert_members(simulation: &Simulation, voters: &[NodeId]) {
     let hosts: Vec<_> = voters.iter().map(|node| host(simulation, *node)).collect();
     let expected: BTreeSet<_> = hosts.iter().map(|host| host.identity.raft_id()).collect();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let all: Vec<_> = hosts.iter().map(|host| host.consensus().unwrap().metrics()).collect();
         let running = simulation.running.lock().unwrap().clone();
@@ -86,7 +86,7 @@ pub(super) async fn wait_in_sync(simulation: &Simulation) {
         image.topics.partitions().all(|(_, one)| one.isr.len() == one.replicas.len())
     };
     for node in simulation.nodes() {
-        assert!(host(simulation, node).wait_for_image(PATIENCE, in_sync).await, "out of sync");
+        assert!(host(simulation, node).wait_for_image(WAIT_TIMEOUT, in_sync).await, "out of sync");
     }
 }
 

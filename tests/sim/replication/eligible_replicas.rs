@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::check;
 use crate::harness::clients::client::{Client, partition_id};
 use crate::harness::clients::writer::{Acknowledged, Writer};
-use crate::harness::simulation::{self, Crash, PATIENCE, Simulation};
+use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 const FIRST: NodeId = NodeId(1);
 const FOURTH: NodeId = NodeId(4);
@@ -62,7 +62,7 @@ async fn wait_until(
     wanted: impl Fn(&PartitionImage) -> bool,
 ) -> Arc<PartitionImage> {
     let node = Arc::clone(&simulation.running.lock().unwrap()[&FIRST]);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         let image = node.host.image();
         let partition = image.topics.partition(partition_id(&node, topic, 0)).unwrap();

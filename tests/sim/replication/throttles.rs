@@ -151,7 +151,7 @@ async fn roll_onto_empty_disks(simulation: &mut Simulation) {
         simulation.stop(node).await;
         simulation.replace_disk(node);
         simulation.restart(node).await;
-        let give_up = tokio::time::Instant::now() + simulation::PATIENCE;
+        let give_up = tokio::time::Instant::now() + simulation::WAIT_TIMEOUT;
         while let Some(why) = client.node(node).unwrap().host.why_not_ready() {
             assert!(tokio::time::Instant::now() < give_up, "node {node} is {why}");
             sleep(Duration::from_millis(10)).await;

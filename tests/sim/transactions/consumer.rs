@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::TOPIC;
 use crate::harness::clients::client::{Client, Leader, partition_id};
 use crate::harness::clients::reader::records_of;
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 pub struct Consumer {
     client: Client,
@@ -36,7 +36,7 @@ impl Consumer {
         while !has_ended.load(Ordering::Relaxed) {
             self.poll().await;
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             if self.poll().await.is_some_and(|log_end| self.position == log_end) {
                 return self.values;

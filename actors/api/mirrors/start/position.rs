@@ -12,7 +12,7 @@ use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::start_mirroring_request::CopyStart;
 use raft::MetadataImage;
 
-use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
+use super::{SOURCE_TIMEOUT, StartError, handle, refusal_of};
 use crate::mirrors::source::CallError;
 use crate::mirrors::source::copy_ranges::{
     CopyRange, CopyRanges, RangeQuery, Sample, copy_starts,
@@ -88,7 +88,7 @@ impl StartRanges {
             return Ok(StartRanges { ranges: CopyRanges::default(), notes, sizes });
         }
         let mirror = handle(context, &request.mirror_name).await?;
-        let client = mirror.source_client(SOURCE_DEADLINE).await;
+        let client = mirror.source_client(SOURCE_TIMEOUT).await;
         let client = &client.ok_or_else(|| refusal_of(&SourceError::NotLeader))?;
         let query = RangeQuery { client, position, now: host.clock.wall_time(), with_sizes };
         let mut ranges = query.run(&late_topics).await.map_err(refusal)?;

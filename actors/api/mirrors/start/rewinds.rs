@@ -14,7 +14,7 @@ use crate::mirrors::sync::rewinds::{self, PlannedStart, Rewinds};
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.
-const DEADLINE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adds the rewound groups to `results`, whose truncations must already be filled in. If the
 /// offsets cannot be read, this sets `rewinds_error` and leaves the error codes unchanged.
@@ -38,7 +38,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     if affected.is_empty() {
         return;
     }
-    let predicted = timeout(DEADLINE, Box::pin(predict(context, mirror, &start))).await;
+    let predicted = timeout(TIMEOUT, Box::pin(predict(context, mirror, &start))).await;
     let predicted = predicted.unwrap_or(Err(Problem::OffsetsTimedOut));
     let access = context.access();
     let describe = |(group, distance): (&String, &i64)| {
@@ -63,7 +63,7 @@ async fn predict(
     start: &PlannedStart,
 ) -> Result<Rewinds, Problem> {
     let handle = super::handle(context, mirror).await.map_err(|it| Problem::other(it.message))?;
-    let client = handle.source_client(DEADLINE).await.ok_or(Problem::Restarting)?;
+    let client = handle.source_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
     let host = Arc::clone(&context.broker.host);
     let shared = Arc::clone(handle.shared());
     rewinds::predict(&SyncContext { host, shared, client }, start)

@@ -13,7 +13,7 @@ use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use raft::{ExplicitSettings, ResourceKind};
 
-use super::{OPTIONAL_DEADLINE, SOURCE_DEADLINE, StartError, handle, refusal_of};
+use super::{OPTIONAL_TIMEOUT, SOURCE_TIMEOUT, StartError, handle, refusal_of};
 use crate::mirrors::source::copy_ranges::is_compacted;
 use crate::mirrors::sync::settings::{differences, effective, not_copied, to_copy};
 use crate::request::context::RequestContext;
@@ -51,10 +51,10 @@ impl StartSettings {
             return Ok(StartSettings::default());
         }
         let has_new = names.iter().any(|name| image.topics.by_name(name).is_none());
-        let deadline = if has_new { SOURCE_DEADLINE } else { OPTIONAL_DEADLINE };
+        let timeout = if has_new { SOURCE_TIMEOUT } else { OPTIONAL_TIMEOUT };
         let read = async {
             let mirror = handle(context, mirror).await?;
-            mirror.topic_configs(names, deadline).await.map_err(|error| refusal_of(&error))
+            mirror.topic_configs(names, timeout).await.map_err(|error| refusal_of(&error))
         };
         let found = match read.await {
             Ok(found) => found,

@@ -25,8 +25,8 @@ use crate::partition::mirror::services::SourcePartition;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
-/// Deadline for a leader, which queries the source and counts the records to be truncated.
-const LEADER_DEADLINE: Duration = Duration::from_secs(60);
+/// Timeout for a leader, which queries the source and counts the records to be truncated.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds to each successful result what a start would truncate from its topic.
 pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
@@ -101,7 +101,7 @@ async fn query_leader(
     let topics: Vec<String> = names.iter().cloned().collect();
     let request = PreviewTruncationsRequest { mirror: mirror.to_owned(), topics: topics.clone() };
     let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &topics);
-    let call = leader_client::call(&broker.host, leader, request.into(), LEADER_DEADLINE, leads);
+    let call = leader_client::call(&broker.host, leader, request.into(), LEADER_TIMEOUT, leads);
     Some(PreviewTruncationsResponse::try_from(call.await.ok()?).ok()?.topics)
 }
 

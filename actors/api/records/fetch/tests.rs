@@ -18,7 +18,7 @@ use super::read::{FetchStart, start_of};
 use super::*;
 use crate::partition::PartitionShared;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::test_nodes::{PATIENCE, TestNodes, at, stored};
+use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, stored};
 
 const OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -64,7 +64,7 @@ async fn a_session_by_name_sees_a_topic_come_go_and_come_back() {
     for epoch in [1, 4] {
         topic_id = nodes.create("t", 1, &[1]);
         nodes.wait_for(1, at(topic_id, 0)).await;
-        nodes.produce(1, at(topic_id, 0), -1, PATIENCE).await.unwrap();
+        nodes.produce(1, at(topic_id, 0), -1, WAIT_TIMEOUT).await.unwrap();
         let there: FetchResponse = nodes.call(1, 12, next(session, epoch)).await;
         assert_eq!(codes(&there), [0], "created, or recreated under another id");
         assert_eq!(there.responses[0].topic, "t");
@@ -85,7 +85,7 @@ async fn response_without_room_for_its_records_has_a_throttle_time() {
     let mut nodes = TestNodes::start(1, "").await;
     let topic_id = nodes.create("t", 1, &[1]);
     nodes.wait_for(1, at(topic_id, 0)).await;
-    nodes.produce(1, at(topic_id, 0), -1, PATIENCE).await.unwrap();
+    nodes.produce(1, at(topic_id, 0), -1, WAIT_TIMEOUT).await.unwrap();
     let node = Arc::clone(nodes.node(1));
     let address = [127, 0, 0, 1].into();
     let mut context =
@@ -126,8 +126,12 @@ async fn the_epoch_is_checked_before_the_role_and_consumers_read_from_followers(
         })
     })
     .await;
-    assert_eq!(nodes.produce(1, id, -1, PATIENCE).await, Ok(0));
-    assert_eq!(nodes.produce(1, id, -1, PATIENCE).await, Ok(1), "the follower has the first one");
+    assert_eq!(nodes.produce(1, id, -1, WAIT_TIMEOUT).await, Ok(0));
+    assert_eq!(
+        nodes.produce(1, id, -1, WAIT_TIMEOUT).await,
+        Ok(1),
+        "the follower has the first one"
+    );
 
     // The codes by epoch, on the leader and on the follower, of Fetch, Fetch before version 11,
     // ListOffsets and OffsetForLeaderEpoch.
@@ -253,7 +257,7 @@ async fn leader_returns_its_mirror_leader_epoch_only_to_a_fetcher_that_sends_one
     let mut nodes = TestNodes::start(1, "").await;
     let id = at(nodes.create("t", 1, &[1]), 0);
     nodes.wait_for(1, id).await;
-    nodes.produce(1, id, -1, PATIENCE).await.unwrap();
+    nodes.produce(1, id, -1, WAIT_TIMEOUT).await.unwrap();
     for (sent, expected) in [(-1, -1), (0, 0), (7, 0)] {
         let mut request = full(id.topic_id, -1);
         request.topics[0].partitions[0].mirror_leader_epoch = sent;

@@ -16,7 +16,7 @@ use crate::mirrors::source;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Time limit for all partitions of one leader.
-const DEADLINE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of fetches in flight. Each names one partition, because a broker exceeds the
 /// size limit for a large batch only in the first partition of a fetch.
@@ -31,7 +31,7 @@ pub enum Sample {
     OldFormat { offset: i64 },
 }
 
-/// Adds a sample to each range that is not empty, until the deadline has passed. `ranges` is in
+/// Adds a sample to each range that is not empty, until the timeout has passed. `ranges` is in
 /// the order of `partitions`.
 pub(super) async fn add(
     client: &Client,
@@ -39,7 +39,7 @@ pub(super) async fn add(
     partitions: &[SourcePartition],
     ranges: &mut [CopyRange],
 ) {
-    let ends_at = Instant::now() + DEADLINE;
+    let ends_at = Instant::now() + TIMEOUT;
     let non_empty = partitions.iter().zip(ranges).filter(|(_, range)| range.start < range.end);
     let mut non_empty = Vec::from_iter(non_empty);
     for round in non_empty.chunks_mut(REQUESTS_MAX) {

@@ -16,7 +16,7 @@ use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
 use crate::mirrors::sync::write_rights;
-use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect};
+use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect};
 
 /// A transactional id and a group that no application uses.
 const PROBE: &str = "heliograph-check";
@@ -93,7 +93,7 @@ impl Comparer<'_> {
             ..metadata_request(Some(&names))
         };
         let response: MetadataResponse =
-            expect(self.context.client.call_any(request, SOURCE_DEADLINE).await)?;
+            expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
         let denied = response.topics.into_iter().filter(|topic| {
             !write_rights::includes(topic.topic_authorized_operations, Operation::Create)
         });
@@ -117,7 +117,7 @@ impl Comparer<'_> {
             ..ApiVersionsRequest::default()
         };
         let response: ApiVersionsResponse =
-            expect(self.context.client.call_any(request, SOURCE_DEADLINE).await)?;
+            expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
         let feature = response
             .finalized_features
             .iter()
@@ -131,7 +131,7 @@ impl Comparer<'_> {
         let client = &self.context.client;
         if !self.ignored.matches(PROBE) {
             let request = HeartbeatRequest { group_id: PROBE.to_owned(), ..Default::default() };
-            let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
+            let code = client.call_any(request, SOURCE_TIMEOUT).await?.error_code();
             if code == ErrorCode::GroupAuthorizationFailed.code() {
                 return Ok(true);
             }
@@ -142,7 +142,7 @@ impl Comparer<'_> {
                 producer_id: i64::MAX,
                 ..Default::default()
             };
-            let code = client.call_any(request, SOURCE_DEADLINE).await?.error_code();
+            let code = client.call_any(request, SOURCE_TIMEOUT).await?.error_code();
             if code == ErrorCode::TransactionalIdAuthorizationFailed.code() {
                 return Ok(true);
             }

@@ -21,7 +21,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::host::Host;
 use crate::mirrors::error::Error;
-use crate::mirrors::sync::{SOURCE_DEADLINE, acls, expect, quotas};
+use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, quotas};
 
 /// The mirror's user as the source's ACLs name it, if the settings themselves say that.
 pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {
@@ -109,7 +109,7 @@ impl Comparer<'_> {
         // Null also means all users, but Kafka sends no response at all if it denies that request.
         let all = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
         let response: DescribeUserScramCredentialsResponse =
-            expect(self.context.client.call_any(all, SOURCE_DEADLINE).await)?;
+            expect(self.context.client.call_any(all, SOURCE_TIMEOUT).await)?;
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {}
             ErrorCode::ClusterAuthorizationFailed => return Err(Problem::ClusterDenied.into()),
@@ -202,7 +202,7 @@ impl Comparer<'_> {
         let client = &self.context.client;
         let mut ids = Vec::new();
         let list =
-            |broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_DEADLINE);
+            |broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_TIMEOUT);
         let requests: Vec<_> = client.view().brokers.into_keys().map(list).collect();
         for response in join_all(requests).await {
             let response: ListTransactionsResponse = expect(response)?;
@@ -231,7 +231,7 @@ impl Comparer<'_> {
     async fn are_transactions_hidden(&self) -> Result<bool, Error> {
         let probe = DescribeTransactionsRequest { transactional_ids: vec!["heliograph".into()] };
         let response: DescribeTransactionsResponse =
-            expect(self.context.client.call_any(probe, SOURCE_DEADLINE).await)?;
+            expect(self.context.client.call_any(probe, SOURCE_TIMEOUT).await)?;
         let refused = ErrorCode::TransactionalIdAuthorizationFailed.code();
         Ok(response.transaction_states.iter().any(|state| state.error_code == refused))
     }

@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use protocol::ids::PartitionIndex;
 use protocol::messages::ListTransactionsRequest;
 
-use super::{Controls, DEADLINE, not_yet, retry};
+use super::{Controls, TIMEOUT, not_yet, retry};
 use crate::coordinators::shard_machine::ShardMachine;
 use crate::coordinators::{ShardId, ShardKind, locate};
 
@@ -134,7 +134,7 @@ impl Controls {
         let offline = || not_yet(format!("{}-{partition} has no leader", M::KIND.topic()));
         let node = self.node(leader.ok_or_else(offline)?)?;
         let shard = locate::shard::<M>(&node.shards, partition).map_err(not_yet)?;
-        shard.call(command, DEADLINE).await.map_err(not_yet)
+        shard.call(command, TIMEOUT).await.map_err(not_yet)
     }
 }
 

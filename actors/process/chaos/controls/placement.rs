@@ -12,7 +12,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::{Controls, DEADLINE, check_code, not_yet, retry};
+use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::is_ready;
 use crate::coordinators::{ShardKind, locate};
 use crate::process::chaos::nodes::NodeAction;
@@ -39,7 +39,7 @@ impl Controls {
                 Err(error) => tracing::warn!(%error, "node {id} runs without an HTTP port"),
             }
         }
-        if !cluster::wait_until_ready(&[node], DEADLINE).await {
+        if !cluster::wait_until_ready(&[node], TIMEOUT).await {
             return Err(not_yet(format!("node {id} runs, but no controller has registered it")));
         }
         self.await_images(|image| image.cluster.is_active(id)).await;
@@ -81,7 +81,7 @@ impl Controls {
     ) -> Result<Vec<String>, Error> {
         let kind = ShardKind::Group;
         self.on_any_node(|node| async move {
-            Ok(locate::ensure_topic(&node.host, kind, DEADLINE).await?)
+            Ok(locate::ensure_topic(&node.host, kind, TIMEOUT).await?)
         })
         .await?;
         self.await_images(|image| image.topics.by_name(kind.topic()).is_some()).await;

@@ -20,7 +20,7 @@ use protocol::messages::{
 use raft::{MetadataImage, ResourceKind};
 
 use super::expiry::paths;
-use super::{Controls, DEADLINE, check_code, not_yet, retry};
+use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::wait_until_served;
 use crate::process::chaos::Chaos;
 
@@ -110,7 +110,7 @@ impl Controls {
         self.await_images(has_all_topics).await;
         self.on_any_node(|node| async move {
             let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-            wait_until_served(&node.host, &names, DEADLINE).await;
+            wait_until_served(&node.host, &names, TIMEOUT).await;
             Ok(())
         })
         .await

@@ -8,7 +8,7 @@ use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::topic::{Isolation, Topic};
 
 /// How long a topic may take to report its open transactions.
-const CHECK_DEADLINE: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What has become of the topics that were writable before a failed export.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub enum StopFailure {
 pub async fn roll_back(admin: &MirrorAdmin, mirror: &str, topics: Vec<String>) -> Rollback {
     let mut rollback = Rollback::default();
     for name in topics {
-        let is_open = tokio::time::timeout(CHECK_DEADLINE, has_open_transaction(admin, &name));
+        let is_open = tokio::time::timeout(CHECK_TIMEOUT, has_open_transaction(admin, &name));
         if matches!(is_open.await, Ok(Ok(false))) {
             rollback.stopped.push(name);
         } else {

@@ -73,9 +73,9 @@ pub struct SourceEnds {
 }
 
 impl PushBack<'_> {
-    /// Makes the plan, after waiting up to `patience` for the source's transactions to end.
-    pub(crate) async fn plan(&mut self, patience: Duration) -> Result<Plan> {
-        let ends = Box::pin(self.source_ends(patience)).await?;
+    /// Makes the plan, after waiting up to `timeout` for the source's transactions to end.
+    pub(crate) async fn plan(&mut self, timeout: Duration) -> Result<Plan> {
+        let ends = Box::pin(self.source_ends(timeout)).await?;
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
         let checkpoints = Box::pin(self.survey_all(&ends)).await?;
         let missing_rights = Box::pin(self.missing_rights()).await?;
@@ -90,8 +90,8 @@ impl PushBack<'_> {
         })
     }
 
-    /// Queries the source's ends until no transaction is open there, or `patience` has passed.
-    pub(crate) async fn source_ends(&self, patience: Duration) -> Result<SourceEnds> {
+    /// Queries the source's ends until no transaction is open there, or `timeout` has passed.
+    pub(crate) async fn source_ends(&self, timeout: Duration) -> Result<SourceEnds> {
         let ids = self.ids_at_source();
         let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
         let began = Instant::now();
@@ -100,7 +100,7 @@ impl PushBack<'_> {
             let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
             let stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
             let open_transaction = ids.iter().find(|id| stable[id] < offsets[id]);
-            let Some(awaited) = open_transaction.filter(|_| began.elapsed() < patience) else {
+            let Some(awaited) = open_transaction.filter(|_| began.elapsed() < timeout) else {
                 for partition in &self.partitions {
                     offsets.entry(partition.id.clone()).or_insert(0);
                 }

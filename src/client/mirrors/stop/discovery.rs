@@ -13,7 +13,7 @@ use crate::mirrors::outcome::{Change, OperationError, Outcome};
 use crate::mirrors::request::TopicRequest;
 
 /// Short, because a failover must not wait for a note.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The setting with the patterns by which a mirror discovers topics.
 pub const INCLUDE: &str = "mirror.topics.include";
@@ -21,7 +21,7 @@ pub const INCLUDE: &str = "mirror.topics.include";
 /// The mirror's include patterns; `None` if they cannot be read. Plain names are left out.
 pub async fn included(admin: &MirrorAdmin, mirror: &str) -> Option<Vec<String>> {
     let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
-    let settings = admin.admin.with_timeout(DEADLINE).settings(&resource, &[INCLUDE]).await;
+    let settings = admin.admin.with_timeout(TIMEOUT).settings(&resource, &[INCLUDE]).await;
     let list = settings.ok()?.remove(INCLUDE);
     let mut patterns = split_list(&list.unwrap_or_default());
     patterns.retain(|pattern| !is_literal(pattern));

@@ -15,7 +15,7 @@ use crate::mirrors::request::TopicRequest;
 const LEASE_MS: i32 = 5_000;
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 /// Leaves time for another attempt before the lease runs out.
-const DEADLINE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `work` with the topics leased. While `hold_writes` is true, writes are not forwarded.
 pub(super) async fn hold<T>(
@@ -72,6 +72,6 @@ impl Lease {
         self.request.hold_writes = hold_writes;
         self.request.sequence = self.request.sequence.saturating_add(1);
         let sending = self.admin.send::<LeaseMirrorDrainResponse>(self.request.clone().into());
-        drop(timeout(DEADLINE, Box::pin(sending)).await);
+        drop(timeout(TIMEOUT, Box::pin(sending)).await);
     }
 }

@@ -15,7 +15,7 @@ use crate::mirrors::count::Count;
 use crate::mirrors::rows::PartitionRow;
 
 /// Longer than a broker waits for the leaders, which it queries twice.
-const DEADLINE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The leaders' figures.
 #[derive(Default)]
@@ -66,12 +66,12 @@ impl Removals {
             errors: vec![Problem::other(error).encode()],
             ..StopRemovals::default()
         };
-        let mut found =
-            match tokio::time::timeout(DEADLINE, admin.check_stop(mirror, topics)).await {
-                Ok(Ok(found)) => found,
-                Ok(Err(error)) => failed(format!("{error:#}")),
-                Err(_) => failed("the cluster does not answer".to_owned()),
-            };
+        let mut found = match tokio::time::timeout(TIMEOUT, admin.check_stop(mirror, topics)).await
+        {
+            Ok(Ok(found)) => found,
+            Ok(Err(error)) => failed(format!("{error:#}")),
+            Err(_) => failed("the cluster does not answer".to_owned()),
+        };
         for partition in found
             .partitions
             .iter_mut()

@@ -14,7 +14,7 @@ use crate::mirrors::request::TopicRequest;
 use crate::mirrors::rows::PartitionRow;
 
 /// Time limit for everything: in a disaster, the operator is waiting.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The broker gives up earlier, so that its reason arrives.
 const BROKER_TIMEOUT_MS: i32 = 850;
@@ -120,7 +120,7 @@ pub async fn observe(
             ..SourceStatus::default()
         };
         let mut status =
-            match timeout_at(began + DEADLINE, admin.check_source(request, check)).await {
+            match timeout_at(began + TIMEOUT, admin.check_source(request, check)).await {
                 Ok(Ok(status)) => status,
                 Ok(Err(error)) => failed(format!("{error:#}")),
                 Err(_) => failed("no response within a second".to_owned()),
@@ -133,7 +133,7 @@ pub async fn observe(
         return Observation::of(first);
     }
     // A distant source needs as long again for its second response.
-    sleep_until(began + window.min(DEADLINE.saturating_sub(began.elapsed() * 2))).await;
+    sleep_until(began + window.min(TIMEOUT.saturating_sub(began.elapsed() * 2))).await;
     let second = query().await;
     if second.heard_ms < 0 {
         return Observation { is_unconfirmed: true, ..Observation::of(first) };

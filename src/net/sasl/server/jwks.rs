@@ -22,7 +22,7 @@ use crate::stream::TcpConnector;
 /// Minimum interval between loads, because anyone can present a token with an unknown key.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Well below the deadline of a login.
+/// Well below the timeout of a login.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long logins with known keys go without a load after one has failed.

@@ -20,13 +20,13 @@ use crate::standby::dialog::Dialog;
 /// How many entries of each list are printed. `--json` has all of them.
 const SHOWN_MAX: usize = 10;
 /// Time limit for each request. The lists must not hold up a failback for long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Compares the clusters, and prints the differences and what could not be compared.
 pub async fn show(dialog: &Dialog, connection: &Connection, kafka: &Kafka, topics: &[String]) {
     let clusters = Clusters {
-        standby: Admin::new(connection.admin.client().clone(), PATIENCE),
-        kafka: kafka.admin.with_timeout(PATIENCE),
+        standby: Admin::new(connection.admin.client().clone(), WAIT_TIMEOUT),
+        kafka: kafka.admin.with_timeout(WAIT_TIMEOUT),
     };
     let comparing = async {
         tokio::join!(

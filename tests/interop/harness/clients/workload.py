@@ -17,7 +17,7 @@ from harness.clusters import segments, servers
 
 PARTITIONS = 3
 RECORDS_PER_S = 50
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 # For the `params` of a fixture: short timeouts in the gate, Kafka's defaults with --long.
 TIMEOUTS = [pytest.param(servers.SHORT_TIMEOUTS, id="short-timeouts"),
@@ -147,7 +147,7 @@ class Workload:
             assert not stalled, (f"stalled: {stalled}; sent, acknowledged, failed: {counts}; "
                                  f"read: {len(self.group.seen)}; faults: {self.group.faults[:3]}")
             return True
-        harness.eventually(progress, PATIENCE_S, "progress in every partition")
+        harness.eventually(progress, TIMEOUT_S, "progress in every partition")
 
     def wait_failed_over(self, node):
         """Waits until the other brokers have taken over everything from the node."""
@@ -160,7 +160,7 @@ class Workload:
                 for name, partition in view.partitions.items():
                     assert partition.leader in others, (name, partition)
             return True
-        harness.eventually(failed_over, PATIENCE_S, f"the fencing of node {node}", interval=0.1)
+        harness.eventually(failed_over, TIMEOUT_S, f"the fencing of node {node}", interval=0.1)
 
     def leader_besides_controller(self):
         """A node that leads partitions of both topics, and is not the active controller."""

@@ -6,7 +6,7 @@ import os
 import harness
 from harness.clients.transactions import abort_hanging
 
-PATIENCE_S = 180
+TIMEOUT_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
 # For a Kafka that is killed. It can register again only once its session has expired.
 KAFKA_SETTINGS = {**FEW_PARTITIONS, "broker.session.timeout.ms": 6000,
@@ -31,7 +31,7 @@ class ForwardingStandby(harness.Heliograph):
         process = self._start_command(*arguments)
         try:
             meanwhile(process)
-            assert process.child.wait(PATIENCE_S) == 0, process.tail()
+            assert process.child.wait(TIMEOUT_S) == 0, process.tail()
         finally:
             process.kill()
             print(f"$ heliograph standby {' '.join(arguments)}\n{process.log.read_text()}")
@@ -40,7 +40,7 @@ class ForwardingStandby(harness.Heliograph):
     def status(self):
         process = self._start_command("status", "--json")
         try:
-            process.child.wait(PATIENCE_S)
+            process.child.wait(TIMEOUT_S)
         finally:
             process.kill()
         return json.loads(process.tail(1))
@@ -54,7 +54,7 @@ class ForwardingStandby(harness.Heliograph):
             status = self.status()
             assert status["automaticFailover"]["state"] == "armed", status
             return True
-        harness.eventually(is_armed, PATIENCE_S, "an armed failover", interval=1)
+        harness.eventually(is_armed, TIMEOUT_S, "an armed failover", interval=1)
 
     def fail_back(self, kafka, stop_applications):
         """Stops the applications only when the command asks for that. Returns its output."""
@@ -64,7 +64,7 @@ class ForwardingStandby(harness.Heliograph):
             return "Stop your applications" in process.log.read_text() or not process.alive()
 
         def obey(process):
-            harness.eventually(lambda: asks_to_stop(process), PATIENCE_S,
+            harness.eventually(lambda: asks_to_stop(process), TIMEOUT_S,
                                "the request to stop the applications", interval=0.2)
             stop_applications()
         return self.run("failback", "--yes", meanwhile=obey)

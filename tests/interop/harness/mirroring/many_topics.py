@@ -11,7 +11,7 @@ from harness.hosts.relay import OFFSET_COMMIT
 from harness.mirroring.push_back import DRAIN, READ_ONLY, write_properties
 from harness.protocol import share_offsets, wire
 
-PATIENCE = 900
+TIMEOUT = 900
 RECORDS = 3
 
 KAFKA = {"log.index.size.max.bytes": 4096}
@@ -33,7 +33,7 @@ def write(cluster, topics):
                        "enable.idempotence": True})
     for topic in topics * RECORDS:
         client.produce(topic, topic, partition=0, on_delivery=lambda it, _: errors.append(it))
-    assert client.flush(PATIENCE) == 0 and not any(errors), next(filter(None, errors), None)
+    assert client.flush(TIMEOUT) == 0 and not any(errors), next(filter(None, errors), None)
 
 
 def ends(cluster, topics):
@@ -67,7 +67,7 @@ def sync(cluster, mirror):
     """Copies settings and offsets now, with the request that ends a drain."""
     check = struct.pack(">ibb3?", 30_000, 1, 1, False, False, False) + wire.TAGS
     body = wire.compact_string(mirror) + b"\0\0" + check + wire.TAGS
-    with wire.Connection(cluster.bootstrap, PATIENCE) as connection:
+    with wire.Connection(cluster.bootstrap, TIMEOUT) as connection:
         connection.call(wire.COPY_MIRROR_OFFSETS, 0, body)
 
 
@@ -77,9 +77,9 @@ def there_and_back(kafka, standby, count, measured):
     topics, cli = [f"many-{at:04}" for at in range(count)], standby.mirrors()
     admin = harness.admin(kafka.bootstrap)
     new = [NewTopic(topic, 1, 1) for topic in topics]
-    for created in admin.create_topics(new, request_timeout=PATIENCE).values():
+    for created in admin.create_topics(new, request_timeout=TIMEOUT).values():
         created.result()
-    harness.eventually(lambda: set(ends(kafka, topics)) == {0}, PATIENCE, "leaders", 0.5)
+    harness.eventually(lambda: set(ends(kafka, topics)) == {0}, TIMEOUT, "leaders", 0.5)
     write(kafka, topics)
     commit(kafka, topics, 2)
     config, saved = standby.directory / "kafka.properties", standby.directory / "saved.jsonl"
@@ -89,7 +89,7 @@ def there_and_back(kafka, standby, count, measured):
 
     def run(name, *arguments):
         with measured(name):
-            return cli.must("--mirror", "far", *arguments, timeout=PATIENCE)
+            return cli.must("--mirror", "far", *arguments, timeout=TIMEOUT)
 
     run("first start", "--start", "--wait", *every)
     commit(kafka, topics, 1)
@@ -107,9 +107,9 @@ def there_and_back(kafka, standby, count, measured):
     write(standby, topics)
     commit(standby, topics, 1)
     with measured("plan of the failback"):
-        cli.fail_back("far", config, "--dry-run", timeout=PATIENCE)
+        cli.fail_back("far", config, "--dry-run", timeout=TIMEOUT)
     with measured("failback"):
-        cli.fail_back("far", config, *READ_ONLY, "--export", saved, timeout=PATIENCE)
+        cli.fail_back("far", config, *READ_ONLY, "--export", saved, timeout=TIMEOUT)
     exported = [json.loads(line)["topic"] for line in saved.read_text().splitlines()]
     assert exported == sorted(topics[::2] * RECORDS)
     assert set(ends(kafka, topics[::2])) == {3 * RECORDS}

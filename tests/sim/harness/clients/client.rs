@@ -19,14 +19,14 @@ use protocol::ids::{
 use protocol::messages::CreateTopicsRequest;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
-use crate::harness::simulation::{PATIENCE, Running};
+use crate::harness::simulation::{Running, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 /// The node id of a client.
 const NO_NODE: NodeId = NodeId(-1);
 
 /// How long a call may take.
-const DEADLINE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One client. Clones share its random numbers.
 #[derive(Clone)]
@@ -123,7 +123,7 @@ impl Client {
         tokio::select! {
             biased;
             () = broker.host.stopped.cancelled() => None,
-            result = tokio::time::timeout(DEADLINE, serve) => result.ok().flatten(),
+            result = tokio::time::timeout(TIMEOUT, serve) => result.ok().flatten(),
         }
     }
 
@@ -181,7 +181,7 @@ impl Client {
                 })
             };
             assert!(
-                broker.host.wait_for_image(PATIENCE, is_complete).await,
+                broker.host.wait_for_image(WAIT_TIMEOUT, is_complete).await,
                 "{topic} is in every image"
             );
         }

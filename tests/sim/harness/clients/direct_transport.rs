@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::transactional_producer::{Coordinator, ProducerSettings, Transport};
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 #[derive(Clone)]
 pub struct DirectTransport {
@@ -96,7 +96,7 @@ impl DirectTransport {
         request: Request,
         code: fn(&T) -> i16,
     ) -> Result<T, ErrorCode> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         let api = request.api_key();
         let version = self.version(api);
         loop {

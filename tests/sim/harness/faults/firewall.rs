@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::ids::NodeId;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::simulation::{PATIENCE, Simulation};
+use crate::harness::simulation::{Simulation, WAIT_TIMEOUT};
 
 /// Many sessions of a broker.
 pub const A_WHILE: Duration = Duration::from_secs(5);
@@ -15,7 +15,7 @@ pub fn block(simulation: &Simulation, victim: NodeId, is_silent: bool) {
     simulation.trace.note(&format!("nobody can call node {victim}"));
     for (from, to) in simulation.pairs().into_iter().filter(|(_, to)| *to == victim) {
         match is_silent {
-            true => simulation.faults(from, to).delay(PATIENCE, PATIENCE),
+            true => simulation.faults(from, to).delay(WAIT_TIMEOUT, WAIT_TIMEOUT),
             false => simulation.faults(from, to).cut(),
         }
     }

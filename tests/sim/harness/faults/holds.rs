@@ -7,7 +7,7 @@ use protocol::api::{Request, Response};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// What passes through a proxy.
 #[derive(Clone, Copy)]
@@ -91,7 +91,9 @@ pub struct Hold(Signals);
 impl Hold {
     /// Waits until it holds a message.
     pub async fn reached(&self) {
-        timeout(PATIENCE, self.0.reached.cancelled()).await.expect("the awaited message is sent");
+        timeout(WAIT_TIMEOUT, self.0.reached.cancelled())
+            .await
+            .expect("the awaited message is sent");
     }
 
     /// Discards the held messages, and breaks their connections.

@@ -14,7 +14,7 @@ use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::clients::client::Client;
-use crate::harness::simulation::{PATIENCE, Running, Simulation};
+use crate::harness::simulation::{Running, Simulation, WAIT_TIMEOUT};
 
 /// The operator.
 pub struct Mover {
@@ -50,7 +50,7 @@ impl Mover {
 
     /// Moves all partitions to `target`, and waits until every running node has seen them arrive.
     pub async fn move_everything(&self, target: &[NodeId]) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let nodes = Vec::from_iter(self.running.lock().unwrap().values().cloned());
             let images = Vec::from_iter(nodes.iter().map(|node| node.host.image()));

@@ -30,7 +30,7 @@ use crate::harness::clients::transactional_producer::{
 };
 use crate::harness::faults::proxy::{Proxy, RequestFaults};
 use crate::harness::network::Route;
-use crate::harness::simulation::{PATIENCE, Running};
+use crate::harness::simulation::{Running, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -107,7 +107,7 @@ impl Connection {
 
     /// Pauses before a retry, and panics once the client counts as stuck.
     pub async fn back_off(&self, began: Instant, what: &str) {
-        assert!(began.elapsed() < PATIENCE / 2, "{} is stuck waiting for {what}", self.name);
+        assert!(began.elapsed() < WAIT_TIMEOUT / 2, "{} is stuck waiting for {what}", self.name);
         let pause = Duration::from_millis(10) + began.elapsed() / 3;
         sleep(pause.min(Duration::from_millis(500))).await;
     }

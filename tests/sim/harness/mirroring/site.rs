@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::site_client::SiteClient;
 use crate::harness::network::{Route, address_of};
-use crate::harness::simulation::{PATIENCE, Simulation};
+use crate::harness::simulation::{Simulation, WAIT_TIMEOUT};
 
 /// The mirrored topic.
 pub const TOPIC: &str = "t";
@@ -111,7 +111,7 @@ impl Site {
             partitions.all(|partition| partition.isr.len() == partition.replicas.len())
         };
         let host = Arc::clone(&self.brokers()[0].host);
-        assert!(host.wait_for_image(PATIENCE, is_full).await, "a replica stays out of sync");
+        assert!(host.wait_for_image(WAIT_TIMEOUT, is_full).await, "a replica stays out of sync");
     }
 
     /// The records that the leader of a partition holds.
@@ -120,13 +120,13 @@ impl Site {
     }
 }
 
-/// Repeats an attempt until it succeeds. Panics with its last error after [`PATIENCE`].
+/// Repeats an attempt until it succeeds. Panics with its last error after [`WAIT_TIMEOUT`].
 pub async fn retry<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
     let began = Instant::now();
     loop {
         match Box::pin(attempt()).await {
             Ok(result) => return result,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "gave up on {what}: {error}"),
+            Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "gave up on {what}: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(20) + began.elapsed() / 4).await;
     }

@@ -23,7 +23,7 @@ use super::site::{Site, accepted, retry};
 use crate::harness::clients::transactional_producer::{
     Coordinator, ProducerSettings, TransactionalProducer, Transport,
 };
-use crate::harness::simulation::{PATIENCE, Running};
+use crate::harness::simulation::{Running, WAIT_TIMEOUT};
 use crate::harness::trace::Trace;
 
 /// The transactional id of every [`SiteProducer`].
@@ -68,7 +68,7 @@ impl SiteClient {
         node: NodeId,
         request: impl Into<Request>,
     ) -> Result<R, String> {
-        let response = Box::pin(self.client.call(node.0, request, PATIENCE / 4)).await;
+        let response = Box::pin(self.client.call(node.0, request, WAIT_TIMEOUT / 4)).await;
         Ok(R::try_from(response.map_err(|error| error.to_string())?).unwrap())
     }
 

@@ -16,7 +16,7 @@ use super::pair::Pair;
 use super::site::{Site, TOPIC};
 use crate::harness::faults::proxy::{Proxy, RequestFaults};
 use crate::harness::network::Route;
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 use crate::harness::trace::Trace;
 
 /// The `--quiet-period` of all drains.
@@ -89,8 +89,8 @@ impl Tool {
             &self.standby(),
             &TopicRequest::new(MIRROR, &topics),
             Some(QUIET_PERIOD),
-            WaitOptions::silent(PATIENCE),
-            WaitOptions::silent(PATIENCE),
+            WaitOptions::silent(WAIT_TIMEOUT),
+            WaitOptions::silent(WAIT_TIMEOUT),
         ))
         .await
     }

@@ -15,7 +15,7 @@ use crate::harness::clients::transactional_producer::Member;
 use crate::harness::faults::proxy::RequestFaults;
 use crate::harness::mirroring::connection::Connection;
 use crate::harness::mirroring::site::{Site, TOPIC};
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// The transactional ids of the instances. They have different coordinators.
 pub const INSTANCES: [&str; 2] = ["a", "b"];
@@ -113,7 +113,7 @@ impl Application {
             if is_done {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "stuck at {:?}", self.shared().progress);
+            assert!(began.elapsed() < WAIT_TIMEOUT, "stuck at {:?}", self.shared().progress);
             sleep(POLL_PAUSE).await;
         }
     }

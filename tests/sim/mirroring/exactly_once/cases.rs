@@ -26,7 +26,7 @@ use crate::harness::mirroring::connection::{
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE};
 use crate::harness::mirroring::pair::restart;
 use crate::harness::mirroring::site::{Site, TOPIC};
-use crate::harness::simulation::{Crash, PATIENCE};
+use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
 
 const ID: &str = "a";
 
@@ -293,7 +293,8 @@ fn drain_aborts_no_transaction_of_a_busy_producer() {
     run(async |clusters, mut producer| {
         let (admin, topics) = (clusters.admin(), all_topics());
         let request = TopicRequest::new(MIRROR, &topics);
-        let (draining, stopping) = (WaitOptions::silent(PATIENCE), WaitOptions::silent(PATIENCE));
+        let (draining, stopping) =
+            (WaitOptions::silent(WAIT_TIMEOUT), WaitOptions::silent(WAIT_TIMEOUT));
         let stopped = std::cell::OnceCell::new();
         let drain = async {
             let result =

@@ -29,7 +29,7 @@ use crate::harness::mirroring::connection::{Connection, Producer, transaction_co
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
-use crate::harness::simulation::{PATIENCE, Simulation, in_virtual_time};
+use crate::harness::simulation::{Simulation, WAIT_TIMEOUT, in_virtual_time};
 use crate::harness::trace::Trace;
 
 pub const COPIES: &str = "copies";
@@ -108,7 +108,7 @@ pub fn run_without_mirror<T>(
         let proxy = Proxy { poses_as_kafka: true, faults: Some(Arc::clone(&link)) };
         pair.standby.cluster.to_source.pass_through(proxy);
         let mut clusters = Clusters { pair, link, clients };
-        let outcome = timeout(PATIENCE * 10, Box::pin(story(&mut clusters))).await;
+        let outcome = timeout(WAIT_TIMEOUT * 10, Box::pin(story(&mut clusters))).await;
         clusters.pair.end(trace).await;
         outcome.expect("the story ends")
     })
@@ -250,7 +250,7 @@ pub async fn stop_mirror(admin: MirrorAdmin) {
     let topics = all_topics();
     let request = TopicRequest::new(MIRROR, &topics);
     retry("a stop", async || {
-        match stop::run(&admin, &request, WaitOptions::silent(PATIENCE)).await {
+        match stop::run(&admin, &request, WaitOptions::silent(WAIT_TIMEOUT)).await {
             Ok(stopped) if stopped.outcome.failures.is_empty() => Ok(()),
             failed => Err(format!("{:?}", failed.map(|stopped| stopped.outcome))),
         }

@@ -17,9 +17,9 @@ use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::mirroring::tool::QUIET_PERIOD;
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
-const DRAIN: Drain = Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE };
+const DRAIN: Drain = Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT };
 
 /// A planned failover, after which the standby has got enough transactions to fill the pipeline.
 async fn after_transactions(pair: &mut Pair) -> Story<'_> {

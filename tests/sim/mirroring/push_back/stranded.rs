@@ -26,7 +26,7 @@ use crate::harness::mirroring::site_client::{SiteClient, SiteProducer, TRANSACTI
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
 use crate::harness::mirroring::workload::settled_records;
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// A record by its value, whose last digit is its key.
 #[derive(Clone, Copy)]
@@ -116,7 +116,7 @@ async fn strand(pair: &Pair, writes: &[Write]) {
 
 fn draining_command(pair: &Pair) -> Command {
     let mut command = Command::new(pair);
-    command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: PATIENCE });
+    command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
     command
 }
 
@@ -254,7 +254,7 @@ fn only_a_group_that_has_read_everything_resumes_behind_stranded_records() {
 /// Appends another producer's marker at the source, and waits for its copy.
 async fn write_invisible_offset(pair: &Pair) {
     let topic = Topic::open(&pair.source.client, TOPIC).await.unwrap();
-    let mut pipeline = Pipeline::open(&topic, 0, PATIENCE).await.unwrap();
+    let mut pipeline = Pipeline::open(&topic, 0, WAIT_TIMEOUT).await.unwrap();
     pipeline.send_aborts(1_000_000, 0, 1).await;
     pipeline.receive().await.unwrap();
     let end = pair.source.leader(0).await.1.log_end();

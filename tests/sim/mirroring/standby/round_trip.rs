@@ -18,7 +18,7 @@ use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::site::{Site, TOPIC};
 use crate::harness::mirroring::tool::Tool;
 use crate::harness::mirroring::workload::{Workload, settled_records};
-use crate::harness::simulation::PATIENCE;
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// A second topic. It makes the commands give advice about a schema registry.
 pub const SCHEMAS: &str = "_schemas";
@@ -125,7 +125,7 @@ impl RoundTrip<'_> {
         self.tool.faults.kill_plan().passed.clear();
         let line = format!("{command} --on {STANDBY}");
         let running = self.tool.unless_killed(Box::pin(self.last_laptop().run(&line)));
-        let result = timeout(PATIENCE, running).await.expect("the command ends");
+        let result = timeout(WAIT_TIMEOUT, running).await.expect("the command ends");
         self.tool.faults.end().await;
         result
     }

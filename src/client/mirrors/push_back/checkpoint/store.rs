@@ -27,7 +27,7 @@ const TAKEOVER_PAUSE_EACH: Duration = Duration::from_millis(5);
 /// After the pause, the source's ends must not move for this long.
 const STILL_PERIOD: Duration = Duration::from_secs(1);
 /// Time limit for that wait. With another writer the ends keep moving, and the plan reports it.
-const STILL_PATIENCE: Duration = Duration::from_secs(30);
+const STILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// An attempt to take over fails if a run that is still alive stores its next checkpoint first.
 const TAKEOVER_ATTEMPTS: usize = 100;
 
@@ -130,7 +130,7 @@ async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
             end.await.map_err(Error::at_source)
         });
         let ends = concurrently(queries).await?;
-        if ends == previous_ends || began.elapsed() > STILL_PATIENCE {
+        if ends == previous_ends || began.elapsed() > STILL_TIMEOUT {
             return Ok(());
         }
         previous_ends = ends;

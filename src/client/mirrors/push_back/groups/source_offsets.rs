@@ -59,7 +59,7 @@ impl PushBack<'_> {
     pub(crate) async fn wait_for_pending_offsets(
         &self,
         groups: &[Group],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<()> {
         let _stage = self.events.begin(Stage::AwaitingOffsets);
         let began = Instant::now();
@@ -71,7 +71,7 @@ impl PushBack<'_> {
             loop {
                 // Each call retries for a while by itself.
                 match self.group_at_source(group).committed(true).await {
-                    Err(error) if error.code() == unstable && began.elapsed() < patience => {}
+                    Err(error) if error.code() == unstable && began.elapsed() < timeout => {}
                     result => return result.map(drop).map_err(Error::MoveGroup),
                 }
             }

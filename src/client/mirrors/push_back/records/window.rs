@@ -23,7 +23,7 @@ const BATCHES_MAX: usize = 5;
 /// arrive after another run has taken over.
 const BYTES_MAX: usize = 256 << 10;
 /// Leaves time for a quota's delay, and for other partitions' batches on a slow link.
-const WRITE_DEADLINE: Duration = Duration::from_secs(45);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A request whose response has not been checked yet.
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ pub struct Window<'a> {
 
 impl<'a> Window<'a> {
     pub async fn open(partition: &Partition, meter: &'a Meter<'a>) -> Result<Window<'a>> {
-        let opening = Pipeline::open(&partition.topic.source, partition.index(), WRITE_DEADLINE);
+        let opening = Pipeline::open(&partition.topic.source, partition.index(), WRITE_TIMEOUT);
         Ok(Window {
             pipeline: opening.await.map_err(Error::WriteRecords)?,
             meter,
