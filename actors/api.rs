@@ -430,10 +430,10 @@ apis! {
             mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
         AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_rights::attach):
-            mirrors::push_back::attach(&context, request).await;
-        UpdatePushBack, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::nothing), audit_if(mirrors::push_back::changes_phase):
-            mirrors::push_back::update(&context, request).await;
+            mirrors::backfill::attach(&context, request).await;
+        UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_rights::nothing), audit_if(mirrors::backfill::changes_phase):
+            mirrors::backfill::update(&context, request).await;
 
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
@@ -630,7 +630,7 @@ mod tests {
             messages::PreviewMirrorStopRequest::default().into(),
             messages::LeaseMirrorDrainRequest::default().into(),
             messages::AttachMirrorTopicsRequest::default().into(),
-            messages::UpdatePushBackRequest::default().into(),
+            messages::UpdateBackfillRequest::default().into(),
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {

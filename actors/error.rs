@@ -114,9 +114,9 @@ pub enum Refusal {
     /// A batch came again so late that the log no longer knows its offset.
     #[error("the batch is older than the last five of its producer")]
     OutdatedBatch,
-    /// A push-back has made a stopped topic read-only.
+    /// A backfill has made a stopped topic read-only.
     #[error("topic {topic} is read-only: its clients move back to the source of mirror {mirror}")]
-    PushedBack { topic: String, mirror: String },
+    Backfilled { topic: String, mirror: String },
     /// The topic's cleanup policy does not allow deleting records.
     #[error("records of topic {topic} cannot be deleted: add 'delete' to its cleanup.policy")]
     NothingDeleted { topic: String },
@@ -196,7 +196,7 @@ impl Refusal {
             }
             Refusal::MirrorTopic { .. }
             | Refusal::NotForwarded { .. }
-            | Refusal::PushedBack { .. }
+            | Refusal::Backfilled { .. }
             | Refusal::NothingDeleted { .. }
             | Refusal::NotMirroring { .. }
             | Refusal::LogUnderRepair => ErrorCode::PolicyViolation,

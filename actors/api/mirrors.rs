@@ -6,6 +6,7 @@
 
 pub(crate) mod admin_listener;
 pub(crate) mod automatic_failover;
+pub(crate) mod backfill;
 pub(crate) mod bootstrap_ports;
 pub(crate) mod copies;
 pub(crate) mod describe;
@@ -15,7 +16,6 @@ pub(crate) mod early_writes;
 pub(crate) mod key_names;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
-pub(crate) mod push_back;
 pub(crate) mod readiness;
 pub(crate) mod retry;
 pub(crate) mod source_check;

@@ -252,8 +252,8 @@ fn decide_request(
         Decidable::AttachMirrorTopics(request) => {
             to_response(whole, image.decide_attach_mirror_topics(request))
         }
-        Decidable::UpdatePushBack(request) => {
-            to_response(whole, image.decide_update_push_back(request))
+        Decidable::UpdateBackfill(request) => {
+            to_response(whole, image.decide_update_backfill(request))
         }
         Decidable::StopMirroring(request) => {
             to_response(whole, image.decide_stop_mirror_topics(request))

@@ -67,5 +67,5 @@ decidable! {
     UnregisterBroker(UnregisterBrokerRequest),
     UpdateFeatures(UpdateFeaturesRequest),
     AttachMirrorTopics(AttachMirrorTopicsRequest),
-    UpdatePushBack(UpdatePushBackRequest),
+    UpdateBackfill(UpdateBackfillRequest),
 }

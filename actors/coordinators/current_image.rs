@@ -57,7 +57,7 @@ impl MirroredPartitions for CurrentImage {
         self.stopped_at(id)
     }
 
-    fn owes_pushed_offset(
+    fn owes_backfilled_offset(
         &self,
         id: TopicIdPartition,
         group_id: &str,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::backfill::BackfillPhase;
 use mirror::protection::Protection;
-use mirror::push_back::PushPhase;
 use mirror::verdict::Readiness;
 use protocol::api::{Request, Response};
 use protocol::messages::check_mirror_source_request::SourceCheck;
@@ -44,8 +44,8 @@ struct Watcher {
     shared: Arc<MirrorShared>,
     /// After a failover, the source's latest known ends, by topic and partition.
     source_ends: BTreeMap<(String, i32), SourceEnd>,
-    /// The value of [`Watcher::count_push_updates`] before those were queried.
-    push_updates: i64,
+    /// The value of [`Watcher::count_backfill_updates`] before those were queried.
+    backfill_updates: i64,
 }
 
 /// Where a partition of the source ends.
@@ -68,7 +68,7 @@ impl SourceEnd {
 /// Runs as long as the mirror's actor.
 pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
     let interval = host.config.mirror.metadata_refresh_interval.max(PAUSE_MIN);
-    let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new(), push_updates: 0 };
+    let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new(), backfill_updates: 0 };
     let mut pause = PAUSE_MIN;
     let mut check_at = Instant::now();
     loop {
@@ -111,39 +111,42 @@ impl Watcher {
         self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none()
     }
 
-    /// Whether a push-back is running. The source is then expected to grow, and the push-back
+    /// Whether a backfill is running. The source is then expected to grow, and the backfill
     /// itself detects other writers.
-    fn is_pushing_back(&self) -> bool {
+    fn is_backfilling(&self) -> bool {
         self.host.image().mirror_topics(&self.shared.name).any(|topic| {
             let mut roles =
                 topic.partitions.values().map(|partition| topic.mirror_role(partition));
             roles.any(|role| {
-                matches!(role.push_phase(), Some(PushPhase::Writable | PushPhase::ReadOnly))
+                matches!(
+                    role.backfill_phase(),
+                    Some(BackfillPhase::Writable | BackfillPhase::ReadOnly)
+                )
             })
         })
     }
 
-    /// How often push-backs have stored a checkpoint. One may begin and end between two
+    /// How often backfills have stored a checkpoint. One may begin and end between two
     /// observations, and its records must not be taken for those of applications.
-    fn count_push_updates(&self) -> i64 {
+    fn count_backfill_updates(&self) -> i64 {
         let image = self.host.image();
         let partitions =
             image.mirror_topics(&self.shared.name).flat_map(|topic| topic.partitions.values());
-        let push_backs =
-            partitions.filter_map(|partition| partition.stop.last()?.push_back.as_ref());
-        push_backs.map(|push_back| i64::from(push_back.version)).sum()
+        let backfills =
+            partitions.filter_map(|partition| partition.stop.last()?.backfill.as_ref());
+        backfills.map(|backfill| i64::from(backfill.version)).sum()
     }
 
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
         let protection = protection(&self.host, &self.shared.name).await?;
         let ends = std::mem::take(&mut self.source_ends);
-        let earlier_push_updates = self.push_updates;
-        self.push_updates = self.count_push_updates();
-        if protection.state.is_stopped() && self.is_source_usable() && !self.is_pushing_back() {
+        let earlier_backfill_updates = self.backfill_updates;
+        self.backfill_updates = self.count_backfill_updates();
+        if protection.state.is_stopped() && self.is_source_usable() && !self.is_backfilling() {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
-        let has_grown = self.count_push_updates() == earlier_push_updates
+        let has_grown = self.count_backfill_updates() == earlier_backfill_updates
             && ends.iter().any(|(partition, end)| {
                 self.source_ends.get(partition).is_some_and(|now| now.shows_writes_since(*end))
             });

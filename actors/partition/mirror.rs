@@ -23,10 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::transactions::Producer;
+use mirror::backfill::BackfillPhase;
 use mirror::forwarding::events::CopyEvent;
 use mirror::problem::Problem;
 use mirror::producer_order::ProducerOrder;
-use mirror::push_back::PushPhase;
 use mirror::retry::FailureRetries;
 use mirror::truncation::LogFacts;
 use mirror::{
@@ -157,8 +157,8 @@ pub struct MirrorReport {
     pub delayed_deletion: DelayedDeletion,
     /// What the log spanned when this leader last stopped copying it.
     pub offsets_at_stop: Option<Range<Offset>>,
-    /// How far a stopped partition has been pushed back.
-    pub push_phase: Option<PushPhase>,
+    /// How far a stopped partition has been backfilled.
+    pub backfill_phase: Option<BackfillPhase>,
     pub forwarding: ForwardingStatus,
 }
 
@@ -189,7 +189,7 @@ pub struct MirrorRunner {
     leader_epoch: LeaderEpoch,
     desired: DesiredState,
     record: ControllerRecord,
-    push_phase: Option<PushPhase>,
+    backfill_phase: Option<BackfillPhase>,
     awaited: AwaitedConditions,
     source_start: SourceStart,
     /// Where the source's log ended when this leader began to copy it, or last truncated its own.
@@ -232,7 +232,7 @@ impl MirrorRunner {
             leader_epoch,
             desired,
             record,
-            push_phase: role.push_phase(),
+            backfill_phase: role.backfill_phase(),
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
@@ -269,12 +269,12 @@ impl MirrorRunner {
         }
     }
 
-    /// Like [`MirrorRunner::check_writable`], for records. A push-back lets markers through, so
+    /// Like [`MirrorRunner::check_writable`], for records. A backfill lets markers through, so
     /// that open transactions can end.
     pub fn check_takes_records(&self) -> Result<(), Error> {
-        if self.push_phase.is_some_and(PushPhase::is_read_only) {
+        if self.backfill_phase.is_some_and(BackfillPhase::is_read_only) {
             let (topic, mirror) = (self.shared.topic.to_string(), self.mirror.to_string());
-            return Err(Refusal::PushedBack { topic, mirror }.into());
+            return Err(Refusal::Backfilled { topic, mirror }.into());
         }
         self.check_writable()
     }
@@ -312,7 +312,7 @@ impl MirrorRunner {
             state: self.machine.state(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
-            push_phase: self.push_phase,
+            backfill_phase: self.backfill_phase,
             delayed_deletion: self.delayed_deletion(),
             offsets_at_stop: self.offsets_at_stop.clone(),
             high_watermark: self.lease.view.high_watermark(),
@@ -492,7 +492,7 @@ impl MirrorRunner {
         role: &MirrorRole,
         leader_epoch: LeaderEpoch,
     ) {
-        self.push_phase = role.push_phase();
+        self.backfill_phase = role.backfill_phase();
         self.history_end.take_if(|_| !role.is_read_only());
         if leader_epoch > self.leader_epoch {
             self.leader_epoch = leader_epoch;

@@ -4,11 +4,11 @@
 
 mod attach;
 mod automatic_failover;
+mod backfill;
 mod bootstrap;
 mod history;
 mod hold;
 pub(crate) mod patterns;
-mod push_back;
 mod source_ids;
 mod start;
 mod status;

@@ -15,7 +15,7 @@ pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
 pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns};
-pub use mirror_stop::{Failover, MirrorStop, PushBack};
+pub use mirror_stop::{Backfill, Failover, MirrorStop};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -2,11 +2,11 @@
 //! combine them into operations, whose result is an [`Outcome`].
 
 pub mod admin;
+pub mod backfill;
 pub mod bootstrap;
 pub mod catch_up;
 pub mod check;
 pub mod export;
-pub mod push_back;
 pub mod start;
 pub mod stop;
 pub mod verify;

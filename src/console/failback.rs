@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use client::mirrors::push_back::pushed_offsets;
+use client::mirrors::backfill::backfilled_offsets;
 use client::mirrors::rows::PartitionRow;
-use mirror::push_back::PushPhase;
+use mirror::backfill::BackfillPhase;
 use protocol::ids::PartitionIndex;
 use raft::MetadataImage;
 use serde::Serialize;
@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 pub struct FailbackProgress {
     /// `writable` at first, `read-only` once a partition is, and `finished` once all are.
     #[schema(value_type = String)]
-    phase: PushPhase,
+    phase: BackfillPhase,
     /// The offsets that have been copied to Kafka. They include the markers of transactions.
     offsets_copied: i64,
     /// The offsets that are still to be copied; null while a partition has no leader.
@@ -41,13 +41,13 @@ impl FailbackProgress {
 }
 
 /// Partitions in different phases count as read-only. Topics that are left behind do not count.
-fn overall_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
-    let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.push_back);
-    phases.reduce(|one, other| if one == other { one } else { PushPhase::ReadOnly })
+fn overall_phase(rows: &[PartitionRow]) -> Option<BackfillPhase> {
+    let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.backfill);
+    phases.reduce(|one, other| if one == other { one } else { BackfillPhase::ReadOnly })
 }
 
 fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {
-    let topic = image.topics.by_name(&row.topic).filter(|_| row.push_back.is_some())?;
+    let topic = image.topics.by_name(&row.topic).filter(|_| row.backfill.is_some())?;
     let stop = topic.partitions.get(&PartitionIndex(row.partition))?.stop.last()?;
-    pushed_offsets(&stop.push_back.as_ref()?.checkpoint)
+    backfilled_offsets(&stop.backfill.as_ref()?.checkpoint)
 }

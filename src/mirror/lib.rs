@@ -109,6 +109,7 @@ pub mod epochs;
 pub mod forwarding;
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
+pub mod backfill;
 mod java_regex;
 pub mod keys;
 pub mod machine;
@@ -118,7 +119,6 @@ pub mod patterns;
 pub mod problem;
 pub mod producer_order;
 pub mod protection;
-pub mod push_back;
 pub mod recovery_point;
 pub mod removal;
 pub mod retry;

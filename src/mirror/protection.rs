@@ -24,7 +24,7 @@ pub enum Verdict {
     NotReady,
     /// All topics are stopped, and so writable here.
     FailedOver,
-    /// A push-back has begun or finished, and the topics have not been started again.
+    /// A backfill has begun or finished, and the topics have not been started again.
     FailingBack,
 }
 
@@ -74,7 +74,7 @@ pub enum Cause {
     CatchingUp,
     /// This cause and the next occur only when all topics are stopped.
     SourceInUse,
-    PushedBack,
+    Backfilled,
 }
 
 /// The state of a mirror, with its reason.

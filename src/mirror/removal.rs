@@ -41,7 +41,7 @@ impl RecordCount {
 pub struct StartPlan {
     /// Where it truncates the log, which may be at its end.
     pub to: Offset,
-    /// Where the records begin that the source lacks: above `to` if some were pushed back.
+    /// Where the records begin that the source lacks: above `to` if some were backfilled.
     pub local_from: Offset,
     /// The source's log start, which the log then follows.
     pub source_start: Offset,

@@ -40,7 +40,7 @@ pub struct StoredState {
     /// The last offset copied when mirroring last stopped; `NONE` without one, or
     /// [`NEVER_COMPARED`].
     pub last_mirrored_offset: Offset,
-    /// Total number of offsets truncated to agree with the source, except pushed-back ones.
+    /// Total number of offsets truncated to agree with the source, except backfilled ones.
     pub records_truncated: i64,
     /// Producers whose open transactions the last stop aborted, ascending.
     pub aborted_producers: Vec<ProducerId>,

@@ -50,7 +50,7 @@ pub struct Stop {
 pub struct CommonPrefix {
     /// The source is known to have deleted the records below.
     pub source_start: Offset,
-    /// Where the source ends the leader epoch of the last record that was pushed back to it.
+    /// Where the source ends the leader epoch of the last record that was backfilled to it.
     pub source_end: Offset,
     /// No record from this offset on is shared.
     pub end: Offset,
@@ -89,8 +89,8 @@ pub fn limit(
             let end = Offset(record.last_mirrored_offset.0 + 1);
             (end, record.is_same_source, record.last_mirror_epoch)
         }
-        // The partition was added here after the stop, and at the source by a push-back.
-        _ if record.pushed.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
+        // The partition was added here after the stop, and at the source by a backfill.
+        _ if record.backfilled.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
         // The partition was added after the source's last sync, so none of it was copied.
         _ if source.has_copied_topic && source.is_same_topic => {

@@ -59,7 +59,7 @@ codes!(Cause {
     PartlyStopped = 7,
     CatchingUp = 8,
     SourceInUse = 9,
-    PushedBack = 10,
+    Backfilled = 10,
     DiskFull = 11,
 });
 

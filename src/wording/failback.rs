@@ -5,7 +5,7 @@ pub mod notes;
 pub mod phrases;
 pub mod plan;
 
-use client::mirrors::push_back::Report;
+use client::mirrors::backfill::Report;
 use client::standby::failback::phase::Route;
 
 /// Tells the operator that the drain has begun.

@@ -8,8 +8,8 @@ use client::mirrors::description::{Description, MirrorProblems};
 use client::mirrors::rows::{MinIsr, PartitionRow, Retries};
 use client::text::plural;
 use mirror::MirroringState;
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use mirror::verdict::direct_writers;
 
 use crate::line::Line;
@@ -38,7 +38,7 @@ pub fn all(description: &Description) -> Vec<String> {
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(gaps::lines(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(backfills(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let direct = rows[0]
             .mirror_status
             .protection
@@ -46,7 +46,7 @@ pub fn all(description: &Description) -> Vec<String> {
             .and_then(|it| direct_writers(it.forwarding.as_ref()?));
         lines.extend(direct.map(|finding| format!("Mirror {mirror}: {finding}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
-        let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
+        let stale = Vec::from_iter(stale.filter(|row| row.backfill.is_none()));
         if !stale.is_empty() {
             let places = places_of(&stale);
             let when = last_heard(stale.iter().map(|row| row.source.heard_ms));
@@ -128,23 +128,23 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
     ))
 }
 
-/// A line for each phase of a push-back that some partitions are in.
-fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
+/// A line for each phase of a backfill that some partitions are in.
+fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
     let texts = [
-        (PushPhase::Writable, "a push-back has begun; `standby failback` completes it"),
-        (PushPhase::Abandoned, "a push-back was abandoned; `standby failback` completes it"),
+        (BackfillPhase::Writable, "a backfill has begun; `standby failback` completes it"),
+        (BackfillPhase::Abandoned, "a backfill was abandoned; `standby failback` completes it"),
         (
-            PushPhase::ReadOnly,
-            "read-only for a push-back that is not complete; `standby failback` completes it, \
+            BackfillPhase::ReadOnly,
+            "read-only for a backfill that is not complete; `standby failback` completes it, \
              and --stop makes the topics writable again",
         ),
         (
-            PushPhase::Finished,
-            "pushed back, and read-only; --start makes this cluster the standby again",
+            BackfillPhase::Finished,
+            "backfilled, and read-only; --start makes this cluster the standby again",
         ),
     ];
     texts.into_iter().filter_map(|(phase, text)| {
-        let affected = Vec::from_iter(rows.iter().filter(|row| row.push_back == Some(phase)));
+        let affected = Vec::from_iter(rows.iter().filter(|row| row.backfill == Some(phase)));
         (!affected.is_empty()).then(|| format!("{}: {text}", places_of(&affected)))
     })
 }

@@ -14,7 +14,7 @@ from bench_mirroring import LAG_METER_FLAGS
 from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
 from harness.clients import transactions
 from harness.hosts.distance import DistantKafka
-from harness.mirroring.push_back import RoundTrip, ends
+from harness.mirroring.backfill import RoundTrip, ends
 from measure import RECORD_BYTES, create, perf
 
 ROUND_TRIP_MS = 80
@@ -100,7 +100,7 @@ def measure(report):
 
 
 def measure_failback(report):
-    """The time is that of the whole push-back, including its start and its checks."""
+    """The time is that of the whole backfill, including its start and its checks."""
     with DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby:
         trip = RoundTrip(kafka, standby, "failback", standby.directory)
         trip.fail_over()

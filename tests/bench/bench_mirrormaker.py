@@ -1,4 +1,4 @@
-"""Compares a mirror and a push-back with MirrorMaker 2, whose figures are in the second column.
+"""Compares a mirror and a backfill with MirrorMaker 2, whose figures are in the second column.
 
 Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is
 tuned. Its start is not counted, but its JVM warms up during the copy. Our commands count in full.
@@ -14,7 +14,7 @@ import harness
 from bench_mirroring import LAG_METER_FLAGS
 from harness.clients import confluent
 from harness.mirroring.mirror_sync import committed
-from harness.mirroring.push_back import ends, write_properties
+from harness.mirroring.backfill import ends, write_properties
 from measure import RECORD_BYTES, create, perf
 
 GIGABYTES = float(os.environ.get("BENCH_MIRRORMAKER_GB", 1))
@@ -127,7 +127,7 @@ def delete(kafka, topic):
     admin.delete_topics([topic])[topic].result(20)
 
 
-def push_back(kafka):
+def backfill(kafka):
     """MB/s of both from Heliograph to Kafka. There is no history, which MirrorMaker would copy."""
     create(kafka, "back", PARTITIONS)
     with harness.Heliograph(nodes=1) as standby:
@@ -160,5 +160,5 @@ def measure(report):
         for (what, unit), ours, theirs in figures:
             report.line(what, ours, unit, theirs)
         delete(kafka, "history")
-        ours, theirs = push_back(kafka)
-    report.line(f"push back {GIGABYTES:g} GB", ours, "MB/s", theirs, 2 * theirs)
+        ours, theirs = backfill(kafka)
+    report.line(f"backfill {GIGABYTES:g} GB", ours, "MB/s", theirs, 2 * theirs)

@@ -4,6 +4,7 @@
 //! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
 //! thousands of seeds, build with `--release`.
 
+mod backfill;
 mod delayed_deletion;
 mod drain;
 mod exactly_once;
@@ -18,7 +19,6 @@ mod moved_groups;
 mod moving_clients;
 mod offset_expiry;
 mod processing;
-mod push_back;
 mod standby;
 mod story;
 mod survivors;

@@ -8,7 +8,7 @@ const TOOLS: [&str; 2] = ["mirrors", "standby"];
 
 /// The backfill itself, the state machine, and the controller's record of the same name.
 const BACKFILL_USERS: [&str; 3] =
-    ["src/client/mirrors/push_back", "src/client/standby/failback", "raft/"];
+    ["src/client/mirrors/backfill", "src/client/standby/failback", "raft/"];
 
 /// Each file of one tool that uses a file of the other, directly or through shared files.
 fn crossings<'a>(sources: &'a Sources<'a>) -> Vec<String> {
@@ -50,7 +50,7 @@ fn only_the_failback_runs_a_backfill() {
         if is_test_path(path) || BACKFILL_USERS.iter().any(|user| path.starts_with(user)) {
             return Vec::new();
         }
-        let uses = numbered(text).filter(|(_, line)| regex(r"\bPushBack(::| as )").is_match(line));
+        let uses = numbered(text).filter(|(_, line)| regex(r"\bBackfill(::| as )").is_match(line));
         let fix = "this skips the failback's safety checks: call client::standby::failback::run";
         uses.map(|(number, _)| fault(path, number, fix)).collect()
     }));

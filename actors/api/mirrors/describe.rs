@@ -195,7 +195,7 @@ async fn report(
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
-    described.push_back_phase = report.push_phase.map_or(0, |phase| phase.code());
+    described.backfill_phase = report.backfill_phase.map_or(0, |phase| phase.code());
     described.forwarding = report.forwarding;
     described.high_watermark = high_watermark.0;
     described.delayed_deletion = delayed_deletion;
@@ -456,7 +456,7 @@ async fn complete(
                 row.has_own_topic_id = reported.has_own_topic_id;
                 row.source_topic_id = reported.source_topic_id;
             }
-            row.push_back_phase = reported.map_or(0, |row| row.push_back_phase);
+            row.backfill_phase = reported.map_or(0, |row| row.backfill_phase);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {

@@ -12,7 +12,7 @@ use super::{is_writable, wait_for_desired};
 use crate::api::admin;
 use crate::request::context::RequestContext;
 
-const ENDS_PUSH_BACK: &str = "stopping the topic ends the push-back, and allows writes on the \
+const ENDS_BACKFILL: &str = "stopping the topic ends the backfill, and allows writes on the \
     standby. Make sure that no application runs on the source.";
 
 /// Handles a StopMirrorTopics request.
@@ -60,13 +60,13 @@ fn succeeded(results: &[MirrorTopicResult]) -> impl Iterator<Item = &str> {
     results.iter().filter(|result| result.error_code == 0).map(|result| result.name.as_str())
 }
 
-/// Marks the topics that were stopped before the request, and warns if it ends their push-back.
+/// Marks the topics that were stopped before the request, and warns if it ends their backfill.
 fn mark_earlier_stops(before: &MetadataImage, results: &mut [MirrorTopicResult]) {
     for result in results {
         let Some(topic) = before.topics.by_name(&result.name) else { continue };
         result.was_stopped = is_writable(topic);
         if result.was_stopped && topic.is_opened_by_stop() {
-            result.error_message.get_or_insert_with(|| ENDS_PUSH_BACK.to_owned());
+            result.error_message.get_or_insert_with(|| ENDS_BACKFILL.to_owned());
         }
     }
 }

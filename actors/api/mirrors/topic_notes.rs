@@ -50,7 +50,7 @@ impl TopicNotes {
                 }
                 None => {}
             }
-            if owes_pushed_offsets(image, topic) {
+            if owes_backfilled_offsets(image, topic) {
                 problems.push(Problem::GroupsAwaitBackfilledOffsets);
             }
             if status.is_write_denied && image.forwards_writes(topic.id) {
@@ -137,8 +137,8 @@ fn missing_after_election(
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
 }
 
-/// Whether the topic may keep consumers waiting after a push-back. They are told only to retry.
-fn owes_pushed_offsets(image: &MetadataImage, topic: &TopicImage) -> bool {
+/// Whether the topic may keep consumers waiting after a backfill. They are told only to retry.
+fn owes_backfilled_offsets(image: &MetadataImage, topic: &TopicImage) -> bool {
     topic.partitions.keys().any(|partition| {
         let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
         image.mirror_owing_offset(id, OffsetOrigin::default()).is_some()

@@ -104,7 +104,7 @@ fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -
 }
 
 /// Whether the mirror forwards transactions, and its stop writes nothing but their markers. The
-/// source writes as many markers before any record is pushed back, so a consumer that stays behind
+/// source writes as many markers before any record is backfilled, so a consumer that stays behind
 /// ours skips no acknowledged record. If it were sent back, it would process records twice.
 fn only_ends_forwarded(image: &MetadataImage, stop: &MirrorStop) -> bool {
     image.has_transactional_ids(&stop.mirror)

@@ -384,12 +384,13 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
-        let pushed = stop.and_then(|stop| Some(stop.push_back.as_ref()?.pushed.source_epoch));
+        let backfilled =
+            stop.and_then(|stop| Some(stop.backfill.as_ref()?.backfilled.source_epoch));
         self.spawn(async move {
             // By then the caller has timed out, and will retry.
             let result = tokio::time::timeout(
                 EPOCH_QUERY_TIMEOUT,
-                source.common_prefix(&log, epoch, pushed),
+                source.common_prefix(&log, epoch, backfilled),
             )
             .await;
             let Ok(end) = result else { return };

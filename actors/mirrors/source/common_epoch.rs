@@ -51,7 +51,7 @@ impl SourceLog {
         &self,
         log: &Arc<ReadView>,
         epoch: LeaderEpoch,
-        pushed_epoch: Option<LeaderEpoch>,
+        backfilled_epoch: Option<LeaderEpoch>,
     ) -> Result<CommonPrefix, CallError> {
         let (end, is_proven) = match epoch {
             LeaderEpoch::NONE => (log.log_end(), false),
@@ -60,12 +60,12 @@ impl SourceLog {
         let SourceLog { client, partition, leader, timeout, .. } = self;
         let source_start =
             source::list_offset(client, partition, *leader, source::EARLIEST, *timeout).await?;
-        let pushed_end = match pushed_epoch.filter(|epoch| *epoch != LeaderEpoch::NONE) {
+        let backfilled_end = match backfilled_epoch.filter(|epoch| *epoch != LeaderEpoch::NONE) {
             Some(epoch) => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
             None => None,
         };
         // What the source has deleted, it has not lost.
-        let source_end = pushed_end.map_or(source_start, |end| end.end_offset);
+        let source_end = backfilled_end.map_or(source_start, |end| end.end_offset);
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)

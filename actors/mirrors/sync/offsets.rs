@@ -116,7 +116,7 @@ pub(super) async fn commit(
         load_stored(context, &names, &mut committed.errors).await;
     Box::pin(expiry::reset_returned(context, groups, &origins)).await;
     let image = context.host.image();
-    let is_awaited = |group: &str, id| origins.awaits_pushed_offset(&image, group, id);
+    let is_awaited = |group: &str, id| origins.awaits_backfilled_offset(&image, group, id);
     for (group, offsets) in &mut known {
         offsets.retain(|id, _| !is_awaited(group, *id));
     }

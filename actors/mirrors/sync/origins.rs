@@ -37,10 +37,10 @@ impl Origins {
         self.get(group, id).is_some_and(|origin| origin.author == OffsetAuthor::MovedClient)
     }
 
-    /// Whether the group's consumers wait for the offset that a push-back has committed at the
-    /// source. The group's offset on this cluster is obsolete, because the pushed records may have
-    /// other offsets now.
-    pub(super) fn awaits_pushed_offset(
+    /// Whether the group's consumers wait for the offset that a backfill has committed at the
+    /// source. The group's offset on this cluster is obsolete, because the backfilled records may
+    /// have other offsets now.
+    pub(super) fn awaits_backfilled_offset(
         &self,
         image: &MetadataImage,
         group: &str,

@@ -35,7 +35,7 @@ const BEHIND: Definition = Definition {
 
 const SOURCE_IN_USE: Definition = Definition {
     name: "heliograph_mirror_source_in_use",
-    help: "1 after a failover if the source has grown in the last ten minutes, or a push-back \
+    help: "1 after a failover if the source has grown in the last ten minutes, or a backfill \
            has finished.",
     labels: &["mirror"],
 };
@@ -95,7 +95,7 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     if let Some(behind_ms) = protection.behind_ms {
         families.add(&BEHIND, &[mirror], seconds(behind_ms));
     }
-    let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::PushedBack));
+    let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::Backfilled));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     if let Some(forwarding) = &protection.forwarding
         && !verdict.is_stopped()

@@ -76,7 +76,7 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
         log_end: Offset(2),
         failover: raft::Failover::NONE,
         is_complete: false,
-        push_back: None,
+        backfill: None,
     };
     let stopped = MirrorPartitionStopped { topic_id: id.topic_id, partition: id.partition, stop };
     nodes.agree(&[MetadataRecord::MirrorPartitionStopped(stopped)]);

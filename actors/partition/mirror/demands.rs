@@ -1,6 +1,6 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
-use mirror::push_back::PushedRange;
+use mirror::backfill::BackfilledRange;
 use mirror::{ControllerRecord, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
@@ -27,13 +27,13 @@ impl Demands {
                 let has_only_copies = last_stop.is_none() && !adopted;
                 let stop_with_same_source =
                     last_stop.filter(|stop| has_same_source(host, mirror, stop));
-                let push_back = stop_with_same_source.and_then(|stop| stop.push_back.as_ref());
+                let backfill = stop_with_same_source.and_then(|stop| stop.backfill.as_ref());
                 let record = ControllerRecord {
                     mirrored_before: stop_after_mirroring.is_some() || has_only_copies,
                     keeps_local_records: *keeps_local_records,
                     is_same_source: stop_after_mirroring.is_some()
                         && stop_with_same_source.is_some(),
-                    pushed: push_back.map(|push_back| still_in_log(push_back.pushed, log)),
+                    backfilled: backfill.map(|backfill| still_in_log(backfill.backfilled, log)),
                     ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
@@ -52,18 +52,19 @@ impl Demands {
     }
 }
 
-/// The part of a pushed range that the log still has. If the log has lost its tail since, the
-/// records that now have those offsets were never pushed.
-fn still_in_log(pushed: PushedRange, log: &ReadView) -> PushedRange {
-    if pushed.leader_epoch == LeaderEpoch::NONE || log.last_epoch() <= pushed.leader_epoch {
-        return pushed;
+/// The part of a backfilled range that the log still has. If the log has lost its tail since, the
+/// records that now have those offsets were never backfilled.
+fn still_in_log(backfilled: BackfilledRange, log: &ReadView) -> BackfilledRange {
+    if backfilled.leader_epoch == LeaderEpoch::NONE || log.last_epoch() <= backfilled.leader_epoch
+    {
+        return backfilled;
     }
-    let end = match log.end_offset_for_epoch(pushed.leader_epoch) {
-        Some((epoch, end)) if epoch == pushed.leader_epoch => pushed.end.min(end),
+    let end = match log.end_offset_for_epoch(backfilled.leader_epoch) {
+        Some((epoch, end)) if epoch == backfilled.leader_epoch => backfilled.end.min(end),
         // The whole epoch is lost, so it is not known where the logs part.
-        Some(_) | None => pushed.start,
+        Some(_) | None => backfilled.start,
     };
-    PushedRange { end, ..pushed }
+    BackfilledRange { end, ..backfilled }
 }
 
 /// Whether `stop` ended a copy from the cluster that is now the source of `mirror`.
@@ -85,6 +86,6 @@ fn record_of(stop: Option<&MirrorStop>) -> ControllerRecord {
         keeps_local_records: false,
         stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
         is_same_source: true,
-        pushed: None,
+        backfilled: None,
     }
 }

@@ -288,7 +288,7 @@ impl TopicImage {
     /// The role of one of the topic's partitions in mirroring.
     pub fn mirror_role(&self, partition: &PartitionImage) -> MirrorRole {
         let last_stop = partition.stop.last().cloned();
-        let last_stop = last_stop.filter(|stop| stop.was_mirrored() || stop.push_back.is_some());
+        let last_stop = last_stop.filter(|stop| stop.was_mirrored() || stop.backfill.is_some());
         let Some(topic) = &self.mirror else { return MirrorRole::Ordinary { last_stop } };
         let local = partition.stop.last().is_some_and(|stop| !stop.was_mirrored());
         let mirror = topic.mirror.clone();

@@ -1,4 +1,4 @@
-//! Lets topics that were created here after a failover take part in a push-back.
+//! Lets topics that were created here after a failover take part in a backfill.
 //!
 //! Such a topic joins the mirror as a stopped topic of which nothing was ever mirrored, just like
 //! a partition that is added after a stop. The topic that is created for it at the source has
@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use mirror::push_back::PushPhase;
+use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicId;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
@@ -26,18 +26,18 @@ use crate::metadata::topics::check_room;
 
 impl TopicImage {
     /// Whether the topic was attached to `mirror`, has not been started since, and has all its
-    /// partitions in this phase of a push-back.
-    fn is_attached(&self, mirror: &str, phase: Option<PushPhase>) -> bool {
+    /// partitions in this phase of a backfill.
+    fn is_attached(&self, mirror: &str, phase: Option<BackfillPhase>) -> bool {
         self.partitions.values().map(|partition| self.mirror_role(partition)).all(|role| {
             let MirrorRole::Stopped { mirror: owner, stop } = &role else { return false };
-            **owner == *mirror && stop.failover == Failover::NONE && role.push_phase() == phase
+            **owner == *mirror && stop.failover == Failover::NONE && role.backfill_phase() == phase
         })
     }
 }
 
 impl MetadataImage {
-    /// Whether a start may replace the topic: it was attached to `mirror`, and has been pushed
-    /// back completely to the source's topic `source_id`.
+    /// Whether a start may replace the topic: it was attached to `mirror`, and has been backfilled
+    /// completely to the source's topic `source_id`.
     ///
     /// If the mirror forwards writes, the topic keeps its id while its records are copied again.
     /// Its consumers stay on this cluster, and would skip records if they came back between the
@@ -47,7 +47,7 @@ impl MetadataImage {
             && !config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror))
             && source_id != topic.id
             && source_id == self.mirrors.source_topic_id(topic.id)
-            && topic.is_attached(mirror, Some(PushPhase::Finished))
+            && topic.is_attached(mirror, Some(BackfillPhase::Finished))
     }
 
     /// Attaches topics to a mirror; one result per topic. A repeated request succeeds.

@@ -2,8 +2,8 @@
 //! controller checks that nothing has changed since they looked, and makes an ordinary stop.
 
 use mirror::automatic_failover::{State, Status};
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
 use super::patterns::Patterns;
@@ -46,7 +46,7 @@ impl MetadataImage {
     fn is_failing_back(&self, mirror: &str) -> bool {
         self.mirror_topics(mirror).filter(|topic| !topic.is_active_in(mirror)).any(|topic| {
             let roles = topic.partitions.values().map(|partition| topic.mirror_role(partition));
-            roles.filter_map(|role| role.push_phase()).any(PushPhase::is_failing_back)
+            roles.filter_map(|role| role.backfill_phase()).any(BackfillPhase::is_failing_back)
         })
     }
 

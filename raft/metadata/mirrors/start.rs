@@ -259,7 +259,7 @@ impl MetadataImage {
         let name = &topic.name;
         let source_id = TopicId(requested.topic_id);
         if !self.is_replaceable(start.mirror, topic, source_id) {
-            let reason = format!("topic '{name}' has not been pushed back to the source's topic");
+            let reason = format!("topic '{name}' has not been backfilled to the source's topic");
             return Err(Error::InvalidRequest { reason });
         }
         let mut records = vec![MetadataRecord::RemoveTopic(RemoveTopic { topic_id: topic.id })];

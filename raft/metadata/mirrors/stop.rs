@@ -39,8 +39,8 @@ macro_rules! results {
 
 impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
-    /// topic that is stopping or stopped already succeeds, and is writable again if it was pushed
-    /// back. The patterns are removed from `mirror.topics.include`.
+    /// topic that is stopping or stopped already succeeds, and is writable again if it was
+    /// backfilled . The patterns are removed from `mirror.topics.include`.
     ///
     /// # Errors
     /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port, or

@@ -99,7 +99,7 @@ impl MetadataImage {
         let (log_start, log_end) = (Offset(stopped.log_start), Offset(stopped.log_end));
         let earlier = unchanged.map(|last| last.failover).filter(|last| last.log_end < log_end);
         let stop = MirrorStop {
-            push_back: unchanged.and_then(|last| Some(last.push_back.as_ref()?.reopened())),
+            backfill: unchanged.and_then(|last| Some(last.backfill.as_ref()?.reopened())),
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
             source_cluster_id: source.map(str::to_owned),
             leader_epoch: repeated.map_or(request, |last| last.leader_epoch),

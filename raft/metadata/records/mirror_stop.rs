@@ -1,6 +1,6 @@
-//! What is recorded of a partition's stop, and of the push-back that may follow it.
+//! What is recorded of a partition's stop, and of the backfill that may follow it.
 
-use mirror::push_back::{PushPhase, PushedRange};
+use mirror::backfill::{BackfillPhase, BackfilledRange};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
 use serde::{Deserialize, Serialize};
@@ -34,8 +34,8 @@ pub struct MirrorStop {
     pub failover: Failover,
     /// Whether the log is known to have had all of the source's records.
     pub is_complete: bool,
-    /// What has been pushed back to the source since.
-    pub push_back: Option<Box<PushBack>>,
+    /// What has been backfilled to the source since.
+    pub backfill: Option<Box<Backfill>>,
 }
 
 impl MirrorStop {
@@ -52,7 +52,7 @@ impl MirrorStop {
             log_end: Offset::NONE,
             failover: Failover::NONE,
             is_complete: false,
-            push_back: None,
+            backfill: None,
         }
     }
 
@@ -64,7 +64,7 @@ impl MirrorStop {
     }
 
     /// The offset from which the source's records are known to have been missing at the stop. A
-    /// stop that cancels a start keeps the records that clients wrote here, and a push-back or a
+    /// stop that cancels a start keeps the records that clients wrote here, and a backfill or a
     /// failback may have taken those to the source.
     pub fn missing_from(&self) -> Offset {
         let has_local_records = (Offset::ZERO..self.log_end).contains(&self.failover.log_end);
@@ -99,15 +99,15 @@ impl Failover {
     }
 }
 
-/// The push-back of one partition.
+/// The backfill of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PushBack {
+pub struct Backfill {
     /// Counts the updates, from 1.
     pub version: i32,
     /// Whether clients may still write.
-    pub phase: PushPhase,
+    pub phase: BackfillPhase,
     /// The records that a start may discard without consent.
-    pub pushed: PushedRange,
+    pub backfilled: BackfilledRange,
     /// What else the tool needs to continue.
     pub checkpoint: String,
 }

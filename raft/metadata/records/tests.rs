@@ -161,7 +161,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                     log_end: Offset(9),
                 },
                 is_complete: false,
-                push_back: None,
+                backfill: None,
             },
         }),
         MetadataRecord::MirrorPartitionStarted(MirrorPartitionStarted { topic_id, partition }),

@@ -111,7 +111,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "stop" => stop(script, &args),
         "fail-over" => fail_over(script, &args),
         "attach" => attach(script, &args),
-        "push-back" => push_back(script, &args),
+        "backfill" => backfill(script, &args),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
@@ -695,18 +695,18 @@ fn attach(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     })
 }
 
-fn push_back(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let update = update_push_back_request::PushBackUpdate {
+fn backfill(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let update = update_backfill_request::BackfillUpdate {
         version: args.text("version").map_or(0, parse),
         phase: args.text("phase").map_or(1, parse),
         ..Default::default()
     };
     let topics = named_topics(args).map(|(_, topic_name)| {
-        update_push_back_request::PushBackTopic { topic_name, partitions: vec![update.clone()] }
+        update_backfill_request::BackfillTopic { topic_name, partitions: vec![update.clone()] }
     });
     let request =
-        UpdatePushBackRequest { mirror_name: args.word(0).to_owned(), topics: topics.collect() };
-    let decision = script.image.decide_update_push_back(&request);
+        UpdateBackfillRequest { mirror_name: args.word(0).to_owned(), topics: topics.collect() };
+    let decision = script.image.decide_update_backfill(&request);
     finish(script, decision, |response| {
         let lines = response.topics.iter().map(|topic| match topic.partitions.first() {
             Some(stored) => {

@@ -121,7 +121,7 @@ fn checked(response: Response) -> Result<Response> {
     }
     check_codes!(
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
-        CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdatePushBack;
+        CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdateBackfill;
         StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
         StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain,
         AttachMirrorTopics

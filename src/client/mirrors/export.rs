@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
@@ -156,7 +156,7 @@ pub async fn start(
         }
         Err(cause) => {
             let topics = started().filter(|topic| before.was_writable(topic));
-            let topics = topics.filter(|topic| !before.was_pushed_back(topic)).collect();
+            let topics = topics.filter(|topic| !before.was_backfilled(topic)).collect();
             let rollback = Box::new(roll_back(admin, mirror, topics).await);
             return Err(StartError::NotSaved { cause, rollback });
         }
@@ -212,8 +212,8 @@ impl Before {
 
     /// Whether the topic's applications may be running on the source again. It must then stay
     /// read-only here.
-    fn was_pushed_back(&self, topic: &str) -> bool {
-        self.rows_of(topic).any(|row| row.push_back == Some(PushPhase::Finished))
+    fn was_backfilled(&self, topic: &str) -> bool {
+        self.rows_of(topic).any(|row| row.backfill == Some(BackfillPhase::Finished))
     }
 
     /// Whether the topic can have records that the source lacks.

@@ -18,13 +18,13 @@ pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 }
 
 /// The source's end as far as it was known at the stop. Other brokers than Heliograph's report no
-/// high watermark, and cannot query the source. A push-back is meant to make it grow.
+/// high watermark, and cannot query the source. A backfill is meant to make it grow.
 fn end_at_stop(row: &PartitionRow) -> Option<i64> {
     let is_known = row.source.end_offset.is_some() || row.stop.last_mirrored_offset.is_some();
     (row.is(MirroringState::Stopped)
         && row.destination.high_watermark.is_some()
         && is_known
-        && row.push_back.is_none())
+        && row.backfill.is_none())
     .then(|| row.source.end_offset.unwrap_or(0).max(row.stop.mirrored_end()))
 }
 

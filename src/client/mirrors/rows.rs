@@ -8,8 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use mirror::MirroringState;
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::ids::TopicId;
 use protocol::messages::describe_mirror_details_response::{
     DescribedMirrorPartition, ForwardingStatus,
@@ -50,8 +50,8 @@ pub struct PartitionRow {
     pub source: SourceLog,
     pub destination: DestinationLog,
     pub stop: LastStop,
-    /// How far a stopped partition has been pushed back to its source.
-    pub push_back: Option<PushPhase>,
+    /// How far a stopped partition has been backfilled to its source.
+    pub backfill: Option<BackfillPhase>,
     /// Only while the partition forwards writes.
     pub forwarding: Option<ForwardingStatus>,
 }
@@ -169,9 +169,9 @@ pub struct Gaps {
 }
 
 impl PartitionRow {
-    /// Whether a push-back has begun, and was not abandoned.
+    /// Whether a backfill has begun, and was not abandoned.
     pub fn is_failing_back(&self) -> bool {
-        self.push_back.is_some_and(PushPhase::is_failing_back)
+        self.backfill.is_some_and(BackfillPhase::is_failing_back)
     }
 
     pub fn is(&self, state: MirroringState) -> bool {

@@ -27,7 +27,7 @@ use self::phase::{Goal, Phase, PhaseOutcome};
 use self::scope::Scope;
 use crate::admin::Admin;
 use crate::mirrors::admin::{MirrorAdmin, TopicPreview};
-use crate::mirrors::push_back::{self, PushBack, Report};
+use crate::mirrors::backfill::{self, Backfill, Report};
 
 /// How a run has ended without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,12 +58,12 @@ struct Failback<'a, O> {
     operator: &'a O,
     /// The standby as the run found it.
     scope: &'a Scope,
-    backfill_options: &'a push_back::Options,
-    on_progress: &'a dyn Fn(push_back::Event<'_>),
+    backfill_options: &'a backfill::Options,
+    on_progress: &'a dyn Fn(backfill::Event<'_>),
     /// Set by Planning, if there is anything to copy.
     plan: Option<Plan>,
     /// Open from Exporting to MovingGroups.
-    backfill: Option<PushBack<'a>>,
+    backfill: Option<Backfill<'a>>,
     /// The topics that Resuming has started.
     started: Vec<String>,
     ending: Ending,
@@ -82,7 +82,7 @@ pub async fn run<O: Operator>(
     let scope = &Box::pin(Scope::find(admin, options)).await?;
     operator.show(Event::Found(scope));
     let backfill_options = &scope.backfill_options(options);
-    let on_progress = &|event: push_back::Event<'_>| operator.show(Event::BackfillProgress(event));
+    let on_progress = &|event: backfill::Event<'_>| operator.show(Event::BackfillProgress(event));
     let mut failback = Failback {
         admin,
         options,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
-use mirror::push_back::PushPhase;
 use protocol::ids::TopicPartition;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -88,7 +88,7 @@ impl Standby {
 
     /// Whether a failback has told the operator to start the applications on the source.
     pub fn has_handed_back(&self) -> bool {
-        self.rows.iter().any(|row| row.push_back == Some(PushPhase::Finished))
+        self.rows.iter().any(|row| row.backfill == Some(BackfillPhase::Finished))
     }
 
     /// Whether there is a bootstrap port that no stop has turned to the standby.

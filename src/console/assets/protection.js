@@ -14,7 +14,7 @@ const NAMES_SHOWN = 8;
 // These follow from a command, and not from a fault.
 const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", "catching-up"];
 
-const PUSH_PHASES = {
+const BACKFILL_PHASES = {
   writable: "Applications can still write to the standby, while its new records go to Kafka.",
   "read-only": "The standby is read-only, while the last records and the groups go to Kafka.",
   finished: "Kafka has all records and groups. The standby is read-only, and does not follow " +
@@ -80,7 +80,7 @@ export function stateOf(mirror) {
     return { label: "READY", text, tone: "good", symbol: "shield" };
   }
   if (state === "failing-back") {
-    const text = PUSH_PHASES[failback?.phase];
+    const text = BACKFILL_PHASES[failback?.phase];
     return { label: "FAILING BACK", text, tone: "warn", symbol: "mirrors" };
   }
   if (state === "failed-over" && cause === "source-in-use") {

@@ -141,7 +141,7 @@ pub enum GroupCommand {
 /// A group coordinator's response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
-    /// To a consumer whose group waits for its offsets after a push-back. It has to retry.
+    /// To a consumer whose group waits for its offsets after a backfill. It has to retry.
     TooEarly,
     /// To JoinGroup.
     JoinGroup(JoinGroupResponse),

@@ -3,7 +3,7 @@
 //! the number of its partition's last truncation, and later ones lower it when it is read. A
 //! stop counts as one, so the number also shows which commits were made before it.
 //!
-//! Each commit also stores its origin, by which a start and a push-back tell the progress that a
+//! Each commit also stores its origin, by which a start and a backfill tell the progress that a
 //! group has made here from a copy.
 
 use std::fmt::Debug;
@@ -50,8 +50,8 @@ pub trait MirroredPartitions: Debug + Send {
     }
 
     /// Whether the mirror has yet to replace a group's offset of this origin with the one that a
-    /// push-back has committed at the source.
-    fn owes_pushed_offset(
+    /// backfill has committed at the source.
+    fn owes_backfilled_offset(
         &self,
         _partition: TopicIdPartition,
         _group_id: &str,
@@ -76,8 +76,8 @@ pub trait MirroredPartitions: Debug + Send {
 
 impl GroupMachine {
     /// Whether a consumer that wants to join its group, or to fetch its position, has to wait
-    /// until the mirror has stored the group's offsets after a push-back. It would otherwise read
-    /// the pushed records again, and as a member keep the mirror from committing.
+    /// until the mirror has stored the group's offsets after a backfill. It would otherwise read
+    /// the backfilled records again, and as a member keep the mirror from committing.
     pub(super) fn is_too_early(&self, command: &GroupCommand) -> bool {
         if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
             command
@@ -96,7 +96,7 @@ impl GroupMachine {
         let shared = share_group.flat_map(|group| group.partitions_with_state());
         let shared = shared.map(|(id, index)| (partition_id(id, index), OffsetOrigin::default()));
         let mut offsets = committed.chain(shared);
-        offsets.any(|(id, origin)| self.mirrored.owes_pushed_offset(id, group_id, origin))
+        offsets.any(|(id, origin)| self.mirrored.owes_backfilled_offset(id, group_id, origin))
     }
 
     /// Whether a fetch names an offset that the mirror has yet to replace. A consumer names its
@@ -109,7 +109,7 @@ impl GroupMachine {
                 place.1 = *index;
                 find(&place).is_some_and(|committed| {
                     let id = partition_id(committed.topic_id, *index);
-                    self.mirrored.owes_pushed_offset(id, &request.group_id, committed.origin)
+                    self.mirrored.owes_backfilled_offset(id, &request.group_id, committed.origin)
                 })
             })
         })

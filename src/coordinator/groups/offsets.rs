@@ -194,9 +194,9 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                 let id = partition_id(topic.topic_id, partition.partition_index);
                 let place = (topic.name.clone(), partition.partition_index);
                 let previous = stored(&place).filter(|offset| offset.belongs_to(topic.topic_id));
-                // The offset of a push-back is newer than any transaction here.
+                // The offset of a backfill is newer than any transaction here.
                 let is_awaited = |previous: &CommittedOffset| {
-                    cx.mirrored.owes_pushed_offset(id, &request.group_id, previous.origin)
+                    cx.mirrored.owes_backfilled_offset(id, &request.group_id, previous.origin)
                 };
                 if held.contains(&place) && !previous.is_some_and(is_awaited) {
                     continue;

@@ -2,8 +2,8 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use crate::backfill::BackfilledRange;
 use crate::problem::Problem;
-use crate::push_back::PushedRange;
 use crate::removal::StartRemoval;
 use crate::retry::FailureRetries;
 use crate::states::DesiredState;
@@ -53,8 +53,8 @@ pub struct ControllerRecord {
     pub stop_leader_epoch: LeaderEpoch,
     /// Whether that stop ended a copy from the cluster that is the source now.
     pub is_same_source: bool,
-    /// What was pushed back to the present source after the latest stop.
-    pub pushed: Option<PushedRange>,
+    /// What was backfilled to the present source after the latest stop.
+    pub backfilled: Option<BackfilledRange>,
 }
 
 impl ControllerRecord {

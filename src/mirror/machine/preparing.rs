@@ -51,7 +51,7 @@ pub enum PreparingStep {
     Truncating {
         /// The new log end.
         to: Offset,
-        /// At most this many records count as truncated. Those that were pushed back do not,
+        /// At most this many records count as truncated. Those that were backfilled do not,
         /// because they are copied again from the source.
         records_max: i64,
         /// The source's leader epoch.
@@ -222,9 +222,9 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     };
     match limit {
         // Records that stay need the source's log start, even without an epoch to compare, and
-        // those that were pushed back need its end.
+        // those that were backfilled need its end.
         Some((limit, LeaderEpoch::NONE))
-            if context.lead.record.pushed.is_none()
+            if context.lead.record.backfilled.is_none()
                 && truncation::point(limit, limit) <= log.start =>
         {
             truncate_to(context, &log, source_epoch, (limit, limit))
@@ -249,9 +249,10 @@ fn truncate_to(
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
     let follows_deletions = context.row.has_diverged;
-    let pushed = context.lead.record.pushed.filter(|_| was_writable);
-    let local_from = pushed.map_or(to, |range| range.first_unsaved(to, compared.source_end));
-    let source_start = pushed.map_or(source_start, |range| range.translate_start(source_start));
+    let backfilled = context.lead.record.backfilled.filter(|_| was_writable);
+    let local_from = backfilled.map_or(to, |range| range.first_unsaved(to, compared.source_end));
+    let source_start =
+        backfilled.map_or(source_start, |range| range.translate_start(source_start));
     let plan = StartPlan { to, local_from, source_start, discards, follows_deletions };
     let log_end = log.end;
     let step = if context.keeps_records() && may_lose_records {

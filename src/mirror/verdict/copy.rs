@@ -6,9 +6,9 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorPartiti
 
 use super::facts::{Facts, PartitionFacts};
 use super::finding::Finding;
+use crate::backfill::BackfillPhase;
 use crate::problem::{List, Problem};
 use crate::protection::{Cause, Timeline};
-use crate::push_back::PushPhase;
 use crate::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
@@ -141,8 +141,8 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
     let stopped_ms = partitions.iter().filter_map(|partition| partition.stopped_ms).max();
     let recent_write_ms =
         timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
-    let cause = if partitions.iter().all(PartitionFacts::is_pushed_back) {
-        Some(Cause::PushedBack)
+    let cause = if partitions.iter().all(PartitionFacts::is_backfilled) {
+        Some(Cause::Backfilled)
     } else if recent_write_ms > stopped_ms {
         Some(Cause::SourceInUse)
     } else {
@@ -150,8 +150,8 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
     };
     let is_failing_back = partitions
         .iter()
-        .filter_map(|partition| PushPhase::from_code(partition.row.push_back_phase))
-        .any(PushPhase::is_failing_back);
+        .filter_map(|partition| BackfillPhase::from_code(partition.row.backfill_phase))
+        .any(BackfillPhase::is_failing_back);
     let phase = if is_failing_back { Phase::FailingBack } else { Phase::FailedOver };
     let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
     CopyState { since_ms: stopped_ms, ..state }
@@ -176,7 +176,7 @@ fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
         Cause::PartlyStopped => Problem::PartlyStopped,
         Cause::CatchingUp => Problem::CatchingUp,
         Cause::SourceInUse => Problem::SourceInUse,
-        Cause::PushedBack => Problem::Backfilled,
+        Cause::Backfilled => Problem::Backfilled,
     }
 }
 
@@ -207,8 +207,8 @@ impl PartitionFacts<'_> {
         self.desired == DesiredState::Stopped && self.is_in_state(MirroringState::Stopped)
     }
 
-    fn is_pushed_back(&self) -> bool {
-        self.row.push_back_phase == PushPhase::Finished.code()
+    fn is_backfilled(&self) -> bool {
+        self.row.backfill_phase == BackfillPhase::Finished.code()
     }
 
     /// Why this partition is not protected; `None` if it is, or if it does not count.
@@ -383,25 +383,25 @@ mod tests {
         let written = Timeline::default().after(&over, true, NOW);
         assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
         assert_eq!(at(written, NOW + IN_USE_FOR_MS).cause, None);
-        let back = Row { push_back_phase: PushPhase::Finished.code(), ..row("STOPPED") };
+        let back = Row { backfill_phase: BackfillPhase::Finished.code(), ..row("STOPPED") };
         let found = assess(&[facts(Stopped, &back)], None, written, NOW);
-        assert_eq!(found.cause, Some(Cause::PushedBack), "applications are meant to write there");
+        assert_eq!(found.cause, Some(Cause::Backfilled), "applications are meant to write there");
     }
 
     #[test]
-    fn abandoned_push_back_is_a_failover() {
-        let abandoned = Row { push_back_phase: PushPhase::Abandoned.code(), ..row("STOPPED") };
+    fn abandoned_backfill_is_a_failover() {
+        let abandoned = Row { backfill_phase: BackfillPhase::Abandoned.code(), ..row("STOPPED") };
         let protection = assess(&[facts(Stopped, &abandoned)], None, Timeline::default(), NOW);
         assert_eq!(protection.state, Verdict::FailedOver);
     }
 
     #[test]
-    fn push_back_of_one_partition_is_a_failback_until_the_next_start() {
+    fn backfill_of_one_partition_is_a_failback_until_the_next_start() {
         let stopped = row("STOPPED");
-        for phase in [PushPhase::Writable, PushPhase::ReadOnly, PushPhase::Finished] {
-            let pushed = Row { push_back_phase: phase.code(), ..stopped.clone() };
+        for phase in [BackfillPhase::Writable, BackfillPhase::ReadOnly, BackfillPhase::Finished] {
+            let backfilled = Row { backfill_phase: phase.code(), ..stopped.clone() };
             let state = |desired| {
-                let partitions = [facts(desired, &pushed), facts(desired, &stopped)];
+                let partitions = [facts(desired, &backfilled), facts(desired, &stopped)];
                 assess(&partitions, None, Timeline::default(), NOW).state
             };
             assert_eq!((state(Stopped), state(Active)), (Verdict::FailingBack, Verdict::NotReady));

@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use client::admin::{Admin, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::backfill::{Error, SelectionError, export_source_records};
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::export::{self, Event};
-use client::mirrors::push_back::{Error, SelectionError, export_source_records};
 use client::mirrors::request::{TopicRequest, TopicSelector};
 
 use super::printout::Printout;

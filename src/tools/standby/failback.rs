@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::mirrors::push_back::{Cluster, Drain};
+use client::mirrors::backfill::{Cluster, Drain};
 use client::mirrors::request::TopicSelector;
 use client::standby::failback;
 use client::standby::failback::options::Options;

@@ -1,7 +1,7 @@
 //! Says why a failback is refused or has failed, and what the operator can do.
 
 use client::mirrors::admin::TopicOutcome;
-use client::mirrors::push_back::Error;
+use client::mirrors::backfill::Error;
 use client::standby::applications::SCHEMAS_TOPIC;
 use client::standby::failback::blocker::{Blocker, Permission};
 use client::standby::failback::options::Options;
@@ -125,7 +125,7 @@ pub fn backfill_text(error: &Error, options: &Options) -> String {
     let advice = match cause {
         Error::ForeignWriter { .. } => " An application is writing to Kafka: stop it.".to_owned(),
         Error::SourceLostRecords | Error::StandbyLostRecords => {
-            " See `heliograph guide push-back`.".to_owned()
+            " See `heliograph guide backfill`.".to_owned()
         }
         Error::TopicsStayBehind(topics) => format!(
             " If your applications can resume without those topics, add {}",
@@ -161,7 +161,7 @@ fn option_value(given: &[String], added: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::push_back::{Activity, BlockedGroups, Obstacle};
+    use client::mirrors::backfill::{Activity, BlockedGroups, Obstacle};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::mirrors::push_back::{
+use client::mirrors::backfill::{
     BlockedGroups, Group, PartitionReport, Report, TopicReport, Warning,
 };
 use client::text::plural;
@@ -36,7 +36,7 @@ pub fn all(report: &Report) -> Vec<String> {
     notes
 }
 
-/// Explains why records from before the failover are pushed.
+/// Explains why records from before the failover are backfilled.
 pub(super) fn stranded_note(partitions: &[PartitionReport]) -> Option<String> {
     let affected = partitions.iter().filter(|partition| partition.totals.stranded > 0);
     let count: usize = partitions.iter().map(|partition| partition.totals.stranded).sum();
@@ -84,7 +84,7 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
         );
     }
     if partition.source_lost_mirrored_records && totals.records > 0 {
-        remark("Kafka has lost records that were mirrored. Those records are pushed too.");
+        remark("Kafka has lost records that were mirrored. Those records are backfilled too.");
     }
     if totals.only_at_source > 0 && partition.is_compacted {
         remark(
@@ -94,7 +94,7 @@ fn partition_remarks(partition: &PartitionReport) -> Vec<String> {
         );
     }
     if partition.offsets_expired > 0 {
-        remark("some offsets were deleted on the standby before they were pushed.");
+        remark("some offsets were deleted on the standby before they were backfilled.");
     }
     remarks
 }

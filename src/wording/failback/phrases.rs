@@ -1,6 +1,6 @@
 //! The phrases that several messages of a failback share.
 
-use client::mirrors::push_back::{Activity, BlockedGroups, Obstacle, Shift};
+use client::mirrors::backfill::{Activity, BlockedGroups, Obstacle, Shift};
 use protocol::ids::TopicPartition;
 
 use crate::text::some_of;

@@ -1,6 +1,6 @@
 //! The plan that the operator of a failback is asked to agree to.
 
-use client::mirrors::push_back::{Cluster, Report, Warning};
+use client::mirrors::backfill::{Cluster, Report, Warning};
 use client::standby::failback::Plan;
 use client::standby::failback::new_topics::Creation;
 use client::standby::failback::scope::Scope;

@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 
+use mirror::backfill::BackfilledRange;
 use mirror::deletion::DelayedStarts;
 use mirror::describe::LagTracker;
-use mirror::push_back::PushedRange;
 use mirror::truncation::{CommonPrefix, LogFacts, Stop};
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,
@@ -61,7 +61,7 @@ fn lead(bits: i8) -> MirrorEvent {
         keeps_local_records: bits & 2 != 0,
         stop_leader_epoch: LeaderEpoch(6),
         is_same_source: bits & 4 == 0,
-        pushed: (bits & 8 != 0).then_some(PushedRange {
+        backfilled: (bits & 8 != 0).then_some(BackfilledRange {
             start: Offset(30),
             end: Offset(40),
             leader_epoch: OWN_EPOCH,

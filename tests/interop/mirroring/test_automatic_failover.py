@@ -11,7 +11,7 @@ import harness
 import pytest
 from harness.clients.confluent import produce
 from harness.clusters.metrics import Scrape
-from harness.mirroring.push_back import read
+from harness.mirroring.backfill import read
 from harness.security.users import User
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]

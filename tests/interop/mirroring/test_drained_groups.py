@@ -7,9 +7,9 @@ import pytest
 from confluent_kafka import TopicPartition
 from harness.clients import confluent, transactions
 from harness.clients.connect import Connect
-from harness.mirroring import push_back
+from harness.mirroring import backfill
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.push_back import DRAIN, RoundTrip
+from harness.mirroring.backfill import DRAIN, RoundTrip
 
 pytestmark = pytest.mark.mirroring
 
@@ -46,7 +46,7 @@ def test_drain_waits_for_the_idle_workers_of_kafka_connect(destination, tmp_path
         with Connect(kafka, tmp_path) as connect:
             connect.call("PUT", "/connectors/in/config", {
                 "connector.class": "FileStreamSource", "file": str(rows), "topic": "rows"})
-            harness.eventually(lambda: push_back.ends(kafka, "rows", 1) == [1], 60)
+            harness.eventually(lambda: backfill.ends(kafka, "rows", 1) == [1], 60)
             cli.create("connect", kafka.bootstrap)
             cli.must("--start", *selection, "--wait")
             assert_drain_waits(cli, "workers of Kafka Connect, in the groups: connect",
@@ -59,6 +59,6 @@ def test_drain_waits_for_the_idle_workers_of_kafka_connect(destination, tmp_path
 
             with rows.open("a") as file:
                 file.write("second\n")
-            harness.eventually(lambda: push_back.ends(kafka, "rows", 1) == [2], 60)
+            harness.eventually(lambda: backfill.ends(kafka, "rows", 1) == [2], 60)
         cli.must("--stop", *selection, *DRAIN)
-    assert [it.value for it in push_back.read(destination, "rows", 1)] == [b"first", b"second"]
+    assert [it.value for it in backfill.read(destination, "rows", 1)] == [b"first", b"second"]

@@ -1,4 +1,4 @@
-"""A start and a push-back tell offsets that clients have committed here from copies of a real
+"""A start and a backfill tell offsets that clients have committed here from copies of a real
 Kafka's. Each topic begins with ten records."""
 
 import contextlib
@@ -7,7 +7,7 @@ import json
 import harness
 import pytest
 from harness.clients import confluent
-from harness.mirroring.push_back import READ_ONLY, RoundTrip
+from harness.mirroring.backfill import READ_ONLY, RoundTrip
 from harness.protocol.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
@@ -85,7 +85,7 @@ def test_share_group_that_has_consumed_here_keeps_its_start_offset(trip, standby
 
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_consumer_that_returns_right_after_a_push_back_repeats_no_record(trip, standby, protocol):
+def test_consumer_that_returns_right_after_a_backfill_repeats_no_record(trip, standby, protocol):
     trip.mirror(settings=FORWARD)
     group = Group(trip, "moved")
     group.commit(standby, 10)
@@ -105,7 +105,7 @@ def test_consumer_that_returns_right_after_a_push_back_repeats_no_record(trip, s
 
 
 @pytest.mark.parametrize("is_share", KINDS)
-def test_push_back_leaves_copies_alone_and_asks_if_both_clusters_have_commits(trip, is_share):
+def test_backfill_leaves_copies_alone_and_asks_if_both_clusters_have_commits(trip, is_share):
     trip.mirror(settings=OFTEN)
     stayed, moved, both = groups = [Group(trip, it, is_share) for it in ("stays", "moves", "both")]
     trip.stop()
@@ -123,7 +123,7 @@ def test_push_back_leaves_copies_alone_and_asks_if_both_clusters_have_commits(tr
     trip.push(conflicts=[both.name])
     assert [it.offset(trip.kafka) for it in groups] == [9, 6, 6]
 
-    # Neither the tool's own commits nor a group that reads the pushed records are a conflict.
+    # Neither the tool's own commits nor a group that reads the backfilled records are a conflict.
     stayed.commit(trip.kafka, 14)
     moved.commit(trip.standby, 13)
     trip.push(*READ_ONLY)
@@ -144,7 +144,7 @@ def test_copied_offset_replaces_one_that_kafka_has_lost_or_cannot_serve(trip):
 
 
 @pytest.mark.long
-def test_group_that_runs_on_kafka_and_never_moved_holds_back_no_push_back(trip):
+def test_group_that_runs_on_kafka_and_never_moved_holds_back_no_backfill(trip):
     trip.mirror(settings=OFTEN)
     group = Group(trip, "stays")
     trip.stop()

@@ -1,4 +1,4 @@
-"""The start offsets of share groups: copied from a real Kafka, drained, pushed and failed back."""
+"""The start offsets of share groups: copied from a real Kafka, drained, backfilled and failed back."""
 
 import harness
 import pytest
@@ -6,7 +6,7 @@ from harness.clients import confluent
 from harness.clients.queues import configure
 from harness.clusters import servers
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.push_back import DRAIN, READ_ONLY, RoundTrip
+from harness.mirroring.backfill import DRAIN, READ_ONLY, RoundTrip
 from harness.protocol.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
 
 pytestmark = pytest.mark.mirroring

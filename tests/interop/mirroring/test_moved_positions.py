@@ -1,4 +1,4 @@
-"""Where groups and other readers resume after a push-back to a real Kafka, for each way in which
+"""Where groups and other readers resume after a backfill to a real Kafka, for each way in which
 the two logs can differ.
 
 Unless a test says otherwise, the history has the offsets 0 to 9, and the stop's control record 10.
@@ -14,7 +14,7 @@ import pytest
 from harness.clients import confluent
 from harness.clusters.topics import alter, create_topic, delete_records, produce
 from harness.mirroring.mirror_sync import committed
-from harness.mirroring.push_back import READ_ONLY, REFUSED, RoundTrip, codes, ends
+from harness.mirroring.backfill import READ_ONLY, REFUSED, RoundTrip, codes, ends
 from harness.protocol import wire
 from harness.protocol.share_offsets import QUICK, ShareGroup
 from harness.protocol.wire import TAGS, compact_array, compact_string
@@ -107,7 +107,7 @@ def test_offset_that_kafka_has_deleted_becomes_its_start_and_the_loss_is_counted
 
 @pytest.mark.long
 @pytest.mark.parametrize("own", [0, 5], ids=["equal", "shifted"])
-def test_pushed_records_that_kafka_has_deleted_are_counted(trip, standby, own):
+def test_backfilled_records_that_kafka_has_deleted_are_counted(trip, standby, own):
     trip.fail_over()
     readers = Readers(trip)
     trip.write(trip.kafka, own)
@@ -191,7 +191,7 @@ def test_records_that_were_read_and_then_deleted_here_are_not_read_again(trip, s
 
 @pytest.mark.long
 @pytest.mark.parametrize("deleted_below", [20, 31])
-def test_group_gets_pushed_records_that_were_deleted_here_since(trip, standby, deleted_below):
+def test_group_gets_backfilled_records_that_were_deleted_here_since(trip, standby, deleted_below):
     trip.fail_over()
     trip.write(trip.kafka, 5)
     trip.write(standby, 20)
@@ -206,7 +206,7 @@ def test_group_gets_pushed_records_that_were_deleted_here_since(trip, standby, d
 
 
 @pytest.mark.long
-def test_group_gets_pushed_records_that_were_compacted_here_since(trip, standby):
+def test_group_gets_backfilled_records_that_were_compacted_here_since(trip, standby):
     trip.fail_over(**{"cleanup.policy": "compact"})
     readers = Readers(trip)
     trip.write(trip.kafka, 5)
@@ -237,19 +237,20 @@ def test_kafka_ends_at_the_same_offset_if_the_last_thing_here_is_a_commit_marker
     trip.assert_standby_again()
     assert [record.offset for record in trip.read(trip.kafka)[-2:]] == [15, 16]
 
-    # The start has replaced the pushed records with Kafka's copies, which is no loss.
+    # The start has replaced the backfilled records with Kafka's copies, which is no loss.
     done = trip.cli.run(*trip.selection(), "--stop", "--wait")
     assert done.returncode == 0 and "truncated" not in done.stdout + done.stderr, done
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("difference", ["stop", "own", "own-and-pushed", "no-fillers", "deleted"])
+@pytest.mark.parametrize("difference",
+                         ["stop", "own", "own-and-backfilled", "no-fillers", "deleted"])
 def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
         trip, standby, difference):
     trip.fail_over()
     if difference.startswith("own"):
         trip.write(trip.kafka, 7)
-    if difference in ("own-and-pushed", "no-fillers"):
+    if difference in ("own-and-backfilled", "no-fillers"):
         trip.transact(3)
     if difference == "deleted":
         trip.write(standby, 12_000)
@@ -279,7 +280,7 @@ def write_with_old_timestamp(cluster, topic):
     assert client.flush(30) == 0
 
 
-def test_topic_that_would_stay_behind_prevents_the_push_back_until_it_is_named(
+def test_topic_that_would_stay_behind_prevents_the_backfill_until_it_is_named(
         trip, standby, unique):
     idle, written = (create_topic(standby, unique(name), 1) for name in ("idle", "written"))
     for topic in (idle, written):
@@ -319,7 +320,7 @@ def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
 
 @pytest.mark.long
 @pytest.mark.parametrize("records", [0, 3])
-def test_changelog_that_was_deleted_and_created_again_prevents_the_push_back(
+def test_changelog_that_was_deleted_and_created_again_prevents_the_backfill(
         trip, standby, records):
     changelog = create_topic(trip.kafka, f"{trip.topic}-changelog", 1)
     produce(trip.kafka, changelog, 5)

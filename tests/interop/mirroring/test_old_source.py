@@ -169,7 +169,7 @@ def create_again(kafka, topic):
 
 
 def check_tools_and_waiting_offsets(kafka, standby, mirror, topic, directory):
-    """Verify, a drain whose offsets wait for records, and a push-back all recognise the topic."""
+    """Verify, a drain whose offsets wait for records, and a backfill all recognise the topic."""
     config, cli = directory / "source.properties", standby.mirrors()
     config.write_text(f"bootstrap.servers={kafka.bootstrap}\n")
     selection = ("--mirror", mirror, "--topics", topic)

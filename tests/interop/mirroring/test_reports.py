@@ -6,7 +6,7 @@ import harness
 import pytest
 from harness.clusters import segments
 from harness.clusters.topics import create_topic, produce
-from harness.mirroring.push_back import READ_ONLY, RoundTrip
+from harness.mirroring.backfill import READ_ONLY, RoundTrip
 from harness.protocol import batches, wire
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
@@ -39,7 +39,7 @@ def test_start_that_waits_fails_for_a_pattern_without_topics(source, single, uni
     cli.must(*start, f"{stem}-order.*", "--wait")
 
 
-def test_stop_while_preparing_does_not_count_pushed_records_as_lost(single, unique, tmp_path):
+def test_stop_while_preparing_does_not_count_backfilled_records_as_lost(single, unique, tmp_path):
     with harness.Heliograph(nodes=1) as origin:
         trip = RoundTrip(origin, single, unique("preparing"), tmp_path)
         trip.fail_over()

@@ -15,7 +15,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, ResourceType, ScramMechanism
 from harness.clients import confluent
 from harness.commands.guides import Shell, blocks, confirmed, page
-from harness.mirroring.push_back import ends, exported, read, write_properties
+from harness.mirroring.backfill import ends, exported, read, write_properties
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import SECRET, SecuredKafka, login
 
@@ -226,7 +226,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
             midway = sum(ends(kafka, "invoices", PARTITIONS)) + 150
             operator.begin_next()
             harness.eventually(lambda: sum(ends(kafka, "invoices", PARTITIONS)) >= midway, 90,
-                               "pushed invoices", interval=0.002)
+                               "backfilled invoices", interval=0.002)
             operator.kill_tool()
             billing.order(100)
             billing.bill(100)

@@ -96,7 +96,7 @@ def test_no_request_turns_the_audit_log_off(cluster, new_lines):
     assert new_lines()[-1]["outcome"] == 'ok ["1"]'
 
 
-def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines):
+def test_drain_and_backfill_log_only_their_changes_of_phase(cluster, new_lines):
     def count_lines(api, key, topic, options):
         with wire.Connection(cluster.bootstrap) as connection:
             body = compact_string("main") + compact_array([topic + TAGS]) + options + TAGS
@@ -115,7 +115,7 @@ def test_drain_and_push_back_log_only_their_changes_of_phase(cluster, new_lines)
         update = struct.pack(">iibqqiqi", 0, version, phase, 0, 0, 0, 0, 0)
         update += compact_string("") + TAGS
         topic = compact_string("orders") + compact_array([update])
-        return count_lines("UpdatePushBack", wire.UPDATE_PUSH_BACK, topic, b"")
+        return count_lines("UpdateBackfill", wire.UPDATE_BACKFILL, topic, b"")
 
     with harness.Heliograph(1, arguments=["--topic", "orders:1"]) as source:
         mirrors = harness.Mirrors(cluster)

@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness.clients import load
 from harness.clusters import servers
 from harness.commands import browser
-from harness.mirroring.push_back import read
+from harness.mirroring.backfill import read
 from harness.protocol.share_offsets import ShareGroup
 from playwright.sync_api import expect
 

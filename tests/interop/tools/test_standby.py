@@ -16,7 +16,7 @@ from harness.clients import transactions
 from harness.clients.confluent import commit, produce
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import WRITE_TXN_MARKERS, Relay
-from harness.mirroring.push_back import read
+from harness.mirroring.backfill import read
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -445,7 +445,7 @@ def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
             transact(next(new_transactions, 0))
             relay.run_before(WRITE_TXN_MARKERS, 1, slow_down_filler)
 
-        # The first pass pushes 6 transactions, the second 30, and the third 3.
+        # The first pass backfills 6 transactions, the second 30, and the third 3.
         transact(6)
         new_transactions = iter([30, *[0] * 10, 3])
         # The dry run and the real run each test the right to write markers first.

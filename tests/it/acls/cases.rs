@@ -508,7 +508,7 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
     });
-    let push_back = build(|request: &mut UpdatePushBackRequest| {
+    let backfill = build(|request: &mut UpdateBackfillRequest| {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
     });
@@ -526,7 +526,7 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         case(&to_stop, stop),
         case(&to_stop, lease),
         case(&[(ClusterMirror, Alter), (Topic, AlterConfigs), (Cluster, Alter)], attach),
-        case(&to_stop, push_back),
+        case(&to_stop, backfill),
     ]
 }
 

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use protocol::messages::update_push_back_request::{PushBackTopic, PushBackUpdate};
+use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::{
     JoinGroupRequest, JoinGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
-    UpdatePushBackRequest, UpdatePushBackResponse,
+    UpdateBackfillRequest, UpdateBackfillResponse,
 };
 use tokio::time::sleep;
 
@@ -122,18 +122,18 @@ fn start_announces_that_it_rewinds_the_group_of_a_drill() {
     });
 }
 
-/// Records that a push-back has ended, as the tool does after it has moved the groups.
-async fn finish_push_back(site: &Site) {
-    let update = PushBackUpdate {
+/// Records that a backfill has ended, as the tool does after it has moved the groups.
+async fn finish_backfill(site: &Site) {
+    let update = BackfillUpdate {
         version: 1,
-        phase: PushPhase::Finished.code(),
+        phase: BackfillPhase::Finished.code(),
         source_epoch: -1,
         ..Default::default()
     };
-    let topics = vec![PushBackTopic { topic_name: TOPIC.to_owned(), partitions: vec![update] }];
-    let request = UpdatePushBackRequest { mirror_name: MIRROR.to_owned(), topics };
-    retry("the end of the push-back", async || {
-        let response: UpdatePushBackResponse = site.call_any(request.clone()).await?;
+    let topics = vec![BackfillTopic { topic_name: TOPIC.to_owned(), partitions: vec![update] }];
+    let request = UpdateBackfillRequest { mirror_name: MIRROR.to_owned(), topics };
+    retry("the end of the backfill", async || {
+        let response: UpdateBackfillResponse = site.call_any(request.clone()).await?;
         accepted(response.error_code)
     })
     .await;
@@ -172,7 +172,7 @@ async fn join(site: &Site) -> ErrorCode {
 }
 
 #[test]
-fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
+fn consumers_wait_after_a_backfill_until_the_copy_has_reached_their_offset() {
     for seed in seeds(2) {
         run(seed, async |pair| {
             pair.standby.commit(0, 20).await;
@@ -180,7 +180,7 @@ fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
             // The group is at 30, but the copy can only reach 25 until five more are written.
             pair.write(5).await;
             pair.source.commit(0, 30).await;
-            finish_push_back(&pair.standby).await;
+            finish_backfill(&pair.standby).await;
             assert_eq!(offset_after_start(pair).await, Some(20));
             restart(&mut pair.standby, Crash::Kill).await;
             pair.converge().await;
@@ -196,13 +196,13 @@ fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
 }
 
 #[test]
-fn offset_that_consumers_await_after_a_push_back_also_waits_for_the_output() {
+fn offset_that_consumers_await_after_a_backfill_also_waits_for_the_output() {
     run(1, async |pair| {
         pair.standby.commit(0, 20).await;
         fail_over(pair).await;
         pair.write(10).await;
         pair.source.commit(0, 30).await;
-        finish_push_back(&pair.standby).await;
+        finish_backfill(&pair.standby).await;
         // The mirror never takes over a topic that exists here, so this one holds offsets back.
         for site in [&pair.source, &pair.standby] {
             site.create_topic("output", 1).await;
@@ -220,11 +220,11 @@ fn offset_that_consumers_await_after_a_push_back_also_waits_for_the_output() {
 }
 
 #[test]
-fn start_after_a_push_back_announces_the_rewind_to_an_offset_that_was_not_moved() {
+fn start_after_a_backfill_announces_the_rewind_to_an_offset_that_was_not_moved() {
     run(1, async |pair| {
         pair.standby.commit(0, 20).await;
         fail_over(pair).await;
-        finish_push_back(&pair.standby).await;
+        finish_backfill(&pair.standby).await;
         assert_eq!(announced_rewind(&pair.standby).await, Some(10));
     });
 }

@@ -19,7 +19,7 @@ fn stop() -> Arc<MirrorStop> {
         log_end: Offset::NONE,
         failover: raft::Failover::NONE,
         is_complete: false,
-        push_back: None,
+        backfill: None,
     })
 }
 

@@ -54,7 +54,7 @@ impl Serialize for PartitionRow {
         add_if_present(&mut map, "roundTripMs", source.round_trip_ms)?;
         add_if_present(&mut map, "delayedDeletion", destination.delayed_deletion)?;
         add_if_present(&mut map, "gaps", destination.gaps.as_ref())?;
-        add_if_present(&mut map, "pushBack", self.push_back)?;
+        add_if_present(&mut map, "backfill", self.backfill)?;
         add_if_present(&mut map, "sourceGrowth", source.growth)?;
         add_if_present(&mut map, "bootstrap", mirror_status.bootstrap.as_ref())?;
         add_if_present(&mut map, "forwarding", self.forwarding.as_ref().map(forwarding))?;

@@ -1,7 +1,7 @@
 //! Reads a partition from DescribeMirrorDetails, where a negative number means "unknown".
 
+use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::ids::TopicId;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
@@ -29,7 +29,7 @@ impl From<DescribedMirrorPartition> for PartitionRow {
             lag: known(partition.lag),
             lag_ms: known(partition.lag_ms),
             is_offset_topic: partition.is_offset_topic,
-            push_back: PushPhase::from_code(partition.push_back_phase),
+            backfill: BackfillPhase::from_code(partition.backfill_phase),
             forwarding: Some(partition.forwarding).filter(|status| status.is_enabled),
             ..PartitionRow::default()
         }

@@ -37,7 +37,7 @@ pub struct Observation {
     /// with the source, which may have lost records and taken new ones at the same offsets.
     pub compared: BTreeSet<(String, i32)>,
     /// Where the logs of those others ended here. If a start had not truncated one yet, it has
-    /// records past its copy, and a push-back or a failback may have taken them to the source.
+    /// records past its copy, and a backfill or a failback may have taken them to the source.
     pub uncompared_ends: BTreeMap<(String, i32), i64>,
 }
 
@@ -60,7 +60,7 @@ impl Observation {
         for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
             let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
             moved.extend((end != row.stop.mirrored_end()).then_some(row.topic.as_str()));
-            let has_grown = end > row.stop.mirrored_end() && row.push_back.is_none();
+            let has_grown = end > row.stop.mirrored_end() && row.backfill.is_none();
             grown.extend(has_grown.then_some(row.topic.as_str()));
         }
         self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));

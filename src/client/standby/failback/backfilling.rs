@@ -1,17 +1,17 @@
-//! The phases from Exporting to MovingGroups. Each is one step of [`PushBack`].
+//! The phases from Exporting to MovingGroups. Each is one step of [`Backfill`].
 
 use super::blocker::Blocker;
 use super::error::Error;
 use super::operator::{Event, Operator};
 use super::phase::{Goal, PhaseOutcome};
 use super::{Ending, Failback, PhaseResult};
-use crate::mirrors::push_back::{self, Cluster, PushBack};
+use crate::mirrors::backfill::{self, Backfill, Cluster};
 
 impl<'a, O: Operator> Failback<'a, O> {
     pub(super) async fn export(&mut self) -> PhaseResult<O> {
         let Failback { admin, operator, backfill_options, on_progress, .. } = *self;
         let source = self.confirmed_plan().source.clone();
-        let opening = PushBack::open(admin, source, backfill_options, operator.now(), on_progress);
+        let opening = Backfill::open(admin, source, backfill_options, operator.now(), on_progress);
         let mut backfill = Box::pin(opening).await?;
         if backfill.is_finished() {
             self.end_backfill(backfill, Ok(()))?;
@@ -53,15 +53,15 @@ impl<'a, O: Operator> Failback<'a, O> {
         PhaseOutcome::NothingToCopy
     }
 
-    fn take_backfill(&mut self) -> PushBack<'a> {
+    fn take_backfill(&mut self) -> Backfill<'a> {
         self.backfill.take().expect("the previous phase has left the backfill open")
     }
 
     /// Keeps the backfill open for the next phase, unless its step has failed.
     fn end_step(
         &mut self,
-        backfill: PushBack<'a>,
-        result: Result<(), push_back::Error>,
+        backfill: Backfill<'a>,
+        result: Result<(), backfill::Error>,
     ) -> PhaseResult<O> {
         if result.is_err() {
             return self.end_backfill(backfill, result);
@@ -72,19 +72,19 @@ impl<'a, O: Operator> Failback<'a, O> {
 
     fn end_backfill(
         &self,
-        backfill: PushBack<'a>,
-        result: Result<(), push_back::Error>,
+        backfill: Backfill<'a>,
+        result: Result<(), backfill::Error>,
     ) -> PhaseResult<O> {
         let report = backfill.into_report(result);
         self.operator.show(Event::BackfillEnded(&report));
         match report.ending {
-            push_back::Ending::Complete | push_back::Ending::Undrained => {
+            backfill::Ending::Complete | backfill::Ending::Undrained => {
                 Ok(PhaseOutcome::Completed)
             }
-            push_back::Ending::Refused(refusals) => {
+            backfill::Ending::Refused(refusals) => {
                 Err(Error::Blocked(refusals.iter().filter_map(Blocker::of_refusal).collect()))
             }
-            push_back::Ending::Failed(error) => Err(error.into()),
+            backfill::Ending::Failed(error) => Err(error.into()),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::operator::Operator;
 use super::phase::PhaseOutcome;
 use super::{Failback, PhaseResult, Plan};
 use crate::admin::Admin;
-use crate::mirrors::push_back::Report;
+use crate::mirrors::backfill::Report;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 
 const POLL_PAUSE: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::new_topics::{Creation, NewTopics};
-use crate::mirrors::push_back::{PartitionReport, Refusal, Report, Right, Shift, StayingTopics};
+use crate::mirrors::backfill::{PartitionReport, Refusal, Report, Right, Shift, StayingTopics};
 use crate::standby::applications::SCHEMAS_TOPIC;
 
 /// Why a failback does not go on until the operator has acted.
@@ -122,16 +122,16 @@ fn has_conflicting_schemas(partition: &PartitionReport) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mirror::push_back::PushPhase;
+    use mirror::backfill::BackfillPhase;
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::mirrors::push_back::{Ending, Totals};
+    use crate::mirrors::backfill::{Ending, Totals};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {
             id: TopicPartition::new(topic, 0),
-            phase: PushPhase::Writable,
+            phase: BackfillPhase::Writable,
             totals: Totals { records, only_at_source, ..Totals::default() },
             offsets_expired: 0,
             shift: (only_at_source > 0).then_some(Shift::Occupied),

@@ -4,7 +4,7 @@ use protocol::error_code::ErrorCode;
 
 use super::blocker::Blocker;
 use crate::mirrors::admin::TopicOutcome;
-use crate::mirrors::{export, push_back};
+use crate::mirrors::{backfill, export};
 
 /// Why a run has ended early. `E` is the error of its operator.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub enum Failure {
     CannotMirror(Vec<TopicOutcome>),
     /// The new topics were not all created at the source.
     TopicCreation(crate::Error),
-    Backfill(push_back::Error),
+    Backfill(backfill::Error),
     /// The records that only the standby has were not saved, so none was discarded.
     Discard(export::StartError),
     /// Mirroring has not started for some topics.
@@ -71,8 +71,8 @@ impl<E> From<crate::Error> for Error<E> {
     }
 }
 
-impl<E> From<push_back::Error> for Error<E> {
-    fn from(error: push_back::Error) -> Error<E> {
+impl<E> From<backfill::Error> for Error<E> {
+    fn from(error: backfill::Error) -> Error<E> {
         Failure::Backfill(error).into()
     }
 }

@@ -1,4 +1,4 @@
-//! Prepares the topics that were created on the standby after a failover for their push-back.
+//! Prepares the topics that were created on the standby after a failover for their backfill.
 //!
 //! Each is attached to the mirror, created at the source, and attached again with the id that it
 //! got there. The first step lets a later run recognise an empty topic at the source as its own.
@@ -19,7 +19,7 @@ use crate::admin::offsets::{OffsetSpec, topic_names};
 use crate::admin::topics::{TopicDescription, find, new_topic};
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::MirrorAdmin;
-use crate::mirrors::push_back::unmirrored::changed_since;
+use crate::mirrors::backfill::unmirrored::changed_since;
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::stop::INCLUDE;
 use crate::standby::settings::{EXCLUDE, StoredSettings};
@@ -223,11 +223,11 @@ impl Creation {
     }
 }
 
-/// Whether the partition is stopped without ever having been mirrored or pushed back.
+/// Whether the partition is stopped without ever having been mirrored or backfilled.
 pub(super) fn is_only_attached(row: &PartitionRow) -> bool {
     row.is(MirroringState::Stopped)
         && row.stop.failover.time_ms.is_none()
-        && row.push_back.is_none()
+        && row.backfill.is_none()
 }
 
 async fn count_offsets(here: &Admin, topics: &[TopicDescription]) -> Result<i64> {

@@ -7,9 +7,9 @@ use super::phase::Phase;
 use super::scope::Scope;
 use crate::admin::Admin;
 use crate::mirrors::admin::TopicPreview;
+use crate::mirrors::backfill::{self, BacklogChoice, GrowingBacklog, Report};
 use crate::mirrors::export;
 use crate::mirrors::export::sink::{Sink, SinkError};
-use crate::mirrors::push_back::{self, BacklogChoice, GrowingBacklog, Report};
 use crate::mirrors::wait::{WaitOptions, WaitStatus};
 
 /// The caller of a failback. It can end a run, but cannot skip a phase or a check.
@@ -30,7 +30,7 @@ pub trait Operator {
     fn on_growing_backlog(&self, backlog: GrowingBacklog) -> impl Future<Output = BacklogChoice>;
 
     /// Opens the place for records that only `cluster` has.
-    fn open_sink(&self, cluster: push_back::Cluster) -> Result<Box<dyn Sink>, SinkError>;
+    fn open_sink(&self, cluster: backfill::Cluster) -> Result<Box<dyn Sink>, SinkError>;
 
     /// Begins to listen for the operator's interruption. The run calls this before it saves
     /// records to discard, because an interrupted export has to be rolled back.
@@ -62,7 +62,7 @@ pub enum Event<'a> {
     NothingFailedOver,
     /// The clusters are compared. The run may still be refused.
     Previewed(&'a Report),
-    BackfillProgress(push_back::Event<'a>),
+    BackfillProgress(backfill::Event<'a>),
     /// The records that only the source has are saved, this many of them by this run.
     Exported {
         records: u64,

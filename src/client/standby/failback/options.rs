@@ -1,7 +1,7 @@
 //! What the operator decides before a failback begins.
 
 use super::phase::Goal;
-use crate::mirrors::push_back::{Cluster, Drain};
+use crate::mirrors::backfill::{Cluster, Drain};
 use crate::mirrors::request::TopicSelector;
 
 /// The options of one run.

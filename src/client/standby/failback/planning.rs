@@ -9,8 +9,8 @@ use super::phase::{Goal, PhaseOutcome};
 use super::scope::Scope;
 use super::{Ending, Failback, PhaseResult, Plan};
 use crate::admin::Admin;
+use crate::mirrors::backfill::{self, Backfill, Report};
 use crate::mirrors::check::Cause;
-use crate::mirrors::push_back::{self, PushBack, Report};
 use crate::mirrors::request::TopicSelector;
 
 impl<O: Operator> Failback<'_, O> {
@@ -66,9 +66,9 @@ impl<O: Operator> Failback<'_, O> {
         Ok(PhaseOutcome::Completed)
     }
 
-    async fn preview_backfill(&self, source: &Admin) -> Result<Report, push_back::Error> {
+    async fn preview_backfill(&self, source: &Admin) -> Result<Report, backfill::Error> {
         let Scope { stopped_topics, new_topics, left_behind, .. } = self.scope;
-        let options = push_back::Options {
+        let options = backfill::Options {
             // The new topics cannot be opened, because the source does not have them yet.
             topics: Some(TopicSelector::names(stopped_topics.clone())),
             left_behind: [left_behind.clone(), new_topics.names()].concat(),
@@ -77,12 +77,8 @@ impl<O: Operator> Failback<'_, O> {
             ..self.backfill_options.clone()
         };
         let now = self.operator.now();
-        let opening = PushBack::open(self.admin, source.clone(), &options, now, self.on_progress);
+        let opening = Backfill::open(self.admin, source.clone(), &options, now, self.on_progress);
         let preview = Box::pin(Box::pin(opening).await?.dry_run()).await;
-        if let push_back::Ending::Failed(error) = preview.ending {
-            Err(error)
-        } else {
-            Ok(preview)
-        }
+        if let backfill::Ending::Failed(error) = preview.ending { Err(error) } else { Ok(preview) }
     }
 }

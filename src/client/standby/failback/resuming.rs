@@ -6,8 +6,8 @@ use super::operator::{Event, Operator, Question};
 use super::phase::PhaseOutcome;
 use super::scope::{Scope, port_leads_to_standby};
 use super::{Ending, Failback, PhaseResult};
+use crate::mirrors::backfill::{self, Cluster};
 use crate::mirrors::outcome::Change;
-use crate::mirrors::push_back::{self, Cluster};
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use crate::mirrors::{catch_up, export, start};
 use crate::standby::create::copying_topics;
@@ -51,7 +51,7 @@ impl<O: Operator> Failback<'_, O> {
         &self,
         request: &TopicRequest<'_>,
     ) -> Result<export::Report, Error<O::Error>> {
-        let sink = self.operator.open_sink(Cluster::Standby).map_err(push_back::Error::Sink)?;
+        let sink = self.operator.open_sink(Cluster::Standby).map_err(backfill::Error::Sink)?;
         let cancelled = self.operator.interruption().map_err(Error::Operator)?;
         let on_event =
             |event: export::Event<'_>| self.operator.show(Event::DiscardProgress(event));

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::MirroringState;
+use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::patterns::PatternSet;
 use mirror::problem::Problem;
-use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -18,9 +18,9 @@ use super::phase::{Goal, Route};
 use crate::Result;
 use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
+use crate::mirrors::backfill;
 use crate::mirrors::count::Count;
 use crate::mirrors::export::is_blocked;
-use crate::mirrors::push_back;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::start::{is_incomparable, needs_consent};
@@ -70,9 +70,9 @@ pub enum BackfillState {
 
 impl BackfillState {
     fn of(rows: &[PartitionRow]) -> BackfillState {
-        if rows.iter().all(|row| row.push_back == Some(PushPhase::Finished)) {
+        if rows.iter().all(|row| row.backfill == Some(BackfillPhase::Finished)) {
             BackfillState::Finished
-        } else if rows.iter().any(|row| row.push_back.is_some()) {
+        } else if rows.iter().any(|row| row.backfill.is_some()) {
             BackfillState::Begun
         } else {
             BackfillState::NotBegun
@@ -138,9 +138,9 @@ impl Scope {
     }
 
     /// The options of the backfill, once Binding has created the new topics.
-    pub(super) fn backfill_options(&self, options: &Options) -> push_back::Options {
+    pub(super) fn backfill_options(&self, options: &Options) -> backfill::Options {
         let topics = [self.stopped_topics.clone(), self.new_topics.names()].concat();
-        push_back::Options {
+        backfill::Options {
             mirror: self.mirror.clone(),
             topics: Some(TopicSelector::names(topics)),
             shifts_offsets: options.shifts_offsets,

@@ -1,4 +1,4 @@
-//! Tests OffsetFetch for offsets that a mirror has not yet replaced after a push-back.
+//! Tests OffsetFetch for offsets that a mirror has not yet replaced after a backfill.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_fetch_request::{
@@ -31,7 +31,7 @@ impl MirroredPartitions for MirrorWithPendingOffsets {
         TimestampMs::NONE
     }
 
-    fn owes_pushed_offset(&self, id: TopicIdPartition, _: &str, _: OffsetOrigin) -> bool {
+    fn owes_backfilled_offset(&self, id: TopicIdPartition, _: &str, _: OffsetOrigin) -> bool {
         id.partition.0 == 0
     }
 }

@@ -13,7 +13,7 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
         nothing_mirrored: false,
         stop_leader_epoch: LeaderEpoch::NONE,
         is_same_source: true,
-        pushed: None,
+        backfilled: None,
         stopped: false,
         last_mirror_epoch: LeaderEpoch::NONE,
         last_mirrored_offset: Offset::NONE,

@@ -73,7 +73,7 @@ impl<'a> Words<'a> {
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
             keeps_local_records: self.has("keeps-local"),
-            pushed: self.has("pushed").then(|| crate::push_back::PushedRange {
+            backfilled: self.has("backfilled").then(|| crate::backfill::BackfilledRange {
                 start: self.offset("from"),
                 end: self.offset("to"),
                 leader_epoch: LeaderEpoch::NONE,

@@ -107,8 +107,8 @@ pub const ONLY_OURS: &[&str] = &[
     "StopMirrorTopicsResponse",
     "StopMirroringRequest",
     "StopMirroringResponse",
-    "UpdatePushBackRequest",
-    "UpdatePushBackResponse",
+    "UpdateBackfillRequest",
+    "UpdateBackfillResponse",
     "WriteMirrorStatesRequest",
     "WriteMirrorStatesResponse",
 ];

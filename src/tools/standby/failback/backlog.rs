@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use client::mirrors::push_back::{BacklogChoice, GrowingBacklog};
+use client::mirrors::backfill::{BacklogChoice, GrowingBacklog};
 use client::text::plural;
 use wording::failback::phrases::short_list;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::anyhow;
 use client::admin::Admin;
 use client::mirrors::admin::TopicPreview;
+use client::mirrors::backfill::{self, BacklogChoice, Cluster, GrowingBacklog, Report};
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::export::sink::{Sink, SinkError};
-use client::mirrors::push_back::{self, BacklogChoice, Cluster, GrowingBacklog, Report};
 use client::mirrors::wait::{WaitOptions, WaitStatus};
 use client::standby::failback::error::Error;
 use client::standby::failback::operator::{Event, Operator, Question};
@@ -290,9 +290,9 @@ impl<'a> Conversation<'a> {
     fn show_backfill(&self, report: &Report) {
         json::set_result(self.dialog, report);
         let step = match report.ending {
-            push_back::Ending::Undrained => "2/4",
-            push_back::Ending::Complete => "3/4",
-            push_back::Ending::Refused(_) | push_back::Ending::Failed(_) => return,
+            backfill::Ending::Undrained => "2/4",
+            backfill::Ending::Complete => "3/4",
+            backfill::Ending::Refused(_) | backfill::Ending::Failed(_) => return,
         };
         self.dialog.say_all(notes::all(report));
         let advice = self.state_advice.get_or_init(|| state_advice(report));

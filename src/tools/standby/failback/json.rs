@@ -1,6 +1,6 @@
 //! The details of a backfill that `standby failback --json` prints.
 
-use client::mirrors::push_back::{
+use client::mirrors::backfill::{
     Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
 };
 use protocol::ids::TopicPartition;

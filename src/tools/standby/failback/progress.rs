@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use client::mirrors::push_back::{self, Activity, Event, Stage};
+use client::mirrors::backfill::{self, Activity, Event, Stage};
 use client::standby::failback::phase::Phase;
 use mirror::problem::escape;
 use wording::failback::phrases::{activity_text, open_transaction};
@@ -70,7 +70,7 @@ impl View {
             Event::Began(stage) => self.begin_stage(stage),
             Event::Ended(_) => self.end_stage(),
             Event::Progress(progress) => {
-                let push_back::Progress { offsets_done, offsets_total, bytes } = progress;
+                let backfill::Progress { offsets_done, offsets_total, bytes } = progress;
                 let megabytes = bytes / 1_000_000;
                 let line = format!("{offsets_done} of {offsets_total} offsets, {megabytes} MB");
                 self.show_progress(progress, &line);
@@ -106,7 +106,7 @@ impl View {
             }
             Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
             Stage::Counting => self.pass = Some(pass("counted")),
-            Stage::Pushing => self.pass = Some(pass("pushed")),
+            Stage::Backfilling => self.pass = Some(pass("backfilled")),
         }
     }
 
@@ -117,7 +117,7 @@ impl View {
         }
     }
 
-    fn show_progress(&mut self, progress: push_back::Progress, text: &str) {
+    fn show_progress(&mut self, progress: backfill::Progress, text: &str) {
         if let Some(pass) = &mut self.pass
             && pass.began.elapsed() >= SILENCE
         {

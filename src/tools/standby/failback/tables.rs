@@ -1,6 +1,6 @@
 //! The tables of a failback: what it copies of each topic, and which offsets change.
 
-use client::mirrors::push_back::{MappedRange, PartitionReport, Report};
+use client::mirrors::backfill::{MappedRange, PartitionReport, Report};
 use protocol::ids::TopicPartition;
 use wording::failback::MAPPING_ADVICE;
 

@@ -8,7 +8,7 @@ from confluent_kafka.admin import NewTopic
 
 import harness
 from harness.hosts.relay import OFFSET_COMMIT
-from harness.mirroring.push_back import DRAIN, READ_ONLY, write_properties
+from harness.mirroring.backfill import DRAIN, READ_ONLY, write_properties
 from harness.protocol import share_offsets, wire
 
 TIMEOUT = 900

@@ -23,7 +23,7 @@ use crate::harness::faults::holds::{Holds, Message};
 use crate::harness::faults::kill_plan::{KillPlan, Moment};
 use crate::harness::trace::Trace;
 
-/// Longer than a push-back waits for the last requests of an earlier run.
+/// Longer than a backfill waits for the last requests of an earlier run.
 const DELAY_MAX_MS: u64 = 4_500;
 
 /// What happens to one request. A lost or late message also breaks the connection.
@@ -160,7 +160,7 @@ impl RequestFaults {
             ApiKey::StopMirroring => 2,
             ApiKey::Produce | ApiKey::WriteTxnMarkers | ApiKey::OffsetCommit => 6,
             ApiKey::LeaseMirrorDrain => 8,
-            ApiKey::UpdatePushBack | ApiKey::CheckMirrorSource => 20,
+            ApiKey::UpdateBackfill | ApiKey::CheckMirrorSource => 20,
             _ => 200,
         };
         let mut remaining = self.remaining.lock().unwrap();

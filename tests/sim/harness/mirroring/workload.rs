@@ -1,4 +1,4 @@
-//! The applications on one site during a drain or a push-back. They write plain batches and
+//! The applications on one site during a drain or a backfill. They write plain batches and
 //! transactions, read in two groups, and remember all that was acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -85,8 +85,8 @@ pub async fn run(story: &Story<'_>) {
     clusters.note("story: the standby follows the source again");
     let at_source = application.check(&pair.source).await;
     for (target, records) in &on_standby.records {
-        let pushed = &at_source.records[target];
-        assert_eq!(values_from(pushed, 0), values_from(records, 0), "the records of {target}");
+        let backfilled = &at_source.records[target];
+        assert_eq!(values_from(backfilled, 0), values_from(records, 0), "the records of {target}");
     }
     let kept = replaced_keys(&pair.source).await;
     assert!(kept.is_superset(&replaced), "old values are back: {replaced:?} became {kept:?}");

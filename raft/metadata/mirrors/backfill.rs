@@ -1,0 +1,189 @@
+//! Stores how far stopped partitions have been backfilled to their source, so that the tool can
+//! continue from any machine. Each update must carry the stored version plus one, which fences a
+//! run once another has taken over.
+
+use std::collections::BTreeSet;
+
+use mirror::backfill::{BackfillPhase, BackfilledRange};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
+use protocol::messages::update_backfill_response::{BackfillResult, StoredBackfill};
+use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
+use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
+
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{
+    Backfill, MetadataRecord, MirrorPartitionStopped, MirrorStop, ResourceKind,
+};
+
+/// Checkpoints must be small, because every node keeps them in memory.
+const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum number of partitions in a request. This bounds the size of the response, and of
+/// the entry in the metadata log.
+const PARTITIONS_MAX: usize = 256;
+
+impl Backfill {
+    fn parse(update: &BackfillUpdate) -> Result<Backfill, Error> {
+        let phase = BackfillPhase::from_code(update.phase);
+        let Some(phase) = phase.filter(|_| update.checkpoint.len() <= CHECKPOINT_BYTES_MAX) else {
+            let reason = "a backfill has an unknown phase, or too long a checkpoint".to_owned();
+            return Err(Error::InvalidRequest { reason });
+        };
+        let backfilled = BackfilledRange {
+            start: Offset(update.start_offset),
+            end: Offset(update.end_offset),
+            leader_epoch: LeaderEpoch(update.leader_epoch),
+            source_end: Offset(update.source_end_offset),
+            source_epoch: LeaderEpoch(update.source_epoch),
+        };
+        Ok(Backfill {
+            version: update.version,
+            phase,
+            backfilled,
+            checkpoint: update.checkpoint.clone(),
+        })
+    }
+
+    fn describe(&self, partition: PartitionIndex) -> StoredBackfill {
+        StoredBackfill {
+            partition_index: partition.0,
+            version: self.version,
+            phase: self.phase.code(),
+            checkpoint: self.checkpoint.clone(),
+        }
+    }
+
+    /// The state after the operator has stopped the topic again. The partition accepts writes, and
+    /// the new version fences any run of the tool that is still alive.
+    pub(super) fn reopened(&self) -> Box<Backfill> {
+        let version = self.version.saturating_add(1);
+        Box::new(Backfill { version, phase: BackfillPhase::Abandoned, ..self.clone() })
+    }
+}
+
+impl MirrorRole {
+    /// How far a stopped partition has been backfilled.
+    pub fn backfill_phase(&self) -> Option<BackfillPhase> {
+        let MirrorRole::Stopped { stop, .. } = self else { return None };
+        Some(stop.backfill.as_ref()?.phase)
+    }
+}
+
+impl TopicImage {
+    /// Whether stopping the topic would make one of its partitions writable, or end a backfill.
+    pub fn is_opened_by_stop(&self) -> bool {
+        self.is_read_only() || self.reopening_records().next().is_some()
+    }
+
+    /// The records that end the backfill of each partition that has one.
+    pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.partitions.iter().filter_map(|(partition, image)| {
+            let StopState::Stopped(stop) = &image.stop else { return None };
+            let backfill = stop.backfill.as_ref()?;
+            Some(backfill_record(self.id, *partition, stop, backfill.reopened()))
+        })
+    }
+}
+
+impl MetadataImage {
+    /// Returns the mirror that still has to replace a group's offset, if there is one.
+    ///
+    /// A finished backfill has committed the group's offset at the source, and the mirror has to
+    /// copy that offset back to this cluster. This matters only if the mirror forwards writes,
+    /// because only then do consumers stay on this cluster.
+    pub fn mirror_owing_offset(
+        &self,
+        id: TopicIdPartition,
+        origin: OffsetOrigin,
+    ) -> Option<&MirrorName> {
+        let mirror = &self.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
+        let partition = self.topics.partition(id)?;
+        let backfill = partition.stop.last()?.backfill.as_ref()?;
+        // A partition that was created after the failover has no time of a stop to compare.
+        let predates_start = origin.author == OffsetAuthor::Client
+            || origin.stopped_at != partition.history.stopped_at;
+        let is_owed = backfill.phase == BackfillPhase::Finished
+            && !partition.history.has_copied_offsets
+            && !origin.is_copy()
+            && predates_start
+            && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror));
+        is_owed.then_some(mirror)
+    }
+
+    /// Stores each update that carries the next version, and ignores the others. The response has
+    /// the resulting state, from which a run can see whether it was fenced.
+    ///
+    /// # Errors
+    /// No such mirror (137); a partition that is not stopped (145); an invalid update (42).
+    pub fn decide_update_backfill(
+        &self,
+        request: &UpdateBackfillRequest,
+    ) -> Result<Decision<UpdateBackfillResponse>, Error> {
+        self.check_mirroring_enabled()?;
+        let mirror = &self.existing_mirror(&request.mirror_name)?;
+        let mut seen = BTreeSet::new();
+        for topic in &request.topics {
+            for update in &topic.partitions {
+                let is_new = seen.insert((&topic.topic_name, update.partition_index));
+                if !is_new || seen.len() > PARTITIONS_MAX {
+                    let reason = format!("name at most {PARTITIONS_MAX} partitions, each once");
+                    return Err(Error::InvalidRequest { reason });
+                }
+            }
+        }
+        let mut records = Vec::new();
+        let mut response = UpdateBackfillResponse::default();
+        for topic in &request.topics {
+            let partitions = self.update_backfill(mirror, topic, &mut records)?;
+            let name = topic.topic_name.clone();
+            response.topics.push(BackfillResult { name, error_code: 0, partitions });
+        }
+        Ok(Decision::new(records, response))
+    }
+
+    fn update_backfill(
+        &self,
+        mirror: &MirrorName,
+        requested: &BackfillTopic,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Vec<StoredBackfill>, Error> {
+        let (topic, member) = self.member(mirror, &requested.topic_name, TopicId::ZERO)?;
+        let mut stored = Vec::new();
+        for update in &requested.partitions {
+            let partition = PartitionIndex(update.partition_index);
+            let StopState::Stopped(stop) = &topic.partition(partition)?.stop else {
+                let topic = topic.name.clone();
+                let state = member.state_name();
+                let remedy = "only stopped topics can be backfilled";
+                return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
+            };
+            let version = stop.backfill.as_ref().map_or(0, |current| current.version);
+            if version.checked_add(1) == Some(update.version) {
+                let updated = Box::new(Backfill::parse(update)?);
+                stored.push(updated.describe(partition));
+                // A partition that was added after the stop has no source cluster id yet.
+                let source = self.mirrors.source_cluster_id(mirror).map(str::to_owned);
+                let source_cluster_id = stop.source_cluster_id.clone().or(source);
+                let stop = MirrorStop { source_cluster_id, ..MirrorStop::clone(stop) };
+                records.push(backfill_record(topic.id, partition, &stop, updated));
+            } else {
+                stored.extend(stop.backfill.as_ref().map(|current| current.describe(partition)));
+            }
+        }
+        Ok(stored)
+    }
+}
+
+fn backfill_record(
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    stop: &MirrorStop,
+    backfill: Box<Backfill>,
+) -> MetadataRecord {
+    let stop = MirrorStop { backfill: Some(backfill), ..stop.clone() };
+    MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped { topic_id, partition, stop })
+}

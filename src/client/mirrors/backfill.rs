@@ -1,0 +1,318 @@
+//! Produces to the source the records that were written to the destination since the mirror
+//! stopped, and then moves the groups to the source. A backfill is a client of both clusters, and
+//! deletes nothing in either. [`crate::standby::failback`] calls its steps, in this order:
+//!
+//! 1. [`Backfill::begin`] takes over from earlier runs (`checkpoint`), compares the clusters, and
+//!    saves the records that only the source has (`plan`).
+//! 2. [`Backfill::copy`] backfills the committed records (`records`). Those of transactions that
+//!    only the destination has committed go first.
+//! 3. [`Backfill::drain`] goes on backfilling until the topics are read-only.
+//! 4. [`Backfill::hand_over`] commits the groups' translated offsets at the source (`groups`).
+//!
+//! Records can be the positions of applications too, so every step fails if a changed topic would
+//! stay behind. A dry run makes the same plans, and reports them instead of executing them.
+
+mod checkpoint;
+mod concurrency;
+mod error;
+mod event;
+mod groups;
+mod options;
+mod plan;
+mod records;
+mod report;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mirror::backfill::BackfillPhase;
+use protocol::api::ApiKey;
+use protocol::ids::{TimestampMs, TopicId, TopicPartition};
+
+pub use self::checkpoint::mapping::MappedRange;
+use self::checkpoint::store::Store;
+use self::checkpoint::{Fillers, ProducerIds};
+pub use self::checkpoint::{Shift, backfilled_offsets};
+use self::error::Result;
+pub use self::error::{Error, SelectionError};
+use self::event::Events;
+pub use self::event::{Event, Progress, Stage};
+pub use self::groups::placement::Placement;
+use self::groups::search::PendingOffsets;
+pub use self::groups::{BlockedGroups, Group, Obstacle};
+pub use self::options::{Cluster, Drain, Options};
+pub use self::plan::exports::{Exported, export_source_records};
+pub use self::plan::refusal::{OffsetConflict, Refusal, Right, StayingTopics};
+pub(crate) use self::plan::unmirrored;
+pub use self::records::activity::Activity;
+pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
+pub use self::report::{Ending, PartitionReport, Report, TopicReport, Warning};
+use self::topics::log_offsets::log_offsets;
+use self::topics::partition::Partition;
+pub use self::topics::partition::Totals;
+use super::admin::MirrorAdmin;
+use super::export::sink::OpenSink;
+use super::source::check_cluster;
+use crate::admin::configs::{MIRROR, Resource};
+use crate::admin::offsets::{OffsetSpec, topic_names};
+use crate::admin::{Admin, TIMEOUT};
+
+/// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The same for Kafka's default `transaction.max.timeout.ms`, if a drain's timeout allows it.
+const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
+
+/// One run of a backfill. It may be dropped at any point, and a later run continues its work.
+pub struct Backfill<'a> {
+    options: &'a Options,
+    events: Events<'a>,
+    admin: &'a MirrorAdmin,
+    store: Store<'a>,
+    /// A client of the destination cluster.
+    here: Admin,
+    source: Admin,
+    /// The selected topics, including those that an earlier run has finished.
+    topic_names: Vec<String>,
+    /// The partitions to backfill, sorted by topic and index.
+    partitions: Vec<Partition>,
+    /// The partitions of the selected topics that an earlier run has finished.
+    finished: Vec<Partition>,
+    /// The stopped partitions of the mirror that are neither selected nor finished, each with the
+    /// end of its log at the failover.
+    unselected: BTreeMap<TopicPartition, i64>,
+    /// For each topic of the destination, whether it is in any mirror.
+    is_mirrored: BTreeMap<TopicId, bool>,
+    groups: Vec<Group>,
+    forwards_transactions: bool,
+    records_exported: u64,
+    warnings: Vec<Warning>,
+}
+
+impl<'a> Backfill<'a> {
+    /// Opens the selected topics on both clusters and reads their checkpoints. Changes nothing.
+    /// `now` is needed to find the records that the source would refuse as too old.
+    pub async fn open(
+        admin: &'a MirrorAdmin,
+        source: Admin,
+        options: &'a Options,
+        now: TimestampMs,
+        on_event: &'a dyn Fn(Event<'_>),
+    ) -> Result<Backfill<'a>> {
+        let opening = Backfill::open_topics(admin, source, options, now, on_event);
+        let mut backfill = Box::pin(opening).await?;
+        backfill.set_finished_topics_aside();
+        Box::pin(backfill.check_logs_here(|_| true)).await?;
+        backfill.warn_of_unmirrored_topics().await?;
+        backfill.warn_of_expired_tombstones().await?;
+        Ok(backfill)
+    }
+
+    async fn open_topics(
+        admin: &'a MirrorAdmin,
+        source: Admin,
+        options: &'a Options,
+        now: TimestampMs,
+        on_event: &'a dyn Fn(Event<'_>),
+    ) -> Result<Backfill<'a>> {
+        if admin.is_foreign().await? {
+            return Err(Error::Client(crate::Error::NeedsHeliograph(ApiKey::UpdateBackfill)));
+        }
+        let all_rows = admin.describe(Some(&options.mirror)).await?;
+        let rows = topics::selected(options, all_rows.clone())?;
+        if !source.wait_for_brokers().await.map_err(Error::SourceUnreachable)? {
+            return Err(Error::SourceNotReady);
+        }
+        check_cluster(admin, &options.mirror, source.client()).await?;
+        let here = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut partitions = Box::pin(topics::open(&here, &source, &rows, options, now)).await?;
+        let store = Store::new(admin, &options.mirror);
+        store.load(&mut partitions).await?;
+        let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
+        let settings = here.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
+        Ok(Backfill {
+            options,
+            events: Events::new(on_event),
+            admin,
+            store,
+            here,
+            source,
+            topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
+            partitions,
+            finished: Vec::new(),
+            unselected: unmirrored::unselected(&all_rows, &rows),
+            is_mirrored: BTreeMap::new(),
+            groups: Vec::new(),
+            forwards_transactions: !config::transactional_ids(&settings).is_empty(),
+            records_exported: 0,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Whether earlier runs have finished all selected topics. No step may then be taken.
+    pub fn is_finished(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    /// The number of records that [`Backfill::begin`] has saved.
+    pub fn records_exported(&self) -> u64 {
+        self.records_exported
+    }
+
+    /// Reports what the steps would do, and changes nothing.
+    pub async fn dry_run(mut self) -> Report {
+        let result = if self.is_finished() { Ok(()) } else { Box::pin(self.preview()).await };
+        self.into_report(result)
+    }
+
+    /// Finished topics must be left alone, because their applications may run on the source again.
+    fn set_finished_topics_aside(&mut self) {
+        let selected = std::mem::take(&mut self.partitions);
+        let unfinished: BTreeSet<_> = selected
+            .iter()
+            .filter(|partition| partition.phase != BackfillPhase::Finished)
+            .map(|partition| partition.id.topic.clone())
+            .collect();
+        (self.partitions, self.finished) =
+            selected.into_iter().partition(|partition| unfinished.contains(&partition.id.topic));
+    }
+
+    async fn warn_of_expired_tombstones(&mut self) -> Result<()> {
+        if config::keeps_tombstones(&self.mirror_settings(&["mirror.keep.tombstones"]).await?) {
+            return Ok(());
+        }
+        let compacted = topics::of(&self.partitions).filter(|topic| topic.is_compacted);
+        let names = Vec::from_iter(compacted.map(|topic| topic.name().to_owned()));
+        if !names.is_empty() {
+            self.warnings.push(Warning::TombstonesNotKept(names));
+        }
+        Ok(())
+    }
+
+    async fn preview(&mut self) -> Result<()> {
+        let mut plan = self.plan(Duration::ZERO).await?;
+        // An open transaction is only a warning here, because the real run waits for it.
+        self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
+        let mut refusals = plan.refusals();
+        plan.apply_to(&mut self.partitions);
+        self.count_all().await?;
+        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
+        refusals.extend(self.compare_offsets(&mut groups).await?);
+        if refusals.is_empty() {
+            Box::pin(self.preview_moves(&mut groups)).await?;
+        }
+        self.groups = groups;
+        if refusals.is_empty() { Ok(()) } else { Err(Error::Refused(refusals)) }
+    }
+
+    /// Fences earlier runs, saves the records that only the source has, and stores the first
+    /// checkpoints. The sink is opened only if there are such records.
+    pub async fn begin(&mut self, open_sink: OpenSink<'_>) -> Result<()> {
+        let producer_ids = self.new_producer_ids().await?;
+        // The source hands out each producer id once, so the id can identify this run too.
+        let run_id = producer_ids.records;
+        self.store.take_over(&mut self.partitions, run_id).await?;
+
+        let timeout = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
+        let timeout = timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX);
+        let plan = self.plan(timeout).await?;
+        let mut refusals = plan.refusals();
+        if plan.records_to_export > 0 && refusals.is_empty() {
+            self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
+        }
+        plan.apply_to(&mut self.partitions);
+        let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
+        refusals.extend(self.compare_offsets(&mut groups).await?);
+        if !refusals.is_empty() {
+            return Err(Error::Refused(refusals));
+        }
+
+        Box::pin(self.wait_for_pending_offsets(&groups, timeout)).await?;
+        topics::grow_source(&self.source, &self.partitions).await?;
+        self.save_first_checkpoints(run_id, producer_ids).await
+    }
+
+    async fn new_producer_ids(&self) -> Result<ProducerIds> {
+        let new_id = async || self.source.producer_id().await.map(|(id, _epoch)| id.0);
+        let (records, fillers) = tokio::try_join!(new_id(), new_id()).map_err(Error::at_source)?;
+        Ok(ProducerIds { records, fillers })
+    }
+
+    /// Stores a checkpoint of this run for every partition. A partition keeps the producer ids of
+    /// earlier runs if it can.
+    async fn save_first_checkpoints(&mut self, run_id: i64, new_ids: ProducerIds) -> Result<()> {
+        let starts = log_offsets(&self.source, &self.ids(), OffsetSpec::Earliest).await?;
+        for Partition { id, checkpoint, .. } in &mut self.partitions {
+            // The source remembers the sequences of batches that its retention has deleted.
+            let may_have_deleted_batches = starts[id] > checkpoint.after_last;
+            if checkpoint.producer_ids.is_none() || may_have_deleted_batches {
+                checkpoint.producer_ids = Some(new_ids);
+            }
+            checkpoint.run = run_id;
+        }
+        self.store.save(&mut self.partitions).await
+    }
+
+    /// Moves the groups once the records are backfilled, and finishes a drain.
+    pub async fn hand_over(&mut self) -> Result<()> {
+        let is_drained = self.options.drain.is_some();
+        let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
+        let mut groups = self.find_groups(pending).await?;
+        if let Some(refusal) = self.compare_offsets(&mut groups).await? {
+            return Err(Error::Refused(vec![refusal]));
+        }
+        Box::pin(self.check_logs_here(|_| true)).await?;
+        // Check only after reading the offsets, so that the check covers every write that was made
+        // before these offsets were committed.
+        Box::pin(self.check_nothing_stays_behind()).await?;
+        // Saving fails if another run has fenced this one. A fenced run must not move groups.
+        self.save_intent_to_move().await?;
+        let moved = Box::pin(self.move_groups(&mut groups)).await;
+        // Keep the groups even after a failure, so that the report names those that were moved.
+        self.groups = groups;
+        moved?;
+        self.save_moved_offsets().await?;
+        if is_drained {
+            self.finish_drain().await?;
+        }
+        Ok(())
+    }
+
+    /// Sums up the run. `result` is that of its last step.
+    pub fn into_report(self, result: Result<()>) -> Report {
+        let ending = match result {
+            Ok(()) if self.options.drain.is_some() || self.is_finished() => Ending::Complete,
+            Ok(()) => Ending::Undrained,
+            Err(Error::Refused(refusals)) => Ending::Refused(refusals),
+            Err(error) => Ending::Failed(error),
+        };
+        let lacks_filler_right = topics::of(&self.partitions)
+            .chain(topics::of(&self.finished))
+            .any(|topic| topic.fillers == Fillers::Never(Shift::NoRight));
+        Report {
+            ending,
+            lacks_filler_right,
+            topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
+            partitions: self.partitions.iter().map(PartitionReport::new).collect(),
+            finished: self.finished.iter().map(PartitionReport::new).collect(),
+            groups: self.groups,
+            records_exported: self.records_exported,
+            warnings: self.warnings,
+        }
+    }
+
+    async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
+        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
+        Ok(self.here.settings(&mirror, keys).await?)
+    }
+
+    fn ids(&self) -> Vec<TopicPartition> {
+        self.partitions.iter().map(|partition| partition.id.clone()).collect()
+    }
+
+    /// The partitions that the source had when this run began.
+    fn ids_at_source(&self) -> Vec<TopicPartition> {
+        let existing = self.partitions.iter().filter(|partition| partition.existed_at_source());
+        existing.map(|partition| partition.id.clone()).collect()
+    }
+}

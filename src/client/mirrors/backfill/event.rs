@@ -1,0 +1,84 @@
+//! The progress that a backfill reports while it runs.
+
+use std::time::Duration;
+
+use protocol::ids::TopicPartition;
+
+use super::error::Error;
+use super::records::activity::Activity;
+
+/// Something that the caller may want to show.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// A stage has begun. Stages never overlap.
+    Began(Stage),
+    /// The stage has succeeded, failed or been cancelled.
+    Ended(Stage),
+    /// More records have been backfilled or counted.
+    Progress(Progress),
+    /// Backfilling a partition has failed, and is tried again.
+    Retrying { progress: Progress, partition: &'a TopicPartition, cause: &'a Error },
+    /// The run waits for the end of a transaction in this partition of the source. The event is
+    /// repeated while the wait lasts.
+    WaitingForTransaction { partition: &'a TopicPartition, waited: Duration },
+    /// A round of the drain has found this activity.
+    DrainWaiting(&'a [Activity]),
+}
+
+/// A part of a run that may take long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    ReadingSource,
+    Exporting,
+    /// Transactions at the source may still hold offsets of the groups.
+    AwaitingOffsets,
+    /// A dry run's pass over the partitions.
+    Counting,
+    /// A pass over the partitions. A drain makes one in every round.
+    Backfilling,
+    MovingGroups,
+}
+
+/// How far one pass over the partitions has come.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    pub offsets_done: i64,
+    pub offsets_total: i64,
+    /// The size of the keys, values and headers so far.
+    pub bytes: usize,
+}
+
+/// Sends events to the caller.
+#[derive(Clone, Copy)]
+pub struct Events<'a> {
+    on_event: &'a dyn Fn(Event<'_>),
+}
+
+impl<'a> Events<'a> {
+    pub fn new(on_event: &'a dyn Fn(Event<'_>)) -> Events<'a> {
+        Events { on_event }
+    }
+
+    pub fn send(self, event: Event<'_>) {
+        (self.on_event)(event);
+    }
+
+    /// Begins a stage, which ends when the guard is dropped.
+    pub fn begin(self, stage: Stage) -> StageGuard<'a> {
+        self.send(Event::Began(stage));
+        StageGuard { events: self, stage }
+    }
+}
+
+/// Reports the end of a stage when it is dropped.
+#[must_use]
+pub struct StageGuard<'a> {
+    events: Events<'a>,
+    stage: Stage,
+}
+
+impl Drop for StageGuard<'_> {
+    fn drop(&mut self) {
+        self.events.send(Event::Ended(self.stage));
+    }
+}

@@ -1,0 +1,94 @@
+//! What a backfill knows about a group that reads the backfilled topics. No I/O.
+
+pub(super) mod moves;
+pub(super) mod placement;
+pub(super) mod search;
+pub(super) mod source_offsets;
+pub(super) mod translate;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::TopicPartition;
+
+use self::placement::Placement;
+use crate::admin::group::commits::{CommitMetadata, Commits};
+
+/// A group that reads backfilled partitions here.
+#[derive(Debug, Default)]
+pub struct Group {
+    pub id: String,
+    pub group_type: String,
+    /// Its offsets here, in the backfilled partitions.
+    pub commits: Commits,
+    pub(crate) metadata: CommitMetadata,
+    pub obstacle: Option<Obstacle>,
+    /// The partitions in which it keeps the offset that it has at the source.
+    pub left_alone: BTreeSet<TopicPartition>,
+    /// The offsets that this run has committed for it at the source.
+    pub moved: Commits,
+    /// Whether it may read records again.
+    pub is_inexact: bool,
+    /// Its offsets at the source that this run has replaced with lower ones.
+    pub replaced: Commits,
+    /// Where it resumes at the source. A dry run does not know the offsets of shifted records.
+    pub placements: BTreeMap<TopicPartition, Placement>,
+}
+
+/// Why a group's offsets cannot be moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The mirror's group patterns leave it out.
+    Excluded,
+    /// It is a share group, and the source serves none.
+    Unsupported,
+    MembersHere,
+    /// It runs at the source, and has not committed here.
+    StaysAtSource,
+    MembersAtSource,
+}
+
+impl Group {
+    /// Whether it will never be moved, so that a drain does not wait for it.
+    pub fn is_left_out(&self) -> bool {
+        matches!(
+            self.obstacle,
+            Some(Obstacle::Excluded | Obstacle::Unsupported | Obstacle::StaysAtSource)
+        )
+    }
+
+    /// Whether it will read records again that only this cluster had committed.
+    pub fn repeats_stranded(&self) -> bool {
+        self.placements.values().any(|placement| placement.repeats_stranded)
+    }
+
+    pub(crate) fn is_share_group(&self) -> bool {
+        self.group_type == "share"
+    }
+}
+
+/// Groups that cannot be moved for the same reason.
+#[derive(Debug)]
+pub struct BlockedGroups {
+    pub obstacle: Obstacle,
+    pub ids: Vec<String>,
+}
+
+impl BlockedGroups {
+    /// One entry for each obstacle that any of the groups has.
+    pub fn among(groups: &[Group]) -> Vec<BlockedGroups> {
+        let mut by_obstacle: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
+        for group in groups {
+            if let Some(obstacle) = group.obstacle {
+                by_obstacle.entry(obstacle).or_default().push(group.id.clone());
+            }
+        }
+        by_obstacle.into_iter().map(|(obstacle, ids)| BlockedGroups { obstacle, ids }).collect()
+    }
+}
+
+/// The offsets of the groups that are not left out. A change in them is the only sign of a
+/// consumer that joins no group, such as Flink's.
+pub fn commits_to_move(groups: &[Group]) -> Vec<Commits> {
+    let included = groups.iter().filter(|group| !group.is_left_out());
+    included.map(|group| group.commits.clone()).collect()
+}

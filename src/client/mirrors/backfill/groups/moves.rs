@@ -1,0 +1,126 @@
+//! Plans where each group resumes at the source, and commits those offsets there.
+
+use std::collections::BTreeMap;
+
+use protocol::ids::TopicPartition;
+
+use super::Group;
+use super::placement::{LogStarts, Placement, Translation, place};
+use super::translate::{ShiftedOffsets, translate};
+use crate::admin::group::commits::{Commit, Commits, Committer};
+use crate::admin::offsets::OffsetSpec;
+use crate::mirrors::backfill::Backfill;
+use crate::mirrors::backfill::checkpoint::Checkpoint;
+use crate::mirrors::backfill::concurrency::concurrently;
+use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::event::Stage;
+use crate::mirrors::backfill::topics::log_offsets::log_offsets;
+
+/// What is needed to place groups in one partition.
+struct TranslatedPartition<'a> {
+    checkpoint: &'a Checkpoint,
+    starts: LogStarts,
+    /// The translation of each offset that a group has committed here.
+    offsets: BTreeMap<i64, Translation>,
+}
+
+type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
+
+impl Backfill<'_> {
+    /// Places the groups that have no obstacle, and commits nothing.
+    pub(crate) async fn preview_moves(&self, groups: &mut [Group]) -> Result<()> {
+        let groups = movable(groups);
+        let translations = self.translate_commits(&groups, ShiftedOffsets::Estimate).await?;
+        let previews = groups.into_iter().map(async |group| {
+            let theirs = self.group_at_source(group).committed(false).await;
+            place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
+            Ok(())
+        });
+        concurrently(previews).await?;
+        Ok(())
+    }
+
+    /// Places the groups that have no obstacle, and commits their offsets at the source.
+    pub(crate) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
+        let _stage = self.events.begin(Stage::MovingGroups);
+        let groups = movable(groups);
+        let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
+        concurrently(groups.into_iter().map(|group| self.move_group(group, &translations)))
+            .await?;
+        Ok(())
+    }
+
+    async fn move_group(&self, group: &mut Group, translations: &Translations<'_>) -> Result<()> {
+        let at_source = self.group_at_source(group);
+        let theirs = at_source.committed(true).await.map_err(Error::MoveGroup)?;
+        place_group(group, &theirs, translations);
+        let mut commits = Commits::new();
+        for (id, &Placement { offset, .. }) in &group.placements {
+            if let Some(later) = theirs.get(id).filter(|commit| commit.offset > offset) {
+                group.replaced.insert(id.clone(), *later);
+            }
+            // The leader epoch is left out, because ours are higher than any at the source.
+            commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
+        }
+        at_source
+            .commit_with_metadata(&Committer::OUTSIDER, &commits, &group.metadata)
+            .await
+            .map_err(Error::MoveGroup)?;
+        group.moved = commits;
+        Ok(())
+    }
+
+    async fn translate_commits(
+        &self,
+        groups: &[&mut Group],
+        shifted: ShiftedOffsets,
+    ) -> Result<Translations<'_>> {
+        let mut translations = Translations::new();
+        if groups.is_empty() {
+            return Ok(translations);
+        }
+        let searches = self.partitions.iter().map(async |partition| {
+            let commits = groups.iter().filter_map(|group| group.commits.get(&partition.id));
+            let offsets = commits.map(|commit| commit.offset).collect();
+            let translated = translate(partition, offsets, shifted).await;
+            translated.map_err(|error| error.in_partition(&partition.id))
+        });
+        let translated = concurrently(searches).await?;
+        // The starts are read as late as possible, because the source's retention moves them.
+        let source_starts = log_offsets(&self.source, &self.ids_at_source(), OffsetSpec::Earliest)
+            .await
+            .map_err(Error::at_source)?;
+        for (partition, offsets) in self.partitions.iter().zip(translated) {
+            let source = source_starts.get(&partition.id).copied().unwrap_or(0);
+            let starts =
+                LogStarts { source, copy: partition.failover.log_start_offset.unwrap_or(-1) };
+            let checkpoint = &partition.checkpoint;
+            translations
+                .insert(&partition.id, TranslatedPartition { checkpoint, starts, offsets });
+        }
+        Ok(translations)
+    }
+}
+
+fn movable(groups: &mut [Group]) -> Vec<&mut Group> {
+    groups.iter_mut().filter(|group| group.obstacle.is_none()).collect()
+}
+
+/// Fills in the placements of a group that has the offsets `theirs` at the source.
+fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
+    for (id, ours) in &group.commits {
+        let TranslatedPartition { checkpoint, starts, offsets } = &translations[id];
+        let their_offset = theirs.get(id).map(|commit| commit.offset);
+        let translation = if !group.left_alone.contains(id) {
+            offsets[&ours.offset]
+        } else if let Some(offset) = their_offset.filter(|offset| *offset < starts.source) {
+            // The source's own offset must be inside its log too, or consumers reset it.
+            group.left_alone.remove(id);
+            Translation::exact(offset)
+        } else {
+            continue;
+        };
+        group.is_inexact |= !translation.is_exact;
+        group.placements.insert(id.clone(), place(checkpoint, *starts, translation, their_offset));
+    }
+}

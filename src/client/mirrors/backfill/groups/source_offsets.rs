@@ -1,0 +1,167 @@
+//! Compares the groups' offsets on both clusters. `known_offsets.rs` decides which of them count.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use super::{Group, Obstacle};
+use crate::admin::group::commits::Commits;
+use crate::admin::group::origins::Origins;
+use crate::mirrors::backfill::Backfill;
+use crate::mirrors::backfill::checkpoint::Checkpoint;
+use crate::mirrors::backfill::checkpoint::known_offsets::Position;
+use crate::mirrors::backfill::concurrency::concurrently;
+use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::event::Stage;
+use crate::mirrors::backfill::options::Cluster;
+use crate::mirrors::backfill::plan::refusal::{OffsetConflict, Refusal};
+
+/// What a group's offsets here are compared with.
+struct Comparison {
+    /// For each offset here, whether the mirror has copied it or a client has committed it.
+    origins: Origins,
+    at_source: Commits,
+}
+
+impl Backfill<'_> {
+    /// Marks the offsets to leave alone at the source. Returns a refusal if groups have new
+    /// offsets on both clusters, and the operator has not chosen between them.
+    pub(crate) async fn compare_offsets(
+        &mut self,
+        groups: &mut [Group],
+    ) -> Result<Option<Refusal>> {
+        let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_left_out()));
+        let reads = groups.iter().map(|group| self.read_comparison(group));
+        let comparisons = Box::pin(concurrently(reads)).await?;
+        self.note_offsets_before_first_backfill(&comparisons);
+        let partitions = self.partitions.iter();
+        let checkpoints: BTreeMap<_, _> =
+            partitions.map(|partition| (&partition.id, &partition.checkpoint)).collect();
+        let preferred = self.options.preferred_offsets;
+        let mut conflicts = Vec::new();
+        for (group, comparison) in groups.into_iter().zip(&comparisons) {
+            conflicts.extend(choose_offsets(
+                group,
+                comparison,
+                &checkpoints,
+                preferred,
+                self.forwards_transactions,
+            ));
+        }
+        Ok((!conflicts.is_empty()).then_some(Refusal::OffsetConflicts(conflicts)))
+    }
+
+    /// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
+    /// for them too, but by then the applications are down.
+    pub(crate) async fn wait_for_pending_offsets(
+        &self,
+        groups: &[Group],
+        timeout: Duration,
+    ) -> Result<()> {
+        let _stage = self.events.begin(Stage::AwaitingOffsets);
+        let began = Instant::now();
+        let unstable = Some(ErrorCode::UnstableOffsetCommit);
+        let moving = groups
+            .iter()
+            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersHere)));
+        let waits = moving.map(async |group| {
+            loop {
+                // Each call retries for a while by itself.
+                match self.group_at_source(group).committed(true).await {
+                    Err(error) if error.code() == unstable && began.elapsed() < timeout => {}
+                    result => return result.map(drop).map_err(Error::MoveGroup),
+                }
+            }
+        });
+        concurrently(waits).await?;
+        Ok(())
+    }
+
+    async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
+        let origins = self.here.group(&group.id).of_type(&group.group_type).origins().await?;
+        let at_source = match self.group_at_source(group).committed(false).await {
+            Ok(commits) => commits,
+            // The plan reports this missing right together with the others.
+            Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
+                Commits::new()
+            }
+            Err(error) => return Err(Error::at_source(error)),
+        };
+        Ok(Comparison { origins, at_source })
+    }
+
+    fn note_offsets_before_first_backfill(&mut self, comparisons: &[Comparison]) {
+        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_stored()) {
+            let intact_end = if partition.source_lost_mirrored_records() {
+                partition.checkpoint.start
+            } else {
+                partition.checkpoint.origin
+            };
+            for comparison in comparisons {
+                if let Some(commit) = comparison.at_source.get(&partition.id) {
+                    partition.checkpoint.known_offsets.note_first_seen(commit.offset, intact_end);
+                }
+            }
+        }
+    }
+
+    /// Stores in the checkpoints that the source's offsets are about to be replaced.
+    pub(crate) async fn save_intent_to_move(&mut self) -> Result<()> {
+        for partition in &mut self.partitions {
+            partition.checkpoint.known_offsets.begin_move();
+        }
+        self.store.save(&mut self.partitions).await
+    }
+
+    /// Stores what this run has committed at the source, so that the next run does not mistake it
+    /// for the commits of clients.
+    pub(crate) async fn save_moved_offsets(&mut self) -> Result<()> {
+        for partition in &mut self.partitions {
+            let moved = self.groups.iter().filter_map(|group| {
+                Some((group.id.as_str(), group.moved.get(&partition.id)?.offset))
+            });
+            partition.checkpoint.known_offsets.end_move(moved);
+        }
+        self.store.save(&mut self.partitions).await
+    }
+}
+
+/// Marks the partitions in which the source's offset counts, and returns the last conflict.
+fn choose_offsets(
+    group: &mut Group,
+    comparison: &Comparison,
+    checkpoints: &BTreeMap<&TopicPartition, &Checkpoint>,
+    preferred: Option<Cluster>,
+    forwards_transactions: bool,
+) -> Option<OffsetConflict> {
+    let mut conflict = None;
+    for (id, ours) in &group.commits {
+        let Some(theirs) = comparison.at_source.get(id) else { continue };
+        let position = Position {
+            group: &group.id,
+            is_share: group.is_share_group(),
+            here: ours.offset,
+            origin: comparison.origins.get(id).copied().unwrap_or_default(),
+            at_source: theirs.offset,
+            forwarded_max: forwards_transactions.then_some(checkpoints[id].start),
+        };
+        match checkpoints[id].known_offsets.choose(&position, preferred) {
+            Some(Cluster::Standby) => {}
+            Some(Cluster::Source) => {
+                group.left_alone.insert(id.clone());
+            }
+            None => {
+                conflict = Some(OffsetConflict {
+                    group: group.id.clone(),
+                    partition: id.clone(),
+                    here: ours.offset,
+                    at_source: theirs.offset,
+                });
+            }
+        }
+    }
+    conflict
+}

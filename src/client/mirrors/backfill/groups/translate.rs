@@ -1,0 +1,330 @@
+//! Translates groups' committed offsets when backfilled records have other offsets at the source.
+//!
+//! A backfilled record's *number* is the count of records backfilled before it. At the source, it
+//! follows from the producer sequence. On this cluster, it follows from counting the records that
+//! a group has yet to read. The translated offset is that of the source's record with the same
+//! number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use protocol::record::Record;
+
+use super::placement::Translation;
+use crate::mirrors::backfill::checkpoint::{SEQUENCES, records_between};
+use crate::mirrors::backfill::concurrency::concurrently;
+use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::records::Chunks;
+use crate::mirrors::backfill::topics::partition::Partition;
+use crate::topic::{Isolation, PartitionReader};
+
+/// Fetches are small, because the searches usually end in the first batch.
+const FETCH_BYTES: i32 = 1 << 20;
+
+/// How to translate the offsets that the checkpoint alone cannot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ShiftedOffsets {
+    /// Search the source's log for the records.
+    LookUp,
+    /// Take the end of the backfilled records, because the source does not have them yet.
+    Estimate,
+}
+
+/// A committed offset among the shifted records.
+struct Position {
+    offset: i64,
+    /// How many of the records that were read here lie below the offset.
+    records_before: i64,
+    /// The next record that this cluster still has.
+    next_record: Option<Rc<Record>>,
+}
+
+/// The result of reading the shifted records here.
+struct LocalScan {
+    positions: Vec<Position>,
+    records_read: i64,
+}
+
+/// A backfilled record at the source.
+struct BackfilledRecord {
+    /// How many records were backfilled before it.
+    number: i64,
+    translation: Translation,
+}
+
+/// The result of searching the source's log for a record.
+#[derive(Default)]
+struct Candidates {
+    /// The first record at or after the lowest possible number.
+    first: Option<BackfilledRecord>,
+    /// The first record that has one of the possible numbers, and the wanted content.
+    equal: Option<BackfilledRecord>,
+}
+
+/// Translates committed offsets of one partition.
+pub async fn translate(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+    shifted: ShiftedOffsets,
+) -> Result<BTreeMap<i64, Translation>> {
+    let checkpoint = &partition.checkpoint;
+    let caught_up = lowest_caught_up(partition, &offsets).await?;
+    let effective =
+        |offset: i64| if offset < caught_up { offset } else { offset.max(checkpoint.start) };
+    let estimate = (shifted == ShiftedOffsets::Estimate).then(|| checkpoint.tail());
+    let mut translations = BTreeMap::new();
+    let mut to_look_up = BTreeSet::new();
+    for offset in offsets.iter().copied().map(effective) {
+        if let Some(translated) = checkpoint.translate(offset).or(estimate) {
+            translations.insert(offset, Translation::exact(translated));
+        } else {
+            to_look_up.insert(offset);
+        }
+    }
+    translations.extend(Box::pin(look_up(partition, to_look_up)).await?);
+    Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
+}
+
+/// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
+/// A group at such an offset has caught up, so it also skips the records that only the source has,
+/// and the second copies of stranded records.
+async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Result<i64> {
+    let here = &partition.topic.here;
+    let index = partition.index();
+    let mut caught_up = partition.checkpoint.start;
+    if partition.checkpoint.exported_end == 0 && partition.checkpoint.first_stranded.is_none() {
+        return Ok(caught_up);
+    }
+    for &offset in offsets.range(..partition.checkpoint.start).rev() {
+        let unread = PartitionReader::new(here, index, offset..caught_up, Isolation::Committed);
+        if offset < here.start(index).await?
+            || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
+        {
+            break;
+        }
+        if partition.topic.is_compacted && removed_offsets(partition, offset..caught_up).await? > 0
+        {
+            break;
+        }
+        caught_up = offset;
+    }
+    Ok(caught_up)
+}
+
+/// Translates offsets by reading both logs.
+async fn look_up(
+    partition: &Partition,
+    offsets: BTreeSet<i64>,
+) -> Result<Vec<(i64, Translation)>> {
+    let topic = &partition.topic;
+    let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
+    // Only a count of all shifted records shows whether compaction has removed some since.
+    let from = if topic.is_compacted { partition.checkpoint.equal_end } else { lowest };
+    let from = from.max(topic.here.start(partition.index()).await?);
+    let LocalScan { positions, records_read } = scan_here(partition, from, offsets).await?;
+    let source = SourceLog { partition, log_start: topic.source.start(partition.index()).await? };
+    let searches = positions.into_iter().map(async |position| {
+        let next = source.find_next(&position, records_read).await?;
+        let may_lack_records = topic.is_compacted || position.offset < from;
+        let translation = if may_lack_records {
+            source.step_back(&position, next).await?
+        } else {
+            next.translation
+        };
+        Ok((position.offset, translation))
+    });
+    concurrently(searches).await
+}
+
+/// Reads the backfilled records here from the offset `from` on, and locates `offsets` among them.
+async fn scan_here(partition: &Partition, from: i64, offsets: BTreeSet<i64>) -> Result<LocalScan> {
+    let backfilled = from..partition.checkpoint.next;
+    let mut chunks = Chunks::new(&partition.topic.here, partition.index(), backfilled);
+    let mut offsets = offsets.into_iter().peekable();
+    let mut positions = Vec::new();
+    let mut records_read = 0;
+    while let Some(chunk) = chunks.next().await? {
+        for local in chunk {
+            let mut shared_copy = None;
+            while let Some(offset) = offsets.next_if(|offset| *offset <= local.offset()) {
+                let copy = shared_copy.get_or_insert_with(|| Rc::new(detached(&local.record)));
+                let next_record = Some(Rc::clone(copy));
+                positions.push(Position { offset, records_before: records_read, next_record });
+            }
+            records_read += 1;
+        }
+    }
+    for offset in offsets {
+        positions.push(Position { offset, records_before: records_read, next_record: None });
+    }
+    Ok(LocalScan { positions, records_read })
+}
+
+/// Copies what a search needs. A clone would keep the whole fetch response in memory.
+fn detached(record: &Record) -> Record {
+    Record {
+        key: record.key.as_deref().map(Bytes::copy_from_slice),
+        value: record.value.as_deref().map(Bytes::copy_from_slice),
+        headers: Vec::new(),
+        ..*record
+    }
+}
+
+/// How many of these offsets have neither a record nor a marker here any more.
+async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
+    let here = &partition.topic.here;
+    let index = partition.index();
+    let kept = offsets.start.max(here.start(index).await?)..offsets.end;
+    let mut reader = PartitionReader::new(here, index, kept.clone(), Isolation::Uncommitted)
+        .with_fetch_bytes(FETCH_BYTES);
+    let mut removed = offsets.end - offsets.start;
+    while let Some(batch) = reader.next().await? {
+        for record in batch.records()? {
+            if kept.contains(&record?.offset.0) {
+                removed -= 1;
+            }
+        }
+    }
+    Ok(removed)
+}
+
+/// A partition's log at the source, in which backfilled records are searched for.
+struct SourceLog<'a> {
+    partition: &'a Partition,
+    log_start: i64,
+}
+
+impl SourceLog<'_> {
+    /// Finds the source's copy of the record that a group at `position` reads next.
+    /// `records_read` is the total number of records in the local scan.
+    async fn find_next(&self, position: &Position, records_read: i64) -> Result<BackfilledRecord> {
+        let checkpoint = &self.partition.checkpoint;
+        let unread = records_read - position.records_before;
+        let highest = checkpoint.records - unread;
+        let Some(record) = position.next_record.as_deref() else {
+            let translation = Translation::exact(checkpoint.tail());
+            return Ok(BackfilledRecord { number: highest, translation });
+        };
+        let lowest = if self.partition.topic.is_compacted {
+            // Compaction may have removed later records, but at most one for each offset.
+            let offsets_left = checkpoint.next - record.offset.0;
+            let known_before = checkpoint.records_below_equal_end() + position.records_before;
+            known_before.max(checkpoint.records - offsets_left)
+        } else {
+            highest
+        };
+        self.find(lowest..=highest, Some(record)).await
+    }
+
+    /// Between a position and its next record, this cluster may have removed records that it had
+    /// backfilled, and that the source still holds. The group has not read them, so it goes back
+    /// by one record for each offset that is empty here.
+    async fn step_back(&self, position: &Position, next: BackfilledRecord) -> Result<Translation> {
+        let checkpoint = &self.partition.checkpoint;
+        let lowest = checkpoint.records_below_equal_end() + position.records_before;
+        if next.number <= lowest {
+            return Ok(next.translation);
+        }
+        let next_record = position.next_record.as_ref();
+        let end = next_record.map_or(checkpoint.after_last_here, |record| record.offset.0);
+        let removed = removed_offsets(self.partition, position.offset..end).await?;
+        if removed == 0 {
+            return Ok(next.translation);
+        }
+        let number = (next.number - removed).max(lowest);
+        let found = self.find(number..=number, None).await?;
+        Ok(Translation { is_exact: false, ..found.translation })
+    }
+
+    /// Finds the copy of `wanted` among the backfilled records with these numbers. If `wanted` is
+    /// `None` or its copy was deleted, returns the first record at or after the lowest number.
+    async fn find(
+        &self,
+        numbers: RangeInclusive<i64>,
+        wanted: Option<&Record>,
+    ) -> Result<BackfilledRecord> {
+        let checkpoint = &self.partition.checkpoint;
+        let lowest = *numbers.start();
+        let is_number_known = lowest == *numbers.end();
+        // The record cannot be below this offset, because each earlier record takes an offset.
+        let first_shifted = checkpoint.equal_end.max(checkpoint.origin);
+        let from = first_shifted + (lowest - checkpoint.equal_records);
+        // If the source has nothing else among the backfilled records, there is no need to search.
+        let is_dense = checkpoint.after_last - from == checkpoint.records - lowest;
+        if is_dense && is_number_known && from >= self.log_start {
+            return Ok(BackfilledRecord { number: lowest, translation: Translation::exact(from) });
+        }
+
+        let offsets = from.max(self.log_start)..checkpoint.after_last;
+        let may_be_gone = offsets.is_empty() || self.partition.topic.is_compacted;
+        let candidates = self.search(offsets, numbers, wanted).await?;
+        if let Some(equal) = candidates.equal {
+            return Ok(equal);
+        }
+        let first = match candidates.first {
+            Some(first) => first,
+            None if may_be_gone => BackfilledRecord {
+                number: checkpoint.records,
+                translation: Translation::exact(checkpoint.after_last),
+            },
+            None => return Err(Error::BackfilledRecordsMissing { from }),
+        };
+        let translation = Translation {
+            offset: first.translation.offset,
+            is_exact: is_number_known,
+            deleted: if from < self.log_start { first.number - lowest } else { 0 },
+        };
+        Ok(BackfilledRecord { number: lowest, translation })
+    }
+
+    /// Reads the backfilled records at `offsets`, up to the last of `numbers`.
+    async fn search(
+        &self,
+        offsets: Range<i64>,
+        numbers: RangeInclusive<i64>,
+        wanted: Option<&Record>,
+    ) -> Result<Candidates> {
+        let Partition { topic, checkpoint, .. } = self.partition;
+        let index = self.partition.index();
+        let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
+            .with_fetch_bytes(FETCH_BYTES);
+        let mut candidates = Candidates::default();
+        while let Some(batch) = reader.next().await? {
+            let header = batch.header;
+            if !checkpoint.is_backfilled(&header) {
+                continue;
+            }
+            // Sequences wrap around, so take the number that is nearest to the wanted ones.
+            let window_start = numbers.start() - SEQUENCES / 2;
+            let base_number = window_start + records_between(window_start, header.base_sequence);
+            for record in batch.records()? {
+                let record = record?;
+                let number = base_number + (record.offset.0 - header.base_offset.0);
+                let translation = Translation::exact(record.offset.0);
+                if number >= *numbers.start() {
+                    candidates.first.get_or_insert(BackfilledRecord { number, translation });
+                }
+                let is_equal = wanted.is_some_and(|wanted| self.is_copy_of(&record, wanted));
+                if numbers.contains(&number) && is_equal {
+                    match &mut candidates.equal {
+                        None => candidates.equal = Some(BackfilledRecord { number, translation }),
+                        // Keep the first of identical records, so that the group skips nothing.
+                        Some(earlier) => earlier.translation.is_exact = false,
+                    }
+                }
+                if number >= *numbers.end() {
+                    return Ok(candidates);
+                }
+            }
+        }
+        Ok(candidates)
+    }
+
+    fn is_copy_of(&self, record: &Record, original: &Record) -> bool {
+        record.key == original.key
+            && record.value == original.value
+            && (self.partition.topic.has_append_time || record.timestamp == original.timestamp)
+    }
+}

@@ -1,0 +1,38 @@
+//! What the caller of a backfill chooses.
+
+use std::time::Duration;
+
+use crate::mirrors::request::TopicSelector;
+
+/// The options of one run.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Options {
+    pub mirror: String,
+    /// `None` selects all stopped topics.
+    pub topics: Option<TopicSelector>,
+    /// Whether to write no fillers, so that records may get other offsets at the source.
+    pub shifts_offsets: bool,
+    /// Whose offsets count for groups that have committed on both clusters.
+    pub preferred_offsets: Option<Cluster>,
+    /// Topics that may stay here although they have changed since the stop.
+    pub left_behind: Vec<String>,
+    /// Write limit in MB/s, which must not be zero.
+    pub rate_mb: Option<u32>,
+    /// Without a drain, the run backfills what is committed now, and the topics stay writable.
+    pub drain: Option<Drain>,
+}
+
+/// How a run waits for this cluster's clients to leave.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Drain {
+    /// How long there must be no new record or commit.
+    pub quiet_period: Duration,
+    pub timeout: Duration,
+}
+
+/// One of the two clusters of a backfill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cluster {
+    Standby,
+    Source,
+}

@@ -1,0 +1,51 @@
+//! The reasons why a backfill does not go on until the operator has acted.
+
+use protocol::ids::TopicPartition;
+
+/// Why a run is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The login at the source lacks a right on these topics or groups.
+    MissingRight { right: Right, names: Vec<String> },
+    /// Applications would resume at the source without what they wrote to these topics.
+    TopicsStayBehind(StayingTopics),
+    /// A transaction has stayed open in this partition of the source.
+    OpenTransaction(TopicPartition),
+    /// The operator has to choose whose offsets count. There is one example for each group.
+    OffsetConflicts(Vec<OffsetConflict>),
+}
+
+/// A right that a backfill needs at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    WriteTopics,
+    /// Needed to add partitions.
+    AlterTopics,
+    /// Needed to commit offsets.
+    ReadGroups,
+}
+
+/// Topics that have changed here since the stop, and would not be backfilled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StayingTopics {
+    /// They are in no mirror.
+    Unmirrored(Vec<String>),
+    /// They are in the mirror, but were not selected.
+    Unselected(Vec<String>),
+}
+
+impl StayingTopics {
+    pub fn names(&self) -> &[String] {
+        let (StayingTopics::Unmirrored(names) | StayingTopics::Unselected(names)) = self;
+        names
+    }
+}
+
+/// A partition in which a group has a new offset on both clusters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetConflict {
+    pub group: String,
+    pub partition: TopicPartition,
+    pub here: i64,
+    pub at_source: i64,
+}

@@ -1,0 +1,101 @@
+//! Makes one pass over all partitions, up to the offsets that are committed when it begins.
+
+use super::meter::Meter;
+use super::steps;
+use super::writer::Writer;
+use crate::admin::offsets::{OffsetSpec, Offsets};
+use crate::mirrors::backfill::Backfill;
+use crate::mirrors::backfill::concurrency::concurrently;
+use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::event::Stage;
+use crate::mirrors::backfill::plan::survey::reconcile;
+use crate::mirrors::backfill::topics::log_offsets::log_offsets;
+use crate::mirrors::backfill::topics::partition::Partition;
+use crate::topic::Isolation;
+
+impl Backfill<'_> {
+    /// Backfills what is committed now, and returns whether there was anything.
+    pub(crate) async fn backfill_all(&mut self) -> Result<bool> {
+        let ends = self.committed_ends().await?;
+        self.check_logs_here(|partition| ends[&partition.id] < partition.checkpoint.next).await?;
+        let backlog = self.backlog(&ends);
+        if backlog > 0 {
+            // Records can be positions too, as in Kafka Connect's topic of offsets.
+            Box::pin(self.check_nothing_stays_behind()).await?;
+        }
+        let _stage = self.events.begin(Stage::Backfilling);
+        let meter = &Meter::new(self.events, backlog, self.options.rate_mb);
+        let store = &self.store;
+        let partitions = self.partitions.iter_mut();
+        let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
+        let backfills = due.map(async |partition| {
+            let end = ends[&partition.id];
+            let backfilled = Writer { partition, store, meter }.push(end).await;
+            backfilled.map_err(|error| error.in_partition(&partition.id))?;
+            store.save_one(partition).await
+        });
+        concurrently(backfills).await?;
+        self.check_for_other_writers().await?;
+        Ok(backlog > 0)
+    }
+
+    /// Counts what a pass would backfill now.
+    pub(crate) async fn count_all(&mut self) -> Result<()> {
+        let ends = self.committed_ends().await?;
+        let _stage = self.events.begin(Stage::Counting);
+        let meter = &Meter::new(self.events, self.backlog(&ends), None);
+        let partitions = self.partitions.iter_mut();
+        let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
+        let counts = due.map(async |partition| {
+            let end = ends[&partition.id];
+            let counted = Box::pin(steps::count(partition, end, meter)).await;
+            counted.map_err(|error| error.in_partition(&partition.id))
+        });
+        concurrently(counts).await?;
+        Ok(())
+    }
+
+    /// Notices another writer at the source, even in a partition that had nothing to backfill.
+    async fn check_for_other_writers(&mut self) -> Result<()> {
+        let latest = OffsetSpec::Latest(Isolation::Uncommitted);
+        let ends =
+            log_offsets(&self.source, &self.ids(), latest).await.map_err(Error::at_source)?;
+        let store = &self.store;
+        let partitions = self.partitions.iter_mut();
+        let changed =
+            partitions.filter(|partition| ends[&partition.id] != partition.checkpoint.source_end);
+        let checks = changed.map(async |partition| {
+            // If the writer is a run that has taken over, this fails and says so.
+            store.save_one(partition).await?;
+            reconcile(partition).await.map_err(|error| error.in_partition(&partition.id))
+        });
+        concurrently(checks).await?;
+        Ok(())
+    }
+
+    /// Fails if one of the `selected` partitions has lost records here that a run has read. Other
+    /// records may have their offsets now, and would never be backfilled.
+    pub(crate) async fn check_logs_here(
+        &self,
+        selected: impl Fn(&Partition) -> bool,
+    ) -> Result<()> {
+        let partitions = self.partitions.iter().filter(|partition| selected(partition));
+        let checks = partitions.map(async |partition| {
+            let Some(read) = partition.checkpoint.read else { return Ok(()) };
+            if partition.topic.here.has_kept(partition.index(), read).await? {
+                return Ok(());
+            }
+            Err(Error::StandbyLostRecords.in_partition(&partition.id))
+        });
+        concurrently(checks).await?;
+        Ok(())
+    }
+
+    async fn committed_ends(&self) -> Result<Offsets> {
+        log_offsets(&self.here, &self.ids(), OffsetSpec::Latest(Isolation::Committed)).await
+    }
+
+    fn backlog(&self, ends: &Offsets) -> i64 {
+        self.partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
+    }
+}

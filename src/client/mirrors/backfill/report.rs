@@ -1,0 +1,157 @@
+//! The result of a backfill, or of its dry run.
+
+use mirror::backfill::BackfillPhase;
+use protocol::ids::TopicPartition;
+
+use super::checkpoint::Shift;
+use super::checkpoint::mapping::{self, MappedRange};
+use super::error::Error;
+use super::groups::Group;
+use super::plan::refusal::{OffsetConflict, Refusal};
+use super::topics::partition::{Partition, Totals};
+use super::topics::topic_pair::TopicPair;
+
+/// What a run has done. For a dry run, what the real run would do.
+#[derive(Debug)]
+pub struct Report {
+    pub ending: Ending,
+    /// The topics that this run has worked on.
+    pub topics: Vec<TopicReport>,
+    /// The partitions of those topics, sorted by topic and index.
+    pub partitions: Vec<PartitionReport>,
+    /// The partitions of the selected topics that an earlier run has finished.
+    pub finished: Vec<PartitionReport>,
+    /// Empty if the run ended before it began to move the groups.
+    pub groups: Vec<Group>,
+    pub records_exported: u64,
+    /// Whether the login at the source may not write fillers, so that offsets can shift.
+    pub lacks_filler_right: bool,
+    pub warnings: Vec<Warning>,
+}
+
+impl Report {
+    /// How positions change in each partition. Finished topics are included, so that a repeated
+    /// run reports their mapping again.
+    pub fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
+        let mut ranges = Vec::new();
+        for partition in self.finished.iter().chain(&self.partitions) {
+            ranges.extend(partition.mapping.iter().map(|range| (&partition.id, *range)));
+        }
+        ranges
+    }
+
+    /// The number of records that were backfilled.
+    pub fn records(&self) -> usize {
+        self.partitions.iter().map(|partition| partition.totals.records).sum()
+    }
+
+    /// The number of records that only the source has, and that no earlier run has saved.
+    pub fn records_only_at_source(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.totals.only_at_source).sum()
+    }
+
+    /// The number of groups whose offsets were committed at the source.
+    pub fn groups_moved(&self) -> usize {
+        self.groups.iter().filter(|group| !group.moved.is_empty()).count()
+    }
+
+    /// Why the run was refused; empty if it was not.
+    pub fn refusals(&self) -> &[Refusal] {
+        if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
+    }
+
+    /// The groups that have committed on both clusters, if the run had no preference.
+    pub fn offset_conflicts(&self) -> &[OffsetConflict] {
+        let found = self.refusals().iter().find_map(|refusal| {
+            if let Refusal::OffsetConflicts(conflicts) = refusal { Some(conflicts) } else { None }
+        });
+        found.map_or(&[], Vec::as_slice)
+    }
+}
+
+/// How a run has ended.
+#[derive(Debug)]
+pub enum Ending {
+    /// The source has everything, and the topics are read-only here.
+    Complete,
+    /// The run has succeeded, but only a run with a drain completes the backfill.
+    Undrained,
+    Refused(Vec<Refusal>),
+    Failed(Error),
+}
+
+/// Something that the operator should know, although it does not prevent the run.
+#[derive(Debug)]
+pub enum Warning {
+    /// These topics are in no mirror, and stay here.
+    UnmirroredTopics(Vec<String>),
+    /// These compacted topics may have lost tombstones that the source has never received.
+    TombstonesNotKept(Vec<String>),
+    /// A dry run has found an open transaction in this partition of the source.
+    OpenTransaction(TopicPartition),
+}
+
+/// How a topic differed between the clusters when the run began.
+#[derive(Debug)]
+pub struct TopicReport {
+    pub name: String,
+    pub partitions_here: usize,
+    pub partitions_at_source: usize,
+    /// Whether the source replaces the records' timestamps.
+    pub has_append_time: bool,
+    /// The settings that decide which records are kept, and have other values at the source.
+    pub different_settings: Vec<&'static str>,
+}
+
+impl TopicReport {
+    pub(crate) fn new(topic: &TopicPair) -> TopicReport {
+        TopicReport {
+            name: topic.name().to_owned(),
+            partitions_here: topic.partitions_here(),
+            partitions_at_source: topic.partitions_at_source(),
+            has_append_time: topic.has_append_time,
+            different_settings: topic.different_settings.clone(),
+        }
+    }
+}
+
+/// Where a partition stands after the run.
+#[derive(Debug)]
+pub struct PartitionReport {
+    pub id: TopicPartition,
+    pub phase: BackfillPhase,
+    pub totals: Totals,
+    /// The offsets that were deleted here before any run could backfill them.
+    pub offsets_expired: i64,
+    pub shift: Option<Shift>,
+    /// Whether every position, including the log's end, means the same on both clusters.
+    pub has_equal_offsets: bool,
+    /// The first offset here that has not been backfilled.
+    pub end_offset: i64,
+    pub source_end_offset: i64,
+    /// Whether the source has lost records that were mirrored, which are then backfilled too.
+    pub source_lost_mirrored_records: bool,
+    /// Whether this cluster compacts the topic.
+    pub is_compacted: bool,
+    /// How applications that store their own positions must change them.
+    pub mapping: Vec<MappedRange>,
+}
+
+impl PartitionReport {
+    pub(crate) fn new(partition: &Partition) -> PartitionReport {
+        let checkpoint = &partition.checkpoint;
+        PartitionReport {
+            id: partition.id.clone(),
+            phase: partition.phase,
+            totals: partition.totals,
+            offsets_expired: checkpoint.expired,
+            shift: checkpoint.shift,
+            has_equal_offsets: checkpoint.has_equal_offsets(),
+            end_offset: checkpoint.next,
+            source_end_offset: checkpoint.source_end,
+            source_lost_mirrored_records: partition.source_lost_mirrored_records(),
+            is_compacted: partition.topic.is_compacted,
+            mapping: mapping::ranges(checkpoint),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! What a run knows about one partition. No I/O.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use mirror::backfill::BackfillPhase;
+use protocol::ids::TopicPartition;
+use tokio::time::Instant;
+
+use super::topic_pair::TopicPair;
+use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
+use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::plan::stranded::SpanningTransactions;
+use crate::mirrors::backfill::records::BatchSize;
+use crate::mirrors::backfill::records::meter::Meter;
+use crate::mirrors::rows::{Failover, PartitionRow};
+
+/// What this run has done in a partition, or would do.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    pub records: usize,
+    /// The size of the records' keys, values and headers.
+    pub bytes: usize,
+    pub fillers: i64,
+    /// Records that only the source has.
+    pub only_at_source: u64,
+    /// Those of the records to backfill that the source has aborted, but this cluster has
+    /// committed.
+    pub stranded: usize,
+}
+
+/// A stopped partition on both clusters.
+pub struct Partition {
+    pub id: TopicPartition,
+    pub topic: Rc<TopicPair>,
+    /// The leader epoch of the last mirrored batch.
+    pub last_mirrored_epoch: i32,
+    /// The offset after the last mirrored batch.
+    pub mirrored_end: i64,
+    /// The offset after the markers with which the stop has ended all transactions.
+    pub stop_end: i64,
+    pub failover: Failover,
+    /// The producers whose transactions the stop has aborted.
+    pub aborted_producers: Vec<i64>,
+    pub spanning: SpanningTransactions,
+    /// The offsets below the checkpoint's start that this run has to backfill.
+    pub stranded: Rc<BTreeSet<i64>>,
+    pub checkpoint: Checkpoint,
+    /// The version of the stored checkpoint; 0 if there is none.
+    pub version: i32,
+    pub phase: BackfillPhase,
+    /// When this run last stored the checkpoint.
+    pub saved_at: Instant,
+    pub totals: Totals,
+}
+
+impl Partition {
+    pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> Partition {
+        // The log may have lost its end since the failover.
+        let log_end = row.destination.end_offset.unwrap_or(i64::MAX);
+        Partition {
+            id: TopicPartition::new(&row.topic, row.partition),
+            topic,
+            last_mirrored_epoch: row.stop.last_mirror_epoch.unwrap_or(-1),
+            mirrored_end: row.stop.mirrored_end(),
+            stop_end: row.stop.failover.log_end_offset.map_or(-1, |end| end.min(log_end)),
+            failover: row.stop.failover,
+            aborted_producers: row.stop.aborted_producers.clone(),
+            spanning: SpanningTransactions::default(),
+            stranded: Rc::default(),
+            checkpoint: Checkpoint::default(),
+            version: 0,
+            phase: BackfillPhase::Writable,
+            saved_at: Instant::now(),
+            totals: Totals::default(),
+        }
+    }
+
+    pub fn index(&self) -> i32 {
+        self.id.partition.0
+    }
+
+    /// Whether any run has stored a checkpoint for it.
+    pub fn is_stored(&self) -> bool {
+        self.version > 0
+    }
+
+    /// Whether the source had this partition when the run began.
+    pub fn existed_at_source(&self) -> bool {
+        self.topic.source.listed_partitions().contains(&self.index())
+    }
+
+    pub fn source_lost_mirrored_records(&self) -> bool {
+        self.checkpoint.start < self.mirrored_end
+    }
+
+    pub fn records_to_export(&self) -> u64 {
+        self.totals.only_at_source
+    }
+
+    /// The number of offsets below `end` that have not been backfilled.
+    pub fn backlog(&self, end: i64) -> i64 {
+        (end - self.checkpoint.next).max(0)
+    }
+
+    /// Whether anything below `end` has yet to be backfilled, or to be verified at the source.
+    pub fn is_due(&self, end: i64) -> bool {
+        let Checkpoint { verified, next, .. } = self.checkpoint;
+        self.backlog(end) > 0 || verified.is_none_or(|verified| verified.end < next)
+    }
+
+    /// The number of fillers that the source needs below `offset`. If they cannot be written,
+    /// the result is 0, and the checkpoint notes that offsets shift.
+    pub fn fillers_before(&mut self, offset: i64) -> i64 {
+        self.checkpoint.fillers_before(offset, self.fillers())
+    }
+
+    pub fn fillers(&self) -> Fillers {
+        match self.topic.fillers {
+            Fillers::Always if self.checkpoint.expired > 0 => Fillers::Limited,
+            fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
+        }
+    }
+
+    pub fn producer_ids(&self) -> Result<ProducerIds> {
+        self.checkpoint.producer_ids.ok_or(Error::NoProducerIds)
+    }
+
+    /// Advances past a batch that was appended where the checkpoint expected it.
+    pub fn advance_past(&mut self, batch: BatchSize, meter: &Meter<'_>) -> Result<()> {
+        let Checkpoint { next: previous_next, source_end, .. } = self.checkpoint;
+        self.checkpoint.advance(batch.records, source_end, source_end + batch.records);
+        meter.add(self.checkpoint.next - previous_next, batch.content_bytes);
+        self.totals.records += usize::try_from(batch.records)?;
+        self.totals.bytes += batch.content_bytes;
+        Ok(())
+    }
+
+    /// Advances to `end`, below which no committed record is left.
+    pub fn skip_to(&mut self, end: i64, meter: &Meter<'_>) {
+        meter.add(self.backlog(end), 0);
+        self.checkpoint.next = self.checkpoint.next.max(end);
+        self.checkpoint.planned.clear();
+    }
+}

@@ -1,0 +1,178 @@
+//! Backfills of many small transactions, whose batches and fillers are in flight together.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use client::mirrors::backfill::{BacklogChoice, Drain, Ending, Error, Report, Shift};
+use protocol::api::ApiKey;
+use protocol::batch::BatchBuilder;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use protocol::messages::update_backfill_request::BackfillUpdate;
+use tokio::join;
+use tokio::time::sleep;
+
+use super::Story;
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::TOPIC;
+use crate::harness::mirroring::tool::QUIET_PERIOD;
+use crate::harness::seeds::{check_seeds, seeds};
+use crate::harness::simulation::WAIT_TIMEOUT;
+
+const DRAIN: Drain = Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT };
+
+/// A planned failover, after which the standby has got enough transactions to fill the pipeline.
+async fn after_transactions(pair: &mut Pair) -> Story<'_> {
+    let mut story = Box::pin(Story::after_planned_failover(pair)).await;
+    let standby = &story.pair.standby;
+    for _ in 0..16 {
+        story.on_standby.begin_transaction(standby).await.unwrap();
+        story.on_standby.end_transaction(standby).await;
+    }
+    story.on_standby.run(standby, 5, Duration::ZERO).await.unwrap();
+    story.command.options.drain = Some(DRAIN);
+    story
+}
+
+async fn backfill_without_faults(story: &mut Story<'_>) -> Report {
+    let report = Box::pin(story.command.repeat(0)).await;
+    Box::pin(story.check(&report)).await;
+    report
+}
+
+#[test]
+fn five_batches_are_in_flight_and_offsets_stay_equal() {
+    pair::run_with_kafka(1, async |pair| {
+        let mut story = Box::pin(after_transactions(pair)).await;
+        assert!(backfill_without_faults(&mut story).await.partitions[0].has_equal_offsets);
+        assert_eq!(story.command.tool.faults.most_batches_in_flight(), 5);
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn refused_writes_shift_offsets_only_if_a_later_write_is_accepted() {
+    const WRITES: &[ApiKey] = &[ApiKey::Produce, ApiKey::WriteTxnMarkers];
+    let cases: [(&[ApiKey], _, _); 4] = [
+        // The source does not know the producer yet, and would accept the second batch.
+        (&[ApiKey::Produce], 0..1, None),
+        (&[ApiKey::Produce], 2..3, Some(Shift::Occupied)),
+        (&[ApiKey::WriteTxnMarkers], 3..4, Some(Shift::Occupied)),
+        // The source has too few replicas for a while.
+        (WRITES, 6..18, None),
+    ];
+    for (keys, numbers, shift) in cases {
+        pair::run_with_kafka(1, async |pair| {
+            let mut story = Box::pin(after_transactions(pair)).await;
+            story.command.tool.faults.refuse(keys, numbers.clone());
+            let report = backfill_without_faults(&mut story).await;
+            assert_eq!(report.partitions[0].shift, shift, "{keys:?} {numbers:?}");
+        });
+    }
+}
+
+/// A source that has just forgotten the producer accepts the batch that follows a refused one.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn batch_that_overtook_a_refused_one_fails_the_backfill() {
+    pair::run_with_kafka(1, async |pair| {
+        let story = Box::pin(after_transactions(pair)).await;
+        let tool = &story.command.tool;
+        tool.faults.refuse(&[ApiKey::Produce], 0..usize::MAX);
+        Box::pin(story.command.run()).await.unwrap();
+        tool.faults.refuse(&[], 0..0);
+
+        let partition = TopicPartition::new(TOPIC, 0);
+        let query = [(partition.clone(), BackfillUpdate::default())];
+        let stored = tool.standby().update_backfill(MIRROR, &query).await.unwrap();
+        let checkpoint: serde_json::Value = stored[&partition].checkpoint.parse().unwrap();
+        let id = ProducerId(checkpoint["producer_ids"]["records"].as_i64().unwrap());
+        let batch = BatchBuilder::new().producer(id, ProducerEpoch(0), Sequence(1));
+        story.pair.source.write(&partition, batch, &[0]).await.unwrap();
+
+        let ending = Box::pin(story.command.run()).await.unwrap().ending;
+        let Ending::Failed(Error::InPartition { cause, .. }) = &ending else {
+            panic!("the missing record was not noticed: {ending:?}");
+        };
+        assert!(matches!(**cause, Error::SourceLostRecords), "{cause:?}");
+    });
+}
+
+/// An application commits faster than the source takes fillers. It runs until the drain begins, or
+/// until the operator has twice chosen to keep the offsets.
+async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
+    let mut story = Box::pin(after_transactions(pair)).await;
+    story.command.tool.faults.delay_markers(Duration::from_millis(600));
+    let questions_expected = if choice == BacklogChoice::KeepOffsets { 2 } else { 1 };
+    let questions = Cell::new(0);
+    let is_draining = Cell::new(false);
+    let admin = story.command.tool.standby();
+    let mut backfill = story.command.open(&admin).await.unwrap();
+    let ask = async |_| {
+        questions.set(questions.get() + 1);
+        choice
+    };
+    let steps = async {
+        backfill.begin(&|| panic!("the source has no records of its own")).await?;
+        backfill.copy(ask).await?;
+        is_draining.set(true);
+        backfill.drain(DRAIN).await?;
+        backfill.hand_over().await
+    };
+    let working = async {
+        while !is_draining.get() && questions.get() < 2 {
+            story.on_standby.begin_transaction(&story.pair.standby).await.unwrap();
+            story.on_standby.end_transaction(&story.pair.standby).await;
+            sleep(Duration::from_millis(250)).await;
+        }
+    };
+    let (result, ()) = join!(Box::pin(steps), Box::pin(working));
+    let report = backfill.into_report(result);
+    assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
+    assert_eq!(questions.get(), questions_expected);
+    let shift = (choice == BacklogChoice::ShiftOffsets).then_some(Shift::Requested);
+    assert_eq!(report.partitions[0].shift, shift);
+    story.command.options.shifts_offsets = shift.is_some();
+    Box::pin(story.check(&report)).await;
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn growing_backlog_delays_the_drain_until_offsets_shift() {
+    let choice = BacklogChoice::ShiftOffsets;
+    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, choice)).await);
+}
+
+#[test]
+#[ignore = "long: the backlog grows for simulated minutes"]
+fn growing_backlog_keeps_equal_offsets_if_applications_stop_early() {
+    let choice = BacklogChoice::KeepOffsets;
+    pair::run_with_kafka(1, async |pair| Box::pin(outrun_the_backfill(pair, choice)).await);
+}
+
+fn run_with_faults(seed: u64) {
+    pair::run_with_kafka(seed, async |pair| {
+        let mut story = Box::pin(after_transactions(pair)).await;
+        if story.pair.below(3) == 0 {
+            let below = |limit| usize::try_from(story.pair.below(limit)).unwrap();
+            let first = below(20);
+            let numbers = first..first + 1 + below(4);
+            story.command.tool.faults.refuse(&[ApiKey::Produce, ApiKey::WriteTxnMarkers], numbers);
+        }
+        let report = Box::pin(story.backfill_and_drain()).await;
+        Box::pin(story.check(&report)).await;
+        Box::pin(story.mirror_again()).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn faults_in_a_full_pipeline_move_every_record_once() {
+    check_seeds(1..4, run_with_faults);
+}
+
+#[test]
+#[ignore = "long: 200 seeds take minutes"]
+fn many_seeds_of_full_pipelines() {
+    check_seeds(seeds(200), run_with_faults);
+}
