@@ -1,4 +1,4 @@
-//! Every API this node serves, in one table: who may call it, which rights it needs, and what
+//! Every API this node serves, in one table: who may call it, which permissions it needs, and what
 //! handles it. The handlers are in their own files. What an API's items are, and where its errors
 //! go, is marked in its schema (see `protocol::items`).
 
@@ -34,7 +34,7 @@ use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::started::{Reply, StartedRequest};
 use admin::reassignments;
-use authorization::{Divided, Rule, authorize, controller, mirror_rights};
+use authorization::{Divided, Rule, authorize, controller, mirror_permissions};
 use cluster::await_topics::await_topics;
 use cluster::open_link;
 use cluster::{
@@ -80,11 +80,11 @@ impl Callers {
 /// API names functions, in this order:
 ///
 /// - `implies`: adds the items that a request means without naming them. Required if its schema
-///   says `empty all`, or no right on those items would be checked.
-/// - `also_needs`: checks rights that depend on the request's content, after the rule. Required if
-///   it can change a mirror, which acts with the broker's own authority.
+///   says `empty all`, or no permission on those items would be checked.
+/// - `also_needs`: checks permissions that depend on the request's content, after the rule.
+///   Required if it can change a mirror, which acts with the broker's own authority.
 /// - `audit_if`: selects the authorized requests that the audit log records. Without it, those are
-///   all but dry runs, if the rule needs a right to create, delete or alter.
+///   all but dry runs, if the rule needs a permission to create, delete or alter.
 /// - `on_fault`: adjusts how a request with injected errors is divided, or starts it itself.
 ///   Without it, those items are refused and the handler gets the rest.
 macro_rules! apis {
@@ -92,7 +92,7 @@ macro_rules! apis {
         |$context:ident, $request:ident|
         started on arrival {
             $(
-                $early:ident, $early_callers:ident, InHandler $right:tt
+                $early:ident, $early_callers:ident, InHandler $permission:tt
                 $(, on_fault($early_on_fault:path))?: $begin:expr;
             )*
         }
@@ -114,26 +114,26 @@ macro_rules! apis {
             }
         }
 
-        /// The rights that an API needs.
+        /// The permissions that an API needs.
         pub const fn rule(key: ApiKey) -> Rule {
             use Operation::*;
             use ResourceType::*;
             match key {
-                $(ApiKey::$early => Rule::InHandler $right,)*
+                $(ApiKey::$early => Rule::InHandler $permission,)*
                 $(ApiKey::$api => Rule::$rule $(($($of),+))?,)*
             }
         }
 
         $(const _: () = {
-            let (key, rights) = (ApiKey::$api, rule(ApiKey::$api));
+            let (key, permissions) = (ApiKey::$api, rule(ApiKey::$api));
             let has_implies = !stringify!($($implies)?).is_empty();
             let has_also_needs = !stringify!($($also_needs)?).is_empty();
             assert!(
-                rights.item_operation().is_none() || !key.filters().is_empty(),
+                permissions.item_operation().is_none() || !key.filters().is_empty(),
                 concat!(stringify!($api), " has a rule for each item, so it must be `divisible`"),
             );
             assert!(
-                key.names_mirror_topics() || !matches!(rights, Rule::MirrorAndTopics(..)),
+                key.names_mirror_topics() || !matches!(permissions, Rule::MirrorAndTopics(..)),
                 concat!(stringify!($api), " must mark its `mirror`, and each `topic` by name"),
             );
             assert!(
@@ -141,11 +141,11 @@ macro_rules! apis {
                 concat!(stringify!($api), " needs both `empty all` and `implies`, or neither"),
             );
             assert!(
-                has_also_needs || !rights.can_change_mirror(),
+                has_also_needs || !permissions.can_change_mirror(),
                 concat!(stringify!($api), " can change a mirror, so say what it `also_needs`"),
             );
             assert!(
-                !has_also_needs || rights.precedes_handler(),
+                !has_also_needs || permissions.precedes_handler(),
                 concat!(stringify!($api), " has a rule with which `also_needs` never runs"),
             );
         };)*
@@ -159,7 +159,7 @@ macro_rules! apis {
             $request
         }
 
-        /// Checks the rights that a request needs beyond those of its rule.
+        /// Checks the permissions that a request needs beyond those of its rule.
         fn check_content(access: &Access<'_>, $request: Request) -> Divided {
             match $request {
                 $($(Request::$api(it) => $also_needs(access, it),)?)*
@@ -263,7 +263,7 @@ apis! {
             list_config_resources::list_config_resources(&context, &request);
         DescribeTopicPartitions, Clients, InHandler(Topic, Describe), implies(special::all_topics):
             describe_topic_partitions::describe_topic_partitions(&context, &request);
-        // To create a missing topic, also the rights of CreateTopics.
+        // To create a missing topic, also the permissions of CreateTopics.
         Metadata, Clients, InHandler(Topic, Describe),
         implies(special::all_metadata), on_fault(special::list_brokers):
             metadata::metadata(context, request).await;
@@ -286,10 +286,10 @@ apis! {
             admin::forward::<RemoveRaftVoterResponse>(&context, request).await;
         UpdateFeatures, Everybody, Cluster(Alter): admin::update_features(context, request).await;
         // The controller refuses it for mirrors.
-        AlterConfigs, Everybody, Resources(AlterConfigs), also_needs(mirror_rights::nothing):
+        AlterConfigs, Everybody, Resources(AlterConfigs), also_needs(mirror_permissions::nothing):
             alter_configs::replace(&context, request).await;
         IncrementalAlterConfigs, Everybody, Resources(AlterConfigs),
-        also_needs(mirror_rights::alter_configs):
+        also_needs(mirror_permissions::alter_configs):
             alter_configs::alter(&context, request).await;
         // This node's image may lack one that has just begun, which tools would take for complete.
         ListPartitionReassignments, Everybody, Cluster(Describe):
@@ -322,7 +322,7 @@ apis! {
             groups::share::heartbeat(&context, request).await;
         ShareGroupDescribe, Clients, Groups(Describe):
             groups::share::describe(&context, request).await;
-        // To create internal topics, also the rights of CreateTopics.
+        // To create internal topics, also the permissions of CreateTopics.
         StreamsGroupHeartbeat, Clients, Groups(Read): streams::heartbeat(&context, *request).await;
         StreamsGroupDescribe, Clients, Groups(Describe):
             streams::describe(&context, request).await;
@@ -381,21 +381,21 @@ apis! {
         ListMirrors, Clients, InHandler(ClusterMirror, Describe): mirrors::list(&context);
         DescribeMirrors, Clients, InHandler(ClusterMirror, Describe):
             mirrors::descriptions::standard(&context, request).await;
-        CreateMirror, MirrorAdmins, Mirror(Create), also_needs(mirror_rights::create):
+        CreateMirror, MirrorAdmins, Mirror(Create), also_needs(mirror_permissions::create):
             mirrors::create(&context, request).await;
-        DeleteMirror, MirrorAdmins, Mirror(Alter), also_needs(mirror_rights::delete):
+        DeleteMirror, MirrorAdmins, Mirror(Alter), also_needs(mirror_permissions::delete):
             mirrors::delete(&context, request).await;
         StartMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::standard_start):
+        also_needs(mirror_permissions::standard_start):
             mirrors::start::standard(&context, request).await.summarized();
         StopMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::standard_stop):
+        also_needs(mirror_permissions::standard_stop):
             mirrors::stop::standard(&context, request).await.summarized();
         PauseMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::nothing):
+        also_needs(mirror_permissions::nothing):
             mirrors::pause::pause(&context, request).await.summarized();
         ResumeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::nothing):
+        also_needs(mirror_permissions::nothing):
             mirrors::pause::resume(&context, request).await.summarized();
 
         // Our own operations on mirrors.
@@ -407,32 +407,32 @@ apis! {
         CheckMirrorSource, Clients, InHandler(ClusterMirror, Describe):
             mirrors::source_check::check(&context, request).await;
         // Brokers relay it, so its handler applies `mirror.admin.listeners`.
-        CopyMirrorOffsets, Clients, Mirror(Alter), also_needs(mirror_rights::nothing):
+        CopyMirrorOffsets, Clients, Mirror(Alter), also_needs(mirror_permissions::nothing):
             mirrors::source_check::copy_offsets(&context, request).await;
         // It reads logs, which is too much work for everybody who may describe.
         CountStopRemovals, Clients, Mirror(Alter),
-        also_needs(mirror_rights::nothing), audit_if(audit::only_denials):
+        also_needs(mirror_permissions::nothing), audit_if(audit::only_denials):
             mirrors::stop_check::count(&context.broker, request).await;
         StartMirroring, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::start):
+        also_needs(mirror_permissions::start):
             mirrors::start::start(&context, request).await.summarized();
         PreviewMirrorStart, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::preview_start), audit_if(audit::only_denials):
+        also_needs(mirror_permissions::preview_start), audit_if(audit::only_denials):
             mirrors::start::preview(&context, &request).await.summarized();
         StopMirroring, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::stop):
+        also_needs(mirror_permissions::stop):
             mirrors::stop::stop(&context, request).await.summarized();
         PreviewMirrorStop, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::preview_stop), audit_if(audit::only_denials):
+        also_needs(mirror_permissions::preview_stop), audit_if(audit::only_denials):
             mirrors::stop::preview(&context, request).await.summarized();
         LeaseMirrorDrain, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::lease_drain), audit_if(mirrors::drain_lease::is_change):
+        also_needs(mirror_permissions::lease_drain), audit_if(mirrors::drain_lease::is_change):
             mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
         AttachMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::attach):
+        also_needs(mirror_permissions::attach):
             mirrors::backfill::attach(&context, request).await;
         UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::nothing), audit_if(mirrors::backfill::changes_phase):
+        also_needs(mirror_permissions::nothing), audit_if(mirrors::backfill::changes_phase):
             mirrors::backfill::update(&context, request).await;
 
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
@@ -492,8 +492,8 @@ apis! {
     }
 }
 
-/// Runs a request to completion, as far as the caller's rights go. `None` for those that start on
-/// arrival, and for a denial that the response cannot express.
+/// Runs a request to completion, as far as the caller's permissions go. `None` for those that
+/// start on arrival, and for a denial that the response cannot express.
 pub async fn respond(mut context: RequestContext, mut request: Request) -> Option<Response> {
     mirrors::key_names::normalize(&mut request);
     let rule = rule(request.api_key());

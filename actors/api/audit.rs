@@ -50,7 +50,7 @@ enum Extent {
     Whole,
 }
 
-/// Begins the audit line for a request that needs an administrator's rights. The console's
+/// Begins the audit line for a request that needs an administrator's permissions. The console's
 /// requests get no line, because the console's HTTP port logs them.
 pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<AuditLine>> {
     let key = request.api_key();
@@ -73,7 +73,7 @@ pub(super) fn line_of(principal: &str, context: &RequestContext, request: &Reque
     AuditLine::new(principal, context.session.address, request.api_key().name(), text)
 }
 
-/// Records the part of the request that its caller has the rights for. That part is never
+/// Records the part of the request that its caller has the permissions for. That part is never
 /// shortened, or a caller could hide a change behind a long list of harmless entries.
 pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
     let Value::Struct(fields) = rest.inspect() else { return };
@@ -121,7 +121,7 @@ pub(super) fn is_dry_run(request: &Request) -> bool {
     matches!(get(&fields, "validate_only"), Value::Bool(true))
 }
 
-/// The `audit_if` of an API that needs an administrator's rights, but changes nothing.
+/// The `audit_if` of an API that needs an administrator's permissions, but changes nothing.
 pub(super) fn only_denials<R>(_: &RequestContext, _: &R) -> bool {
     false
 }

@@ -1,9 +1,9 @@
 //! Applies the rule of an API's row to a request, before its handler runs. Items that the caller
-//! has no right to get their errors here, and the handler sees only the rest. A rule that finds no
-//! resource in a request denies it.
+//! has no permission to get their errors here, and the handler sees only the rest. A rule that
+//! finds no resource in a request denies it.
 
 pub(crate) mod controller;
-pub(super) mod mirror_rights;
+pub(super) mod mirror_permissions;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -38,16 +38,16 @@ const USED_BY_BROKERS: [ApiKey; 9] = [
     ApiKey::ListOffsets,
 ];
 
-/// The rights that an API needs, as in Kafka 4.4 and KIP-1279.
+/// The permissions that an API needs, as in Kafka 4.4 and KIP-1279.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// No right.
+    /// No permission.
     Anyone,
     /// An operation on the cluster.
     Cluster(Operation),
     /// An operation on the cluster, or CLUSTER_ACTION.
     ClusterOrNode(Operation),
-    /// No right on a broker's listeners. On a controller's, an operation on the cluster or
+    /// No permission on a broker's listeners. On a controller's, an operation on the cluster or
     /// CLUSTER_ACTION.
     ClusterIfController(Operation),
     /// An operation on each topic.
@@ -199,7 +199,7 @@ pub(crate) async fn authorize(
     (rest, refusals)
 }
 
-/// Checks the rights without which no part of a request is served.
+/// Checks the permissions without which no part of a request is served.
 fn check_whole(
     access: &Access<'_>,
     context: &RequestContext,

@@ -223,9 +223,9 @@ pub async fn describe(
     context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let includes_rights = request.include_authorized_operations;
+    let includes_permissions = request.include_authorized_operations;
     let group_ids = merging::names(request.groups).into_iter();
-    let calls = group_ids.map(|group_id| describe_one(context, group_id, includes_rights));
+    let calls = group_ids.map(|group_id| describe_one(context, group_id, includes_permissions));
     let groups = batching::call_all(calls).await;
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
@@ -233,13 +233,13 @@ pub async fn describe(
 async fn describe_one(
     context: &RequestContext,
     group_id: String,
-    includes_rights: bool,
+    includes_permissions: bool,
 ) -> DescribedGroup {
     let command =
         GroupCommand::DescribeGroup { group_id: group_id.clone(), api_version: context.version };
     let code = match call_coordinator(context, &group_id, command, CALL_TIMEOUT).await {
         Ok(GroupResponse::DescribeGroup(mut group)) => {
-            if includes_rights && group.error_code == 0 {
+            if includes_permissions && group.error_code == 0 {
                 group.authorized_operations =
                     context.access().authorized_operations(ResourceType::Group, &group_id);
             }

@@ -91,7 +91,8 @@ pub async fn create(
     let mut response: CreateMirrorResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
         admin::wait_until_seen(&context.broker.host, |image| image.mirror_exists(&name)).await;
-        let groups = super::authorization::mirror_rights::groups_note(&context.access(), &name);
+        let groups =
+            super::authorization::mirror_permissions::groups_note(&context.access(), &name);
         response.error_message =
             ignored.into_iter().chain(groups).chain(problem).reduce(|a, b| format!("{a} {b}"));
     }

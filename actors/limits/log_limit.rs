@@ -38,7 +38,7 @@ pub struct LogLimits {
     pub copied_commits: OncePerCause,
     /// A transaction could not be forwarded.
     pub forwarded_transactions: OncePerCause,
-    /// A caller lacked a right.
+    /// A caller lacked a permission.
     pub denials: OncePerCause,
     /// A share group fetched a partition in which it has no state.
     pub share_states: LogLimit,

@@ -378,8 +378,8 @@ fn check_sample(
     match ErrorCode::from_code(found.error_code) {
         ErrorCode::OffsetOutOfRange => Ok(None),
         ErrorCode::TopicAuthorizationFailed => {
-            let right = format!("READ on topic {}", partition.topic);
-            Err(CallError::Source(SourceError::NotAuthorized { right }))
+            let permission = format!("READ on topic {}", partition.topic);
+            Err(CallError::Source(SourceError::NotAuthorized { permission }))
         }
         _ => {
             check_partition("Fetch", partition, found.error_code)?;
@@ -480,8 +480,8 @@ fn check_partition(api: &str, partition: &SourcePartition, code: i16) -> Result<
     match code {
         ErrorCode::None => Ok(()),
         ErrorCode::TopicAuthorizationFailed => {
-            let right = format!("DESCRIBE on topic {topic}");
-            Err(CallError::Source(SourceError::NotAuthorized { right }))
+            let permission = format!("DESCRIBE on topic {topic}");
+            Err(CallError::Source(SourceError::NotAuthorized { permission }))
         }
         code if code.is_retriable() => Err(CallError::Source(SourceError::NotLeader)),
         code => Err(CallError::other(format!("{api} of {topic}-{partition}: {}", code.message()))),

@@ -46,7 +46,7 @@ struct Reader {
 const READ_UNCOMMITTED: Reader = Reader { replica_id: -1, isolation_level: 0 };
 const READ_COMMITTED: Reader = Reader { replica_id: -1, isolation_level: 1 };
 
-/// Kafka shows tools that inspect a replica the log end, and requires no other right.
+/// Kafka shows tools that inspect a replica the log end, and requires no other permission.
 const INSPECTOR: Reader = Reader { replica_id: -2, isolation_level: 0 };
 
 /// The topics to check, with their ids here.

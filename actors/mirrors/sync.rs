@@ -27,7 +27,7 @@ pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topic_ids;
 mod topics;
-pub(crate) mod write_rights;
+pub(crate) mod write_permissions;
 pub(crate) mod write_rules;
 
 pub use offset_copy::copy_offsets;
@@ -117,7 +117,7 @@ pub async fn run(context: SyncContext) {
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
-    Box::pin(write_rights::note(&context)).await;
+    Box::pin(write_permissions::note(&context)).await;
     Box::pin(expiry::sync(&context, &config, &survey)).await;
 }
 

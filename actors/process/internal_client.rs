@@ -1,8 +1,8 @@
 //! Lets this process be an admin client of its own cluster, whatever logins its listeners need.
 //!
-//! A broker of this process serves such a client without a socket and with every right; faults of
-//! links and requests do not hit it. Other brokers are reached over a local broker's links, and so
-//! with that broker's rights.
+//! A broker of this process serves such a client without a socket and with every permission;
+//! faults of links and requests do not hit it. Other brokers are reached over a local broker's
+//! links, and so with that broker's permissions.
 
 use std::io;
 use std::net::Ipv4Addr;

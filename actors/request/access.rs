@@ -1,5 +1,5 @@
 //! What the caller of a request may do, by the node's settings and the cluster's ACLs. It knows no
-//! API: `authorization` and a few handlers say which rights a request needs.
+//! API: `authorization` and a few handlers say which permissions a request needs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ const LOG_PERIOD_MS: i64 = 600_000;
 /// partition.
 const HASHED_BYTES_MAX: usize = 256;
 
-/// A missing right. It does not name the resource, whose name the caller may not know.
+/// A missing permission. It does not name the resource, whose name the caller may not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("Authorization failed: this needs {operation} on the {resource_type}.")]
 pub struct Denial {
@@ -52,8 +52,9 @@ impl Denial {
     }
 }
 
-/// A connection's rights on the topics that it produces to or fetches from, so that those requests
-/// cost the same with any number of ACLs. Valid for one version of the ACLs and one login.
+/// A connection's permissions on the topics that it produces to or fetches from, so that those
+/// requests cost the same with any number of ACLs. Valid for one version of the ACLs and one
+/// login.
 #[derive(Debug, Default)]
 pub struct AccessCache {
     acls: Weak<AclsImage>,
@@ -61,7 +62,7 @@ pub struct AccessCache {
     topics: BTreeMap<TopicName, Operations>,
 }
 
-/// The rights of one caller at one moment.
+/// The permissions of one caller at one moment.
 #[derive(Debug)]
 pub struct Access<'a> {
     context: &'a RequestContext,
@@ -81,12 +82,13 @@ enum Policy {
 }
 
 impl RequestContext {
-    /// The caller's rights as of now.
+    /// The caller's permissions as of now.
     pub fn access(&self) -> Access<'_> {
         Access { context: self, policy: self.policy() }
     }
 
-    /// Whether the caller claims to be a node of this cluster, and has the right to act as one.
+    /// Whether the caller claims to be a node of this cluster, and has the permission to act as
+    /// one.
     pub(crate) fn is_from_node(&self) -> bool {
         self.claimed_node.is_some() && self.access().is_node()
     }
@@ -124,7 +126,7 @@ impl Access<'_> {
         matches!(self.policy, Policy::NotLoaded)
     }
 
-    /// The image that the rights come from, in which topic ids are to be resolved.
+    /// The image that the permissions come from, in which topic ids are to be resolved.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         match &self.policy {
             Policy::Acls { image, .. } => Arc::clone(image),
@@ -137,7 +139,8 @@ impl Access<'_> {
         self.allows_on_cluster(Operation::ClusterAction)
     }
 
-    /// Whether an operation is allowed. It logs nothing: for listings, and for optional rights.
+    /// Whether an operation is allowed. It logs nothing: for listings, and for optional
+    /// permissions.
     pub fn allows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.operations(resource_type, name).contains(operation)
     }
@@ -174,7 +177,7 @@ impl Access<'_> {
         [prefix].into_iter().chain(names).all(|name| allows(name) && allows(&format!("{name}\0")))
     }
 
-    /// Checks a right that the request needs.
+    /// Checks a permission that the request needs.
     ///
     /// # Errors
     /// The caller lacks it. That is logged, at a bounded rate.
@@ -208,7 +211,7 @@ impl Access<'_> {
     /// [`Access::check`] for the cluster.
     ///
     /// # Errors
-    /// The caller lacks the right.
+    /// The caller lacks the permission.
     pub fn check_cluster(&self, operation: Operation) -> Result<(), Denial> {
         self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
@@ -216,7 +219,7 @@ impl Access<'_> {
     /// [`Access::check`] through the connection's cache, for a topic that exists.
     ///
     /// # Errors
-    /// The caller lacks the right.
+    /// The caller lacks the permission.
     pub fn check_cached(&self, operation: Operation, topic: &TopicName) -> Result<(), Denial> {
         if self.cached(topic).is_some_and(|allowed| allowed.contains(operation)) {
             return Ok(());
@@ -279,7 +282,7 @@ mod tests {
     use crate::test_nodes::TestNodes;
 
     #[tokio::test]
-    async fn cached_rights_replace_the_lookup_and_survive_other_metadata_changes() {
+    async fn cached_permissions_replace_the_lookup_and_survive_other_metadata_changes() {
         let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let mut nodes = TestNodes::start(1, on).await;
         let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());

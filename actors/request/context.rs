@@ -1,4 +1,4 @@
-//! What a handler knows about the caller. It grants no rights by itself.
+//! What a handler knows about the caller. It grants no permissions by itself.
 
 use std::net::IpAddr;
 use std::sync::Arc;

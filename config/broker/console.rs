@@ -30,7 +30,7 @@ pub(super) const KEYS: &[Key] = &[
 pub struct ConsoleConfig {
     /// Always on in a development cluster; in a server, only with a token of its own.
     pub enable: bool,
-    /// The tokens with every right: `console.token`, and in a development cluster also
+    /// The tokens with every permission: `console.token`, and in a development cluster also
     /// `chaos.token`.
     pub tokens: Vec<Secret>,
     /// `console.readonly.token`. A request needs a token if there is one of either kind.

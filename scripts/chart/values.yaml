@@ -41,7 +41,7 @@ logins:
   # A Secret whose keys are user names, and whose values are their passwords. It needs tls.secret.
   # Without one, everybody who can connect may do everything.
   secret: ""
-  # The user in that Secret who has all rights. The tools in the pods log in as this user.
+  # The user in that Secret who has all permissions. The tools in the pods log in as this user.
   admin: admin
   # Whether the other users need ACLs. Turn this off if your Kafka has none.
   acls: true

@@ -146,7 +146,7 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
     lines.push(format!(
         "If this directory is a backup, or node {node} stopped before the others, the directory \
          has the cluster's data only up to the moment of the backup or the stop. It lacks the \
-         topics, settings and records that were added later. Passwords and rights that were \
+         topics, settings and records that were added later. Passwords and permissions that were \
          revoked after that moment become valid again. Topics that had failed over by that \
          moment will be writable on this cluster. The directory has no record of later \
          failbacks, so a topic could be writable both here and on the source. If a topic has \

@@ -186,7 +186,8 @@ async fn listings(survey: &Survey<'_>) -> BTreeMap<String, GroupListing> {
 async fn listings_at(survey: &Survey<'_>, broker: i32) -> client::Result<Vec<GroupListing>> {
     let admin = &survey.admin;
     if survey.broker.host.config.authorizer.is_some() {
-        // Without the right that this request needs, the list would lack groups and not say so.
+        // Without the permission that this request needs, the list would lack groups and not say
+        // so.
         let probe = DescribeLogDirsRequest { topics: Some(Vec::new()) };
         let response: DescribeLogDirsResponse = admin.call(broker, probe).await?;
         client::check("describing the cluster", response.error_code, None)?;

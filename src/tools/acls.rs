@@ -89,31 +89,31 @@ pub struct Arguments {
 
     /// Who is allowed, such as User:alice
     #[arg(long, value_name = "PRINCIPAL", value_parser = binding::principal)]
-    #[arg(help_heading = "Rights")]
+    #[arg(help_heading = "Permissions")]
     allow_principal: Vec<String>,
     /// From which IP address [default: any]
-    #[arg(long, value_name = "ADDRESS", help_heading = "Rights")]
+    #[arg(long, value_name = "ADDRESS", help_heading = "Permissions")]
     allow_host: Vec<String>,
     /// Who is denied, whatever other ACLs allow
     #[arg(long, value_name = "PRINCIPAL", value_parser = binding::principal)]
-    #[arg(help_heading = "Rights", conflicts_with_all = ["producer", "consumer"])]
+    #[arg(help_heading = "Permissions", conflicts_with_all = ["producer", "consumer"])]
     deny_principal: Vec<String>,
     /// From which IP address [default: any]
-    #[arg(long, value_name = "ADDRESS", help_heading = "Rights")]
+    #[arg(long, value_name = "ADDRESS", help_heading = "Permissions")]
     deny_host: Vec<String>,
     /// Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
     /// IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All [default: All]
-    #[arg(long, value_parser = Operation::parse, help_heading = "Rights")]
+    #[arg(long, value_parser = Operation::parse, help_heading = "Permissions")]
     #[arg(conflicts_with_all = ["producer", "consumer", "list"])]
     operation: Vec<Operation>,
     /// Write, Describe and Create on the topics; Write and Describe on transactional ids
-    #[arg(long, requires = "topic", help_heading = "Rights")]
+    #[arg(long, requires = "topic", help_heading = "Permissions")]
     producer: bool,
     /// With --producer: also IdempotentWrite on the cluster
-    #[arg(long, help_heading = "Rights")]
+    #[arg(long, help_heading = "Permissions")]
     idempotent: bool,
     /// Read and Describe on the topics; Read on the groups
-    #[arg(long, requires_all = ["topic", "group"], help_heading = "Rights")]
+    #[arg(long, requires_all = ["topic", "group"], help_heading = "Permissions")]
     consumer: bool,
 }
 

@@ -240,7 +240,7 @@ async fn internal_factors(admin: &Admin, layout: &Layout) -> Result<BTreeMap<Str
         replicas.len() < layout.racks.len()
             && FACTOR_SETTINGS.iter().any(|(topic, _)| at.topic.as_str() == *topic)
     };
-    // The settings need a further right, so they are read only if they matter.
+    // The settings need a further permission, so they are read only if they matter.
     if !layout.replicas.iter().any(may_lack) {
         return Ok(factors);
     }

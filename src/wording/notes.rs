@@ -108,7 +108,8 @@ fn rewound_groups(distances: &BTreeMap<String, i64>) -> String {
     Vec::from_iter(groups).join(", ")
 }
 
-/// What is known without reading the mirror's patterns, for which the caller may lack the right.
+/// What is known without reading the mirror's patterns, for which the caller may lack the
+/// permission.
 fn note_without_list(stopped: &[String], are: &str) -> String {
     if stopped.iter().any(|pattern| is_everything(pattern)) {
         return format!(

@@ -66,7 +66,7 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
             Some(denial) => format!(
                 "Nothing was stopped. Cannot drain {denial}. Either fix is enough: grant that \
-                 right, or get the source's replicas back in sync. Then run this command again."
+                 permission, or get the source's replicas back in sync. Then run this command again."
             ),
             None => format!(
                 "Nothing was stopped. Cannot drain {}. Bring the source's replicas back in sync, \
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn denied_minimum_isr_names_the_missing_right() {
+    fn denied_minimum_isr_names_the_missing_permission() {
         let denied = SourcePartitionStatus {
             topic_name: "a".to_owned(),
             is_min_isr_denied: true,

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_right_is_granted_at_the_source_before_the_standby_retries() {
+    fn missing_permission_is_granted_at_the_source_before_the_standby_retries() {
         assert_eq!(
             lines(Remedy::AllowReadingAndRecover, Some("User:mirror"), &["a", "b"]),
             [

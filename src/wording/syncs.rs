@@ -107,11 +107,11 @@ mod tests {
         let syncs = vec![
             sync("topics", Some(1_798_059_845_000), None),
             sync("settings", Some(1_798_059_845_300), None),
-            sync("groups", None, Some("no right")),
-            sync("acls", None, Some("no right")),
+            sync("groups", None, Some("no permission")),
+            sync("acls", None, Some("no permission")),
         ];
         let found = Vec::from_iter(problems(&syncs).iter().map(Problem::to_string));
-        assert_eq!(found, ["sync of groups, acls: no right"]);
+        assert_eq!(found, ["sync of groups, acls: no permission"]);
         let mirrors = [("m", syncs), ("n", Vec::new())].map(|(name, syncs)| {
             (name.to_owned(), MirrorStatus { syncs, ..MirrorStatus::default() }.into())
         });

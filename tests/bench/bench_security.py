@@ -19,7 +19,7 @@ QUOTA_SECONDS = int(os.environ.get("BENCH_QUOTA_SECONDS", 60))
 QUOTA = 2_000_000
 ACLS = 10_000
 ACL_ROUNDS = 5
-# Rights are checked once per request, so their cost shows best in small requests.
+# Permissions are checked once per request, so their cost shows best in small requests.
 SMALL_BATCHES = {"batch.size": 16384}
 
 
@@ -104,9 +104,10 @@ def over_tls(broker):
 def with_acls(broker):
     """Broker CPU time for the same produce load with the ACLs, in percent of that with none."""
     admin = harness.admin(broker.bootstrap)
-    rights = [(f"team-{n}", ("LITERAL", "PREFIXED")[n % 2], f"User:{n}") for n in range(ACLS - 1)]
-    acls = [AclBinding("TOPIC", *right, "*", "WRITE", "ALLOW")
-            for right in [*rights, ("team-", "PREFIXED", "User:ANONYMOUS")]]
+    permissions = [(f"team-{n}", ("LITERAL", "PREFIXED")[n % 2], f"User:{n}")
+                   for n in range(ACLS - 1)]
+    acls = [AclBinding("TOPIC", *permission, "*", "WRITE", "ALLOW")
+            for permission in [*permissions, ("team-", "PREFIXED", "User:ANONYMOUS")]]
     create(broker, "team-1-orders", 1)
     load = produce, broker.plain | SMALL_BATCHES, "team-1-orders", RECORDS // ACL_ROUNDS
     every = AclBindingFilter("TOPIC", None, "ANY", None, None, "ANY", "ANY")

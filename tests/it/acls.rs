@@ -29,12 +29,12 @@ use raft::acl::ResourceType::*;
 use raft::acl::{CLUSTER_NAME, PatternType, Permission};
 
 use crate::fixture::{Fixture, OpenConnection, WAIT_TIMEOUT, eventually};
-use cases::{Inputs, Right};
+use cases::{Grant, Inputs};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const ADMIN: &str = "admin";
 
-// Rights are granted on the names with these prefixes.
+// Permissions are granted on the names with these prefixes.
 const TOPIC: &str = "orders";
 const GROUP: &str = "readers";
 const MIRROR: &str = "standby";
@@ -54,7 +54,7 @@ fn each<T: Default, I>(
     list.extend(items.into_iter().map(|item| build(|element| fill(element, item))));
 }
 
-fn allow(user: &str, (resource_type, operation): Right) -> AclCreation {
+fn allow(user: &str, (resource_type, operation): Grant) -> AclCreation {
     let (pattern_type, name) = match resource_type {
         Cluster => (PatternType::Literal, CLUSTER_NAME),
         Topic => (PatternType::Prefixed, TOPIC),
@@ -92,8 +92,8 @@ async fn secured(name: &str, nodes: usize, links: LinkMode, more: &[(&str, &str)
     Fixture::start(name, nodes, links, &[&own, more].concat()).await
 }
 
-async fn grant(fixture: &Fixture, user: &str, rights: &[Right]) {
-    let creations = rights.iter().map(|right| allow(user, *right)).collect();
+async fn grant(fixture: &Fixture, user: &str, permissions: &[Grant]) {
+    let creations = permissions.iter().map(|permission| allow(user, *permission)).collect();
     let created: CreateAclsResponse = fixture.call(1, CreateAclsRequest { creations }).await;
     assert!(created.results.iter().all(|result| result.error_code == 0), "{created:?}");
 }
@@ -174,7 +174,7 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_group_creates_and_shows_topics_only_with_the_callers_rights() {
+async fn streams_group_creates_and_shows_topics_only_with_the_callers_permissions() {
     use protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
     let fixture = secured("acl-streams", 1, LinkMode::Local, &[]).await;
     let lookup = FindCoordinatorRequest::for_group(GROUP);
@@ -206,7 +206,7 @@ async fn streams_group_creates_and_shows_topics_only_with_the_callers_rights() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_connections_and_fetch_sessions_lose_revoked_rights() {
+async fn open_connections_and_fetch_sessions_lose_revoked_permissions() {
     let fixture = secured("acl-revoked", 1, LinkMode::Local, &[]).await;
     fixture.create(TOPIC, 1, 1).await;
     let alice = caller(fixture.any(), "alice", false);
@@ -347,9 +347,10 @@ async fn a_mirror_needs_no_acls_of_its_own() {
     source.commit(GROUP, TOPIC, 1).await;
     let only_admin = [("super.users", "User:admin")];
     let fixture = secured("acl-standby", 1, LinkMode::Local, &only_admin).await;
-    let rights = [(ClusterMirror, Create), (ClusterMirror, Alter), (Topic, AlterConfigs)];
-    let rights = rights.into_iter().chain([(Topic, Write)]);
-    let mut creations = Vec::from_iter(rights.map(|right| allow("ANONYMOUS", right)));
+    let permissions = [(ClusterMirror, Create), (ClusterMirror, Alter), (Topic, AlterConfigs)];
+    let permissions = permissions.into_iter().chain([(Topic, Write)]);
+    let mut creations =
+        Vec::from_iter(permissions.map(|permission| allow("ANONYMOUS", permission)));
     let mut all_groups = allow("ANONYMOUS", (Group, Read));
     all_groups.resource_name = "*".to_owned();
     all_groups.resource_pattern_type = PatternType::Literal.code();
@@ -400,8 +401,8 @@ async fn a_fetch_session_serves_only_its_owner_and_keeps_no_long_names() {
 async fn only_nodes_choose_the_id_of_a_new_topic() {
     let fixture = secured("acl-topic-id", 1, LinkMode::Local, &[]).await;
     let alice = caller(fixture.any(), "alice", false);
-    for (right, code) in [(Create, 31), (ClusterAction, 0)] {
-        grant(&fixture, "alice", &[(Cluster, right)]).await;
+    for (permission, code) in [(Create, 31), (ClusterAction, 0)] {
+        grant(&fixture, "alice", &[(Cluster, permission)]).await;
         let topic = create_topics_request::CreatableTopic {
             name: "chosen".to_owned(),
             num_partitions: 1,

@@ -1,6 +1,6 @@
 //! Routes the creation of topics and partitions. Those that belong to a mirror that forwards
 //! writes are created at its source, and the response waits until they are mirrored. All others go
-//! to the controller. The caller's rights have been checked.
+//! to the controller. The caller's permissions have been checked.
 //!
 //! While the source is down, a request waits. After a failover it goes to the controller, so that
 //! an application that needs a new topic survives the outage like one that only writes.
@@ -303,7 +303,8 @@ impl Progress {
             let message = format!("The source of mirror '{mirror}' did not respond. {advice}");
             return request.refused_whole(timed_out, &message);
         };
-        let right = if matches!(request, Request::CreateTopics(_)) { "CREATE" } else { "ALTER" };
+        let permission =
+            if matches!(request, Request::CreateTopics(_)) { "CREATE" } else { "ALTER" };
         for row in results(&mut response) {
             let message = match row.code() {
                 _ if self.awaited.contains_key(row.name) => {
@@ -315,7 +316,7 @@ impl Progress {
                 }
                 ErrorCode::TopicAuthorizationFailed => {
                     format!(
-                        "The user of mirror '{mirror}' needs {right} on this topic at the source."
+                        "The user of mirror '{mirror}' needs {permission} on this topic at the source."
                     )
                 }
                 // Kafka Streams reads the messages of other errors.

@@ -36,8 +36,8 @@ fn leads(host: &Host) -> bool {
     host.consensus().is_some_and(|own| own.leadership().borrow().ready)
 }
 
-/// Serves a forwarded request with the rights of its sender. The broker has checked it too, but
-/// perhaps with older ACLs or other settings.
+/// Serves a forwarded request with the permissions of its sender. The broker has checked it too,
+/// but perhaps with older ACLs or other settings.
 pub(in crate::api) async fn on_forward(
     context: &RequestContext,
     forward: ForwardRequest,
@@ -63,7 +63,7 @@ async fn serve_as(
     let session = Arc::new(Session { principal, ..Session::anonymous(address) });
     let version = forward.api_version;
     let sender = RequestContext { session, version, ..context.clone() };
-    // A retry gets the first response, even if the request removed the right that it needed.
+    // A retry gets the first response, even if the request removed the permission that it needed.
     let is_retry = context.broker.host.newest_image().responses.get(forward.request_id).is_some();
     if is_retry || sender.access().is_unrestricted() {
         return Ok(quorum::on_forward(context, forward).await);

@@ -47,7 +47,7 @@ pub async fn find_coordinator(
     let many = context.version >= MANY_KEYS_VERSION;
     let keys = if many { request.coordinator_keys } else { vec![request.key] };
     if keys.is_empty() {
-        // No right has been checked, so no internal topic may be created.
+        // No permission has been checked, so no internal topic may be created.
         return FindCoordinatorResponse::default();
     }
     let kind = kind_of(request.key_type, context.version);

@@ -128,7 +128,8 @@ fn awaits_acls(access: &Access<'_>, image: &MetadataImage, topic: &TopicImage) -
         && !access.allows(Operation::Write, ResourceType::Topic, &topic.name)
 }
 
-/// Checks the rights to a requested topic; `creates` says whether a missing one would be created.
+/// Checks the permissions to a requested topic; `creates` says whether a missing one would be
+/// created.
 fn check(
     access: &Access<'_>,
     image: &MetadataImage,

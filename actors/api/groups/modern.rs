@@ -53,7 +53,7 @@ pub(super) trait Description {
 
     fn refused(group_id: String, error: GroupError) -> Self;
 
-    /// Adds the caller's rights on the group, unless the entry reports an error.
+    /// Adds the caller's permissions on the group, unless the entry reports an error.
     fn add_authorized_operations(&mut self, context: &RequestContext);
 }
 

@@ -1,6 +1,6 @@
 //! StreamsGroupHeartbeat and StreamsGroupDescribe, versions 0 and 1 (KIP-1071), and
 //! StreamsGroupTopologyDescriptionUpdate, version 0 (KIP-1331). Checks the caller's access to a
-//! topology's topics, and creates the internal ones with the caller's rights and quota.
+//! topology's topics, and creates the internal ones with the caller's permissions and quota.
 //!
 //! Kafka stores descriptions of topologies only through a Java plugin, and has no such plugin by
 //! default. This broker responds as Kafka does without the plugin.

@@ -71,7 +71,7 @@ impl Overview {
     }
 }
 
-/// Describes the mirrors that a request names. It checks no rights.
+/// Describes the mirrors that a request names. It checks no permissions.
 pub async fn describe(
     broker: &Arc<Broker>,
     request: DescribeMirrorDetailsRequest,

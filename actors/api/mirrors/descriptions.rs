@@ -22,7 +22,7 @@ use crate::request::context::RequestContext;
 /// Upper limit for the time that a description waits for stops.
 const AWAIT_STOPS_MAX: Duration = Duration::from_secs(5);
 
-/// The mirrors of a request, divided by the caller's right to describe them.
+/// The mirrors of a request, divided by the caller's permission to describe them.
 struct RequestedMirrors {
     allowed: Vec<String>,
     denied: Vec<String>,

@@ -1,5 +1,5 @@
 //! Replaces Apache Kafka's newer names for a mirror's settings with ours. That happens before
-//! rights are checked, so all other code knows each setting by one name.
+//! permissions are checked, so all other code knows each setting by one name.
 
 use protocol::api::Request;
 use raft::ResourceKind;

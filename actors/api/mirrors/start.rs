@@ -165,7 +165,7 @@ async fn try_start(
             })
     })
     .await;
-    // The controller may have refused some, for lack of a right.
+    // The controller may have refused some, for lack of a permission.
     to_retry.retain(|name| started.contains(name));
     retry::everywhere(context, to_retry, discard).await;
     results.extend(refused);
@@ -537,9 +537,9 @@ mod tests {
     #[test]
     fn names_are_resolved_and_missing_ones_refused() {
         let mut listing = listing(&[("a", 1, false)]);
-        let right = "DESCRIBE on topic c".to_owned();
+        let permission = "DESCRIBE on topic c".to_owned();
         listing.refused.insert(TopicName::from("b"), SourceError::TopicDeleted);
-        listing.refused.insert(TopicName::from("c"), SourceError::NotAuthorized { right });
+        listing.refused.insert(TopicName::from("c"), SourceError::NotAuthorized { permission });
         let mut topics = vec![named("a"), named("b"), named("c")];
         let refused = resolve_names(&mut topics, &listing);
         assert_eq!(topics.len(), 1);

@@ -249,10 +249,10 @@ fn replica_of(
     } else {
         (request.replica_id, -1)
     };
-    let has_right = || context.access().check_cluster(Operation::ClusterAction).is_ok();
+    let has_permission = || context.access().check_cluster(Operation::ClusterAction).is_ok();
     match id {
         ..0 => Ok(None),
-        _ if context.is_broker() && has_right() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
+        _ if context.is_broker() && has_permission() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
         _ => Err(ErrorCode::TopicAuthorizationFailed),
     }
 }

@@ -150,7 +150,8 @@ async fn begin_topic(
         Some(found) if raft::is_internal(&found.name) => Some(ErrorCode::InvalidTopicException),
         Some(_) => None,
     };
-    let checked = check_rights(context, transactional_id, found.map(|it| &it.name), &topic.name);
+    let checked =
+        check_permissions(context, transactional_id, found.map(|it| &it.name), &topic.name);
     let refusal = checked.err().map(Denial::code).or(refusal);
     let topic_id = found.map_or(TopicId(topic.topic_id), |found| found.id);
     let rules = found.map(|found| rules(context, &found.name)).unwrap_or_default();
@@ -171,7 +172,7 @@ async fn begin_topic(
 }
 
 /// A missing topic is checked by its name too, so that the error does not reveal which exist.
-fn check_rights(
+fn check_permissions(
     context: &RequestContext,
     transactional_id: Option<&str>,
     found: Option<&TopicName>,

@@ -201,7 +201,7 @@ impl Transaction<'_> {
             ErrorCode::TransactionAbortable if self.protocol == TransactionProtocol::Original => {
                 ErrorCode::InvalidTxnState
             }
-            // It is this broker that lacks the right.
+            // It is this broker that lacks the permission.
             ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
             // The last is for the other partitions if the coordinator does not know one yet.
             ErrorCode::NotCoordinator

@@ -165,7 +165,7 @@ impl MirrorFetcherState {
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::InconsistentTopicId => self.follow(id, leader),
-            ErrorCode::TopicAuthorizationFailed => self.lacks_right(id),
+            ErrorCode::TopicAuthorizationFailed => self.lacks_permission(id),
             ErrorCode::CorruptMessage => self.refused(id, ErrorCode::CorruptMessage),
             code if code.is_retriable() => self.hold_back(id),
             code => self.refused(id, code),
@@ -185,12 +185,12 @@ impl MirrorFetcherState {
         self.end(id, SourceEvent::Failed(SourceError::Other { reason }));
     }
 
-    fn lacks_right(&mut self, id: TopicIdPartition) {
+    fn lacks_permission(&mut self, id: TopicIdPartition) {
         let Some(assigned) = self.partitions.get(&id) else {
             return;
         };
-        let right = format!("READ on topic {}", assigned.partition.topic);
-        self.end(id, SourceEvent::Failed(SourceError::NotAuthorized { right }));
+        let permission = format!("READ on topic {}", assigned.partition.topic);
+        self.end(id, SourceEvent::Failed(SourceError::NotAuthorized { permission }));
     }
 
     fn hold_back(&mut self, id: TopicIdPartition) {

@@ -356,7 +356,7 @@ impl SourceTopic {
                     .collect(),
             },
             ErrorCode::UnknownTopicOrPartition => SourceTopic::Missing { brokers: 0 },
-            ErrorCode::TopicAuthorizationFailed => SourceTopic::Refused(missing_right(name)),
+            ErrorCode::TopicAuthorizationFailed => SourceTopic::Refused(missing_permission(name)),
             code => SourceTopic::Refused(SourceError::Other {
                 reason: format!("the source's metadata of topic {name}: {}", code.message()),
             }),
@@ -364,8 +364,8 @@ impl SourceTopic {
     }
 }
 
-fn missing_right(topic: &TopicName) -> SourceError {
-    SourceError::NotAuthorized { right: format!("DESCRIBE on topic {topic}") }
+fn missing_permission(topic: &TopicName) -> SourceError {
+    SourceError::NotAuthorized { permission: format!("DESCRIBE on topic {topic}") }
 }
 
 /// The names of the source's mirrors that copy from the cluster `ours`.
@@ -430,8 +430,8 @@ fn check_response(api: &str, code: i16) -> Result<(), SourceError> {
     if code == MirrorErrorCode::MirrorAuthorizationFailed.code()
         || known == ErrorCode::ClusterAuthorizationFailed
     {
-        let right = "DESCRIBE on its cluster mirrors".to_owned();
-        return Err(SourceError::NotAuthorized { right });
+        let permission = "DESCRIBE on its cluster mirrors".to_owned();
+        return Err(SourceError::NotAuthorized { permission });
     }
     match known {
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),

@@ -126,8 +126,8 @@ fn settings_of(
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => {}
         ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
-            let right = format!("DESCRIBE_CONFIGS on topic {name}");
-            return Err(SourceError::NotAuthorized { right });
+            let permission = format!("DESCRIBE_CONFIGS on topic {name}");
+            return Err(SourceError::NotAuthorized { permission });
         }
         code => {
             let reason =

@@ -13,7 +13,7 @@ use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::sync::groups::{are_groups_hidden, fetch};
-use crate::mirrors::sync::write_rights::is_allowed_on_cluster;
+use crate::mirrors::sync::write_permissions::is_allowed_on_cluster;
 
 impl SourceChecker<'_> {
     /// Queries every broker of the source about the groups that read the running topics.

@@ -102,8 +102,8 @@ mod tests {
             let settings = TopicSettings::from([(name.clone(), Err(error))]);
             min_isr_of(&settings, &name).unwrap_err().0
         };
-        let right = "DESCRIBE_CONFIGS on topic a".to_owned();
-        assert_eq!(shortfall(SourceError::NotAuthorized { right }), Shortfall::Denied);
+        let permission = "DESCRIBE_CONFIGS on topic a".to_owned();
+        assert_eq!(shortfall(SourceError::NotAuthorized { permission }), Shortfall::Denied);
         assert_eq!(shortfall(SourceError::NotLeader), Shortfall::Unknown);
     }
 

@@ -58,7 +58,7 @@ pub(super) struct SourceGroups {
     pub(super) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<Error>,
-    /// The groups whose error is a missing right.
+    /// The groups whose error is a missing permission.
     pub(super) denied: Vec<String>,
     /// The patterns that selected them, unless the mirror copies no group.
     pub(super) patterns: Option<TopicPatterns>,

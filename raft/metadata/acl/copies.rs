@@ -156,7 +156,7 @@ impl MetadataImage {
         let is_of_stopped =
             |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
         // A new permission for a prefix also reaches stopped topics, so its exceptions come along.
-        // But no right here is taken away: a denial may be meant to close only the old topic.
+        // But no permission here is taken away: a denial may be meant to close only the old topic.
         let held = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
         let new = theirs.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
         let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));

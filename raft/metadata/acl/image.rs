@@ -15,7 +15,7 @@ use crate::metadata::mirror_name::MirrorName;
 
 pub(super) const EVERYONE: &str = "User:*";
 
-/// Whose rights are looked up.
+/// Whose permissions are looked up.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
     /// Type and name, such as `User:alice`.

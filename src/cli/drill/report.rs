@@ -77,7 +77,7 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
     let always = [
         "The drill did not test whether applications can reach the standby, log in and resume \
          their work. It ran no application, and tested none of their addresses, passwords, \
-         certificates and rights.",
+         certificates and permissions.",
         "The drill did not measure how long a real outage lasts. The failover was timed with one \
          node on the drill's machine. That time leaves out noticing the outage, deciding, and \
          moving the clients.",

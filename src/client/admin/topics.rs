@@ -83,7 +83,7 @@ impl Admin {
         let mut request = metadata_request(Some(names));
         request.include_topic_authorized_operations = true;
         let mut response: MetadataResponse = self.retry(|| self.call_any(request.clone())).await?;
-        // The sign bit stands for unknown rights.
+        // The sign bit stands for unknown permissions.
         response.topics.retain(|it| it.topic_authorized_operations & (operation | i32::MIN) == 0);
         Ok(response.topics.into_iter().filter_map(|topic| topic.name).collect())
     }

@@ -43,7 +43,7 @@ use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records};
-pub use self::plan::refusal::{OffsetConflict, Refusal, Right, StayingTopics};
+pub use self::plan::refusal::{OffsetConflict, Permission, Refusal, StayingTopics};
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
@@ -286,12 +286,12 @@ impl<'a> Backfill<'a> {
             Err(Error::Refused(refusals)) => Ending::Refused(refusals),
             Err(error) => Ending::Failed(error),
         };
-        let lacks_filler_right = topics::of(&self.partitions)
+        let lacks_filler_permission = topics::of(&self.partitions)
             .chain(topics::of(&self.finished))
-            .any(|topic| topic.fillers == Fillers::Never(Shift::NoRight));
+            .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
         Report {
             ending,
-            lacks_filler_right,
+            lacks_filler_permission,
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             finished: self.finished.iter().map(PartitionReport::new).collect(),

@@ -35,7 +35,7 @@ async fn mark_mirror(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
     let request = TopicRequest::new(&rows[0].mirror, &topics);
     let check =
         SourceCheck { timeout_ms: TIMEOUT_MS, only_below_min_isr: true, ..Default::default() };
-    // The description itself reports a source that does not respond, or a missing right.
+    // The description itself reports a source that does not respond, or a missing permission.
     let status = admin.check_source(&request, check).await.unwrap_or_default();
     mark_rows(&status, rows);
 }

@@ -107,7 +107,7 @@ pub(super) async fn follow(
                         return Ok(description);
                     }
                 }
-                // The mirror was deleted meanwhile, or its rights changed.
+                // The mirror was deleted meanwhile, or its permissions changed.
                 Err(error) if error.refusal_code().is_some() => return Err(error),
                 Err(error) => on_progress(WaitStatus::without_response(error)),
             }

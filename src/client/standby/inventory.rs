@@ -61,7 +61,7 @@ pub async fn users(admin: &Admin) -> Result<BTreeSet<String>> {
     Ok(response.results.into_iter().map(|result| result.user).collect())
 }
 
-/// Whether the cluster checks ACLs. This needs no right, because a refusal is an answer too.
+/// Whether the cluster checks ACLs. This needs no permission, because a refusal is an answer too.
 pub async fn has_authorizer(admin: &Admin) -> Result<bool> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,

@@ -37,7 +37,8 @@ pub trait ClusterMetadata: Debug + Send {
     /// Changes after anything else here has changed.
     fn version(&self) -> i64;
 
-    /// The last version in which topics were created or deleted, or the rights to them changed.
+    /// The last version in which topics were created or deleted, or the permissions to them
+    /// changed.
     fn names_version(&self) -> i64;
 
     /// The id of a topic and its number of partitions.

@@ -189,7 +189,7 @@ pub enum SourceError {
     /// The mirror's user lacks a permission.
     NotAuthorized {
         /// The permission, such as `READ on topic orders`.
-        right: String,
+        permission: String,
     },
     /// The source refuses the mirror's user or certificate, or cannot be trusted.
     NotAuthenticated {
@@ -229,7 +229,7 @@ impl SourceError {
             SourceError::LeaderUnreachable { reason } => {
                 Problem::LeaderUnreachable { message: reason }
             }
-            SourceError::NotAuthorized { right } => Problem::NotAuthorized { permission: right },
+            SourceError::NotAuthorized { permission } => Problem::NotAuthorized { permission },
             SourceError::NotAuthenticated { reason } => {
                 Problem::NotAuthenticated { message: reason }
             }

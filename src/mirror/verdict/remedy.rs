@@ -21,9 +21,9 @@ pub enum Remedy {
     ElectCoordinators,
     /// Lets one replica of `__transaction_state` be enough.
     LowerCoordinatorMinIsr,
-    /// This remedy and all that follow grant the mirror's user a right at the source.
+    /// This remedy and all that follow grant the mirror's user a permission at the source.
     AllowReading,
-    /// Also retries the partitions that have failed for lack of that right.
+    /// Also retries the partitions that have failed for lack of that permission.
     AllowReadingAndRecover,
     AllowWriting,
     AllowGroups,

@@ -123,7 +123,8 @@ fn scope_arm(api: &Api<'_>) -> Option<String> {
     has_scope.then(|| format!("Request::{}(it) => {{ {} item }}", api.name, narrow(&values)))
 }
 
-/// There is no arm unless it finds a name for each topic: a right on some would not be checked.
+/// There is no arm unless it finds a name for each topic: a permission on some would not be
+/// checked.
 fn mirror_topics_arm(api: &Api<'_>) -> Option<String> {
     let Api { name, request, .. } = api;
     request.fields.iter().find(|field| field.mark == Some(Mark::Mirror))?;

@@ -1,5 +1,5 @@
 //! Turns the arguments of the ACL tool into the ACLs they stand for. Options that would have no
-//! effect are refused, because the result would be other rights than intended.
+//! effect are refused, because the result would be other permissions than intended.
 
 use std::collections::BTreeSet;
 
@@ -30,9 +30,10 @@ pub fn action(arguments: &Arguments) -> Result<Action> {
         return Ok(Action::List(resources.into_iter().map(|(_, filter)| filter).collect()));
     }
     ensure!(!resources.is_empty(), "name a resource, such as --topic NAME or --cluster");
-    let names_rights = arguments.producer || arguments.consumer || !arguments.operation.is_empty();
-    if (arguments.add || names_rights) && !allows && !denies {
-        bail!("say whose rights these are, with --allow-principal or --deny-principal");
+    let names_permissions =
+        arguments.producer || arguments.consumer || !arguments.operation.is_empty();
+    if (arguments.add || names_permissions) && !allows && !denies {
+        bail!("say whose permissions these are, with --allow-principal or --deny-principal");
     }
     if arguments.add
         && matches!(arguments.resource_pattern_type, PatternType::Any | PatternType::Match)
@@ -86,7 +87,7 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
     let chosen = roles.into_iter().filter(|(is_chosen, of, _)| *is_chosen && *of == kind);
     let operations: Vec<Operation> =
         chosen.flat_map(|(_, _, operations)| operations).copied().collect();
-    ensure!(!operations.is_empty(), "the role has no rights on a {kind:?}: leave that out");
+    ensure!(!operations.is_empty(), "the role has no permissions on a {kind:?}: leave that out");
     Ok(operations)
 }
 
@@ -131,15 +132,15 @@ mod tests {
             ("--add --remove", "cannot be used with"),
             ("--list ALICE", "cannot be used with"),
             ("--add ALICE", "name a resource"),
-            ("--add --topic t", "say whose rights"),
-            ("--remove --topic t --operation read", "say whose rights"),
+            ("--add --topic t", "say whose permissions"),
+            ("--remove --topic t --operation read", "say whose permissions"),
             ("--add --topic t --allow-principal alice", "TYPE:NAME"),
             ("--add ALICE --topic t --deny-host ::1", "needs --deny-principal"),
             ("--add ALICE --topic t --operation fly", "no such operation"),
             ("--add ALICE --cluster-mirror m --operation Read", "has no operation Read"),
             ("--add ALICE --topic t --resource-pattern-type MATCH", "literal or prefixed"),
             ("--add ALICE --topic t --consumer", "--group"),
-            ("--add ALICE --topic t --producer --group g", "no rights on a Group"),
+            ("--add ALICE --topic t --producer --group g", "no permissions on a Group"),
         ] {
             let message = parse(line).unwrap_err().to_string();
             assert!(message.contains(expected), "{line}: {message}");

@@ -62,8 +62,8 @@ Exit codes:
   3  it was refused or not confirmed, and nothing was changed";
 
 const FORWARDING: &str = "\
-The standby will accept writes, and forward them to Kafka under its own login. Besides the rights \
-for copying, that login needs these rights on Kafka:
+The standby will accept writes, and forward them to Kafka under its own login. Besides the \
+permissions for copying, that login needs these permissions on Kafka:
 - Write on the topics
 - Create, Alter and Delete on the topics, if applications create topics, add partitions or delete \
 records, as Kafka Streams does";
@@ -300,8 +300,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     }
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
         dialog.say(
-            "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant rights on \
-             the standby too. To manage the standby's ACLs yourself, add --copy-acls=false.",
+            "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant \
+             permissions on the standby too. To manage the standby's ACLs yourself, add --copy-acls=false.",
         );
     }
     if turns_on(config::MIRROR_WRITES, |value| value == "forward") {

@@ -60,7 +60,7 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
         }
         Blocker::MissingPermission { permission, names } => permission_text(*permission, names),
         Blocker::MirrorCannotRead { topics } => format!(
-            "On Kafka, give the mirror's user the rights Read and DescribeConfigs on the new \
+            "On Kafka, give the mirror's user the permissions Read and DescribeConfigs on the new \
              topics ({}), and run this command again.",
             some_of(topics)
         ),

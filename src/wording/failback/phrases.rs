@@ -48,7 +48,9 @@ pub(super) fn shift_reason(shift: Shift) -> &'static str {
         Shift::Occupied => {
             "Kafka has other records or markers at those offsets, or has refused a write"
         }
-        Shift::NoRight => "filling unused offsets needs the permission ClusterAction on Kafka",
+        Shift::NoPermission => {
+            "filling unused offsets needs the permission ClusterAction on Kafka"
+        }
         Shift::LargeGaps => "compaction or retention has left gaps too large to fill",
         Shift::Requested => "you chose to shift the offsets",
         Shift::Stranded => "records that only the standby has committed are written again",

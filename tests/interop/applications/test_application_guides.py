@@ -90,7 +90,7 @@ def test_forwarding_guide_loses_no_record_of_a_running_producer(tmp_path):
         reader.set_up()
         reader.paste("create --forward", "kafka-acls")
         reader.paste("kafka-acls")
-        assert "kafka-acls" not in reader.await_status(READY), "the guide leaves out a right"
+        assert "kafka-acls" not in reader.await_status(READY), "the guide leaves out a permission"
         reader.paste("standby status", READY)
         reader.paste("--failover-after", "Automatic failover is")
         reader.paste("standby disarm", "is disarmed")

@@ -159,9 +159,9 @@ def test_standby_does_not_arm_while_the_source_may_hide_groups():
         standby.run("create", "--from", str(login), "--on", cluster.bootstrap, "--yes", "--force",
                     "--forward", "--failover-after", "1m")
 
-        def lacks_right():
+        def lacks_permission():
             status = json.loads(standby.run("status", "--json"))["automaticFailover"]
             return "to see all groups" in str(status["reason"])
-        harness.eventually(lacks_right, interval=1)
+        harness.eventually(lacks_permission, interval=1)
         admin.run(f"{allow} --cluster --operation Describe")
-        harness.eventually(lambda: not lacks_right(), interval=1)
+        harness.eventually(lambda: not lacks_permission(), interval=1)

@@ -20,7 +20,7 @@ from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
 from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
 from harness.mirroring.backfill import READ_ONLY, REFUSED, RoundTrip, codes, exported
 from harness.security.certificates import Issuer
-from harness.security.secured_kafka import RIGHTS, SECRET, SecuredKafka, login
+from harness.security.secured_kafka import PERMISSIONS, SECRET, SecuredKafka, login
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 
@@ -555,15 +555,15 @@ def test_export_leaves_out_aborted_and_backfilled_records_and_overwrites_no_file
     assert trip.file.read_text() == "precious"
 
 
-def log_in(trip, issuer, *rights):
-    """Lets the tool use a new user, who has a mirror's rights and these."""
+def log_in(trip, issuer, *permissions):
+    """Lets the tool use a new user, who has a mirror's permissions and these."""
     trip.kafka.set_password(trip.topic, SECRET)
-    trip.kafka.set_rights(trip.topic, [*RIGHTS, *rights])
+    trip.kafka.set_permissions(trip.topic, [*PERMISSIONS, *permissions])
     trip.connect(trip.kafka.listener("SASL"), **login(issuer, user=trip.topic))
 
 
 @pytest.mark.long
-def test_offsets_shift_without_the_right_to_write_markers(rough, issuer):
+def test_offsets_shift_without_the_permission_to_write_markers(rough, issuer):
     log_in(rough, issuer, (AclOperation.WRITE, ResourceType.TOPIC),
            (AclOperation.READ, ResourceType.GROUP))
     rough.fail_over()

@@ -118,7 +118,7 @@ class Operator(Shell):
     def next(self, *patterns):
         self.expect(self.blocks.pop(0), *patterns)
 
-    def rights_of_mirror(self):
+    def permissions_of_mirror(self):
         listed = self.run("on_kafka kafka-acls --list")
         return sorted(re.findall(r"User:mirror, .*operation=(\w+)", listed))
 
@@ -152,9 +152,9 @@ def kafka(request, tmp_path):
         kafka.set_password("admin", SECRET)
         kafka.set_password("billing", "billing-secret", [ScramMechanism.SCRAM_SHA_512])
         for topic in TOPICS:
-            kafka.set_rights("billing", [(AclOperation.READ, ResourceType.TOPIC),
+            kafka.set_permissions("billing", [(AclOperation.READ, ResourceType.TOPIC),
                                          (AclOperation.WRITE, ResourceType.TOPIC)], name=topic)
-        kafka.set_rights("billing", [(AclOperation.READ, ResourceType.GROUP),
+        kafka.set_permissions("billing", [(AclOperation.READ, ResourceType.GROUP),
                                      (AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID)],
                          name="billing")
         for topic in TOPICS:
@@ -189,8 +189,8 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
                       "--entity-name billing")
         operator.next("(?<!NOT )READY")
         operator.next("invoices orders")
-        rights_to_copy = operator.rights_of_mirror()
-        assert "READ" in rights_to_copy
+        permissions_to_copy = operator.permissions_of_mirror()
+        assert "READ" in permissions_to_copy
         operator.next(r"The drill passed\.")
         [report] = tmp_path.glob("drill-*.json")
         assert json.loads(report.read_text())["passed"]
@@ -244,7 +244,8 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
         billing.bill(160)
     operator.next()
     operator.next()
-    harness.eventually(lambda: operator.rights_of_mirror() == rights_to_copy, what="fewer rights")
+    harness.eventually(lambda: operator.permissions_of_mirror() == permissions_to_copy,
+                       what="fewer permissions")
     operator.next("(?<!NOT )READY")
     operator.expect("heliograph kafka-mirrors --verify --mirror main --mirror-config "
                     f"kafka.properties --bootstrap-server {standby.bootstrap} --command-config "

@@ -124,7 +124,7 @@ def test_topic_that_the_mirror_may_not_read(pair):
 
 
 @pytest.mark.long
-def test_right_to_read_that_is_revoked(pair):
+def test_permission_to_read_that_is_revoked(pair):
     at_source(pair.kafka, f"acls --remove --force {MIRROR_MAY} Read --topic wages")
     pair.repair("may not read topics at the source: wages")
 
@@ -174,7 +174,7 @@ def test_topic_that_would_refuse_writes_on_the_standby(pair):
 
 
 @pytest.mark.long
-def test_forwarding_without_the_right_to_write(pair):
+def test_forwarding_without_the_permission_to_write(pair):
     pair.admin.set("m", "mirror.writes=forward")
     pair.repair("WRITE")
     pair.admin.set("m", "mirror.writes=refuse")

@@ -81,8 +81,8 @@ def set_password(kafka, user, password):
     at_source(kafka, f"configs --alter --user {user} --add-config {credential}")
 
 
-def allow(kafka, user, right):
-    at_source(kafka, f"acls --add --allow-principal User:{user} --operation {right}")
+def allow(kafka, user, permission):
+    at_source(kafka, f"acls --add --allow-principal User:{user} --operation {permission}")
 
 
 class Release:
@@ -294,8 +294,8 @@ def test_no_record_is_lost_through_new_volumes_secrets_upgrades_and_a_failover(r
             during.check()
             during.producer.stop()
 
-        for right in "Write --topic orders", "Read --group *", "ClusterAction --cluster":
-            allow(kafka, "mirror", right)
+        for permission in "Write --topic orders", "Read --group *", "ClusterAction --cluster":
+            allow(kafka, "mirror", permission)
         failback = "failback --yes --leave-behind local-audit"
         assert "follows Kafka again" in release.standby(failback, "standby-2")
         assert "no setting differs" in release.upgrade()

@@ -1,4 +1,4 @@
-"""A user without any right takes all that it can get. The node's memory stays within its budgets,
+"""A user without any permission takes all that it can get. The node's memory stays within its budgets,
 and another user keeps writing."""
 
 import contextlib

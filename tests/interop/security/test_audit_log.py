@@ -19,7 +19,7 @@ LOGINS = ('org.apache.kafka.common.security.plain.PlainLoginModule required '
 
 @pytest.fixture(scope="module")
 def cluster():
-    """Tools need no login and have every right. Bob has a listener of his own."""
+    """Tools need no login and have every permission. Bob has a listener of his own."""
     settings = {
         **servers.CHAOS, "super.users": "User:ANONYMOUS", "sasl.enabled.mechanisms": "PLAIN",
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -20,7 +20,7 @@ GROWTH_MAX = 3
 # Less CPU time than this is mostly noise.
 SECONDS_MIN = 0.05
 # These errors would mean that a request has not reached its handler or its coordinator: no
-# coordinator or controller, or no right.
+# coordinator or controller, or no permission.
 NOT_REACHED = {14, 15, 16, 41, 29, 30, 31, 53}
 # Some large request of each of these has to succeed.
 SUCCEEDING = """AlterShareGroupOffsets ConsumerGroupHeartbeat CreateAcls CreateTopics Fetch

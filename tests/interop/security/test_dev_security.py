@@ -81,7 +81,7 @@ def test_first_user_logs_in_with_each_mechanism(closed, mechanism):
     assert write({**settings, "sasl.password": "his"}) == "_AUTHENTICATION"
 
 
-def test_other_users_have_no_rights(closed):
+def test_other_users_have_no_permissions(closed):
     assert write(librdkafka(closed, "bob")) == "TOPIC_AUTHORIZATION_FAILED"
 
 

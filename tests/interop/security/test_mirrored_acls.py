@@ -1,4 +1,4 @@
-"""Applications keep their rights through a failover and a failback, with real logins."""
+"""Applications keep their permissions through a failover and a failback, with real logins."""
 
 import contextlib
 import subprocess
@@ -11,7 +11,7 @@ from harness.security.users import PLAIN, User, login
 pytestmark = pytest.mark.mirroring
 
 USERS = ["admin", "mirror", "oncall", "shop"]
-RIGHTS = [
+PERMISSIONS = [
     "--allow-principal User:shop --producer --consumer --topic ord --group bill "
     "--resource-pattern-type prefixed",
     "--deny-principal User:shop --operation Read --topic ordeal",
@@ -27,7 +27,7 @@ def heliograph(topics=()):
     return harness.Heliograph(nodes=1, arguments=["--acls", *arguments])
 
 
-def rights_of_shop(bootstrap):
+def permissions_of_shop(bootstrap):
     """Returns the actions that were not denied. Commits of the group billing must succeed."""
     settings = {"bootstrap.servers": bootstrap, "security.protocol": "SASL_PLAINTEXT",
                 "sasl.mechanism": "PLAIN", "sasl.username": "shop", "sasl.password": "x",
@@ -55,7 +55,7 @@ def rights_of_shop(bootstrap):
 
 
 def move(bootstrap, destination):
-    """Mirrors the topics with their ACLs and cuts over, with the rights that the guide lists."""
+    """Mirrors the topics with their ACLs and cuts over, with the permissions that the guide lists."""
     admin, oncall = User(destination, "admin"), User(destination, "oncall")
     admin.create("m", [f"bootstrap.servers={bootstrap}", "security.protocol=SASL_PLAINTEXT",
                        login("mirror"), "mirror.acl.include=*;*;*;*;User:(shop|mirror)"])
@@ -64,15 +64,15 @@ def move(bootstrap, destination):
     admin.run(f"{allow} AlterConfigs --operation Write --topic " + " --topic ".join(TOPICS))
     oncall.run(f"mirrors --start --mirror m --topics {','.join(TOPICS)} --wait")
     oncall.run(f"mirrors --stop --mirror m --topics {','.join(TOPICS)} --wait")
-    harness.eventually(lambda: rights_of_shop(destination.bootstrap) == EXPECTED,
-                       what="the same rights as at the source")
+    harness.eventually(lambda: permissions_of_shop(destination.bootstrap) == EXPECTED,
+                       what="the same permissions as at the source")
 
 
 def test_failover_and_failback_work_between_secured_clusters():
     with heliograph(TOPICS) as main, heliograph() as standby:
-        for right in RIGHTS:
-            User(main, "admin").run(f"acls --add {right}")
-        assert rights_of_shop(main.bootstrap) == EXPECTED
+        for permission in PERMISSIONS:
+            User(main, "admin").run(f"acls --add {permission}")
+        assert permissions_of_shop(main.bootstrap) == EXPECTED
         move(main.bootstrap, standby)
         User(standby, "admin").run(
             "acls --add --allow-principal User:mirror --operation Describe --cluster-mirror m")
@@ -81,7 +81,7 @@ def test_failover_and_failback_work_between_secured_clusters():
 
 def test_first_write_to_a_forwarded_new_topic_waits_for_its_acls():
     with heliograph(["orders"]) as main, heliograph() as standby:
-        User(main, "admin").run(f"acls --add {RIGHTS[0]}")
+        User(main, "admin").run(f"acls --add {PERMISSIONS[0]}")
         admin = User(standby, "admin")
         admin.create("m", [f"bootstrap.servers={main.bootstrap}", "mirror.writes=forward",
                            "security.protocol=SASL_PLAINTEXT", login("admin"),
@@ -102,7 +102,7 @@ def test_first_write_to_a_forwarded_new_topic_waits_for_its_acls():
 
 
 @pytest.mark.long
-def test_a_user_of_kafka_has_the_same_rights_after_a_failover():
+def test_a_user_of_kafka_has_the_same_permissions_after_a_failover():
     kafka = harness.Kafka()
     kafka.ports[0], kafka.controllers[0], port = harness.free_ports(3)
     secured = f"127.0.0.1:{port}"
@@ -119,10 +119,10 @@ def test_a_user_of_kafka_has_the_same_rights_after_a_failover():
             f'{PLAIN} user_shop="x" user_mirror="x";',
     }
     with kafka, heliograph() as standby:
-        for right in RIGHTS:
+        for permission in PERMISSIONS:
             subprocess.run([standby.binary, "kafka-acls", "--bootstrap-server", kafka.bootstrap,
-                            "--add", *right.split()], check=True, timeout=60)
+                            "--add", *permission.split()], check=True, timeout=60)
         for topic in TOPICS:
             harness.create_topic(kafka, topic, 1)
-        harness.eventually(lambda: rights_of_shop(secured) == EXPECTED, 60)
+        harness.eventually(lambda: permissions_of_shop(secured) == EXPECTED, 60)
         move(secured, standby)

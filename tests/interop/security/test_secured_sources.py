@@ -29,7 +29,7 @@ from harness.security.certificates import STORE_PASSWORD, Issuer
 from harness.security.secured_kafka import (
     MODULES,
     NOWHERE,
-    RIGHTS,
+    PERMISSIONS,
     SECRET,
     SESSION_SECONDS,
     SecuredKafka,
@@ -50,7 +50,7 @@ def issuer(tmp_path_factory):
 def source(issuer):
     with SecuredKafka(issuer) as kafka:
         kafka.set_password("alice", SECRET)
-        kafka.set_rights("alice", RIGHTS)
+        kafka.set_permissions("alice", PERMISSIONS)
         yield kafka
 
 
@@ -280,10 +280,11 @@ def test_secrets_are_not_described(source, destination, issuer, unique):
 @pytest.mark.long
 @pytest.mark.parametrize("right", [right for right in RIGHTS if right[1] == ResourceType.TOPIC],
                          ids=user_without)
-def test_missing_right_at_the_source_is_reported(source, destination, issuer, unique, right):
-    user, (operation, _) = user_without(right), right
-    source.set_rights(user, RIGHTS)
-    source.set_rights(user, [right], AclPermissionType.DENY)
+def test_missing_permission_at_the_source_is_reported(source, destination, issuer, unique,
+                                                      permission):
+    user, (operation, _) = user_without(permission), permission
+    source.set_permissions(user, PERMISSIONS)
+    source.set_permissions(user, [permission], AclPermissionType.DENY)
     topic, mirror = create_topic(source, unique("forbidden")), unique("mirror")
     cli = destination.mirrors()
     cli.create(mirror, source.listener("SASL"), **login(issuer, "PLAIN", user))
@@ -297,12 +298,13 @@ def test_missing_right_at_the_source_is_reported(source, destination, issuer, un
 
 
 @pytest.mark.long
-def test_missing_right_on_groups_is_reported_by_the_group_sync(source, issuer, unique):
+def test_missing_permission_on_groups_is_reported_by_the_group_sync(source, issuer, unique):
     """Kafka hides the groups instead of refusing. Topics are copied all the same."""
-    right = next(right for right in RIGHTS if right[1] == ResourceType.GROUP)
-    user = user_without(right)
-    source.set_rights(user, RIGHTS)
-    source.set_rights(user, [right], AclPermissionType.DENY)
+    permission = next(permission for permission in PERMISSIONS
+                      if permission[1] == ResourceType.GROUP)
+    user = user_without(permission)
+    source.set_permissions(user, PERMISSIONS)
+    source.set_permissions(user, [permission], AclPermissionType.DENY)
     refresh = {"mirror.metadata.refresh.interval.ms": 1000}
     with harness.Heliograph(nodes=1, overrides=refresh) as destination:
         mirror, _ = assert_mirrors(source, destination, unique, source.listener("SASL"),
@@ -313,11 +315,11 @@ def test_missing_right_on_groups_is_reported_by_the_group_sync(source, issuer, u
             return " ".join(text.split())
         harness.eventually(lambda: "sync of group offsets: the mirror's user sees no group "
                            "at the source: it needs DESCRIBE on groups" in described(), 20,
-                           "the missing right")
+                           "the missing permission")
         # A source may have no groups yet, which is no problem.
-        source.lift_denial(user, right)
+        source.lift_denial(user, permission)
         harness.eventually(lambda: "group offsets fails" not in described(), 20,
-                           "a sync with the right")
+                           "a sync with the permission")
 
 
 def test_unreachable_advertised_address_is_reported(source, destination, unique):
@@ -350,7 +352,8 @@ def test_unreachable_advertised_address_is_reported(source, destination, unique)
         refused.stderr)
 
 
-def test_missing_right_to_forward_is_reported_before_any_write(source, synced, issuer, unique):
+def test_missing_permission_to_forward_is_reported_before_any_write(source, synced, issuer,
+                                                                    unique):
     settings = {**login(issuer), "mirror.writes": "forward"}
     mirror, topic = assert_mirrors(source, synced, unique, source.listener("SASL"), settings)
 
@@ -360,13 +363,14 @@ def test_missing_right_to_forward_is_reported_before_any_write(source, synced, i
         return "needs WRITE" in done.stdout
     assert is_reported("status")
     harness.eventually(lambda: is_reported("--describe"), interval=0.2)
-    source.set_rights("alice", [(AclOperation.WRITE, ResourceType.TOPIC)], name=topic)
+    source.set_permissions("alice", [(AclOperation.WRITE, ResourceType.TOPIC)], name=topic)
     harness.eventually(lambda: not any(map(is_reported, ["status", "--describe"])), interval=0.2)
     produce(synced, topic, 10)
     wait_equal(source, synced, topic, 2)
 
 
-def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(source, issuer, unique):
+def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_permission(source, issuer,
+                                                                                unique):
     topic, hidden_topic = (create_topic(source, unique(it), 1) for it in ("shown", "hidden"))
     idle, hidden, of_hidden_topic, *deleted = (unique(f"group-{index}") for index in range(5))
     kept = {idle, hidden, of_hidden_topic}
@@ -385,9 +389,10 @@ def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(sourc
         standby.mirrors().start("dr", topic, hidden_topic)
         harness.eventually(lambda: groups_after_expiry() == {*kept, *deleted}, what="the copies")
         for kind, name in (ResourceType.GROUP, hidden), (ResourceType.TOPIC, hidden_topic):
-            source.set_rights("alice", [(AclOperation.ALL, kind)], AclPermissionType.DENY, name)
+            source.set_permissions("alice", [(AclOperation.ALL, kind)], AclPermissionType.DENY,
+                                   name)
         admin = harness.admin(source.bootstrap)
-        # The second group is deleted at least one whole check after the rights were lost.
+        # The second group is deleted at least one whole check after the permissions were lost.
         while deleted:
             group = deleted.pop()
             admin.delete_consumer_groups([group])[group].result(20)
@@ -396,10 +401,10 @@ def test_copied_offsets_expire_after_a_deletion_but_not_after_a_lost_right(sourc
 
 
 @pytest.mark.long
-def test_check_names_each_right_that_forwarding_lacks(source, destination, issuer, unique):
+def test_check_names_each_permission_that_forwarding_lacks(source, destination, issuer, unique):
     name = harness.create_topic(source, unique("forwarding"), 1)
     source.set_password(name, SECRET)
-    source.set_rights(name, [*RIGHTS, (AclOperation.WRITE, ResourceType.TOPIC)])
+    source.set_permissions(name, [*PERMISSIONS, (AclOperation.WRITE, ResourceType.TOPIC)])
     cli, admin = destination.mirrors(), harness.admin(destination.bootstrap)
     cli.create(name, source.listener("SASL"), **login(issuer, user=name),
                **{"mirror.writes": "forward", "mirror.transactional.ids": ".*"})
@@ -411,19 +416,19 @@ def test_check_names_each_right_that_forwarding_lacks(source, destination, issue
     def create():
         admin.create_topics([NewTopic(f"{name}-new", 1)])[f"{name}-new"].result(30)
 
-    source.set_rights(name, [(AclOperation.CREATE, ResourceType.TOPIC)], name=name)
+    source.set_permissions(name, [(AclOperation.CREATE, ResourceType.TOPIC)], name=name)
     with pytest.raises(KafkaException, match="needs CREATE on this topic at the source"):
         create()
-    source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)])
+    source.set_permissions(name, [(AclOperation.READ, ResourceType.GROUP)])
     for operation, resource in [("CREATE", "TOPIC"), ("ALTER", "TOPIC"), ("DELETE", "TOPIC"),
                                 ("WRITE", "TRANSACTIONAL_ID")]:
         finding = f"needs {operation} "
         assert finding in check()
-        source.set_rights(name, [(AclOperation[operation], ResourceType[resource])])
+        source.set_permissions(name, [(AclOperation[operation], ResourceType[resource])])
         harness.eventually(lambda finding=finding: finding not in check())
     assert "Flink's prepared transactions are not protected" in check()
     create()
-    source.set_rights(name, [(AclOperation.READ, ResourceType.GROUP)], AclPermissionType.DENY)
+    source.set_permissions(name, [(AclOperation.READ, ResourceType.GROUP)], AclPermissionType.DENY)
     harness.eventually(lambda: "READ on groups" in check())
     cli.must("--stop", "--mirror", name, "--topics", ".*", "--wait")
     cli.must("--delete", "--mirror", name)

@@ -1,4 +1,4 @@
-"""The commands of the chapter "Secure the cluster" work as printed, and so do the rights that the
+"""The commands of the chapter "Secure the cluster" work as printed, and so do the permissions that the
 reference gives to an operator."""
 
 import shutil
@@ -53,7 +53,7 @@ def machines(tmp_path):
         yield machines
 
 
-def test_operator_with_two_rights_fails_over_and_the_copied_acls_stay(machines):
+def test_operator_with_two_permissions_fails_over_and_the_copied_acls_stay(machines):
     for user in "billing", "oncall":
         machines.run(block("security", "--user billing").replace("billing", user))
     machines.run(START_SOURCE.format(port=harness.free_ports(10)[0]))

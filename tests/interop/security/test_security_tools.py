@@ -32,9 +32,9 @@ def ours(cluster, line, login=None, stdin="", code=0):
 def test_acls_of_mirrors_are_added_listed_and_removed(cluster):
     def acls(line, **options):
         return ours(cluster, f"kafka-acls {line}", **options)
-    rights = "--allow-principal User:op --operation Create --operation AlterConfigs"
-    assert acls(f"--add {rights} --cluster-mirror dr --cluster-mirror *").count("Adding") == 2
-    assert acls(f"--add {rights} --cluster-mirror dr").count("already exists") == 2
+    permissions = "--allow-principal User:op --operation Create --operation AlterConfigs"
+    assert acls(f"--add {permissions} --cluster-mirror dr --cluster-mirror *").count("Adding") == 2
+    assert acls(f"--add {permissions} --cluster-mirror dr").count("already exists") == 2
     assert acls("--list --cluster-mirror dr") == (
         "Current ACLs for resource "
         "`ResourcePattern(resourceType=CLUSTER_MIRROR, name=dr, patternType=LITERAL)`:\n"
@@ -80,14 +80,14 @@ def test_acls_and_output_equal_those_of_kafkas_tool(cluster):
         """Kafka prints in the order of its hash tables, with a space before the first entry."""
         return sorted(line.lstrip(" ") for line in text.splitlines())
 
-    for rights in [
+    for permissions in [
             "--allow-principal User:a --producer --consumer --idempotent --topic t --group g "
             "--transactional-id x --resource-pattern-type prefixed",
             "--allow-principal User:a --deny-principal User:b --deny-host 10.0.0.1 --topic * "
             "--cluster --user-principal User:c --delegation-token d"]:
-        added = kafkas(f"--add {rights}")
-        ours(cluster, f"kafka-acls --remove --force {rights}")
-        assert lines(ours(cluster, f"kafka-acls --add {rights}")) == lines(added)
-    for line in [f"--add {rights}", "--list", "--list --principal User:b",
+        added = kafkas(f"--add {permissions}")
+        ours(cluster, f"kafka-acls --remove --force {permissions}")
+        assert lines(ours(cluster, f"kafka-acls --add {permissions}")) == lines(added)
+    for line in [f"--add {permissions}", "--list", "--list --principal User:b",
                  "--list --topic tt --resource-pattern-type match"]:
         assert lines(ours(cluster, f"kafka-acls {line}")) == lines(kafkas(line))

@@ -316,7 +316,7 @@ def test_without_a_controller_responses_are_partial_and_say_why(cluster, console
     console.until("cluster", lambda it: it["controller"] and it["unhealthy"] == [])
 
 
-def test_a_secured_dev_has_a_token_with_every_right(secured):
+def test_a_secured_dev_has_a_token_with_every_permission(secured):
     url, token = secured.ready["console"].split("#token=")
     for route in READS:
         assert Console(url).status(route) == Console(url, token[:-1]).status(route) == 401
@@ -377,7 +377,7 @@ def test_a_server_has_no_console_without_its_token():
 
 
 @pytest.mark.long
-def test_missing_broker_rights_in_other_processes_are_reported():
+def test_missing_broker_permissions_in_other_processes_are_reported():
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     overrides = {"console.token": TOKEN, "allow.everyone.if.no.acl.found": "true",
                  "authorizer.class.name": authorizer}

@@ -19,7 +19,7 @@ from harness.protocol.share_offsets import ShareGroup
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
 GROUP = "<b>billing</b>"
-RIGHTS = ["--cluster-mirror main --operation Describe", "--group * --operation Describe",
+PERMISSIONS = ["--cluster-mirror main --operation Describe", "--group * --operation Describe",
           "--topic * --operation Read --operation DescribeConfigs",
           "--cluster --operation Describe"]
 
@@ -42,8 +42,8 @@ def standby(main, tmp_path_factory):
         settings.write_text(f"bootstrap.servers={main.bootstrap}\nmirror.check.exclude=PLAINTEXT")
         administer(cluster, f"mirrors --create --mirror main --mirror-config {settings}")
         administer(cluster, "mirrors --start --mirror main --topics orders,payments --wait")
-        for right in RIGHTS:
-            administer(cluster, f"acls --add --allow-principal User:auditor {right}")
+        for permission in PERMISSIONS:
+            administer(cluster, f"acls --add --allow-principal User:auditor {permission}")
         yield cluster
 
 

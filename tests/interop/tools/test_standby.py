@@ -448,7 +448,7 @@ def test_growing_backlog_shifts_offsets_only_after_an_answer(options, tmp_path):
         # The first pass backfills 6 transactions, the second 30, and the third 3.
         transact(6)
         new_transactions = iter([30, *[0] * 10, 3])
-        # The dry run and the real run each test the right to write markers first.
+        # The dry run and the real run each test the permission to write markers first.
         relay.run_before(WRITE_TXN_MARKERS, 3, slow_down_filler)
         output = operator.answer("y\ny", "failback", "--from", kafka.far, *options)
         assert output.index("not catching up") < output.index("Stop your applications")

@@ -120,7 +120,7 @@ def wait_for(watch, phrase):
     return harness.eventually(screen, 60, phrase)
 
 
-def test_watch_shows_each_change_and_names_a_missing_right(watched):
+def test_watch_shows_each_change_and_names_a_missing_permission(watched):
     admin, watch = watched
     admin.run("mirrors --pause --mirror main --topics orders")
     screen = wait_for(watch, "--resume")

@@ -1,5 +1,6 @@
-//! Requests for every API, each with the rights that it needs. The rights are written down here
-//! independently of the API table. Requests can be repeated, except where they delete a topic.
+//! Requests for every API, each with the permissions that it needs. The permissions are written
+//! down here independently of the API table. Requests can be repeated, except where they delete a
+//! topic.
 
 use protocol::api::{ApiKey, Request};
 use protocol::batch::BatchBuilder;
@@ -11,29 +12,29 @@ use raft::acl::ResourceType::{self, *};
 use super::{GROUP, MIRROR, TOPIC, build, each};
 use crate::mirroring::commands;
 
-pub type Right = (ResourceType, Operation);
+pub type Grant = (ResourceType, Operation);
 
 /// What a request is made from.
 pub struct Inputs {
     pub version: i16,
-    /// Existing topics. The matrix grants rights only on the first topic and the first group.
+    /// Existing topics. The matrix grants permissions only on the first topic and the first group.
     pub topics: Vec<(String, TopicId)>,
     pub groups: Vec<String>,
 }
 
 pub struct Case {
-    pub needs: Vec<Right>,
+    pub needs: Vec<Grant>,
     /// In a listing, the name that is left out in place of an error.
     pub hides: Option<&'static str>,
     pub to_controller: bool,
     pub request: Request,
 }
 
-pub fn case(needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn case(needs: &[Grant], request: impl Into<Request>) -> Case {
     Case { needs: needs.to_vec(), hides: None, to_controller: false, request: request.into() }
 }
 
-pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn listing(name: &'static str, needs: &[Grant], request: impl Into<Request>) -> Case {
     Case { hides: Some(name), ..case(needs, request) }
 }
 

@@ -1,5 +1,6 @@
-//! Every version of every API in the table: with no right, with each needed right missing or
-//! replaced by all others, with exactly enough, and with a forbidden item among allowed ones.
+//! Every version of every API in the table: with no permission, with each needed permission
+//! missing or replaced by all others, with exactly enough, and with a forbidden item among allowed
+//! ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -13,7 +14,7 @@ use protocol::messages::{CreateAclsRequest, CreateTopicsRequest, CreateTopicsRes
 use raft::acl::{Operation, ResourceType};
 use regex::Regex;
 
-use super::cases::{Case, Inputs, Right, cases};
+use super::cases::{Case, Grant, Inputs, cases};
 use super::kafka::Kafka;
 use super::transactions;
 use super::{ADMIN, GROUP, MIRROR, TOPIC, allow, build, call, caller, each, secured};
@@ -22,7 +23,7 @@ use crate::fixture::{Fixture, eventually};
 /// A topic and a group that nobody has rights on.
 const FORBIDDEN: &str = "forbidden";
 
-/// The APIs that need no right: they come before a login, or are refused to everyone.
+/// The APIs that need no permission: they come before a login, or are refused to everyone.
 const OPEN: [ApiKey; 7] = [
     ApiKey::ApiVersions,
     ApiKey::SaslHandshake,
@@ -56,7 +57,7 @@ impl Target {
 
     fn serves(&self, case: &Case, version: i16) -> bool {
         let Target::Kafka(kafka) = self else { return true };
-        case.needs.iter().all(|right| right.0 != ResourceType::ClusterMirror)
+        case.needs.iter().all(|permission| permission.0 != ResourceType::ClusterMirror)
             && kafka.serves(case.to_controller, case.request.api_key(), version)
     }
 
@@ -65,7 +66,7 @@ impl Target {
     }
 }
 
-/// What a response says about rights.
+/// What a response says about permissions.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     is_closed: bool,
@@ -108,12 +109,12 @@ impl Outcome {
     }
 }
 
-/// The sets of rights that are not enough for a case.
-fn insufficient(case: &Case) -> BTreeSet<Vec<Right>> {
+/// The sets of permissions that are not enough for a case.
+fn insufficient(case: &Case) -> BTreeSet<Vec<Grant>> {
     use Operation::*;
     let mut sets = BTreeSet::new();
     for needed in &case.needs {
-        let rest = || case.needs.iter().copied().filter(|right| right != needed);
+        let rest = || case.needs.iter().copied().filter(|permission| permission != needed);
         let suffices = |other: &Operation| match (needed.1, other) {
             (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
             (Alter, ClusterAction) | (ClusterAction, Alter)
@@ -132,15 +133,15 @@ fn insufficient(case: &Case) -> BTreeSet<Vec<Right>> {
     sets
 }
 
-/// The user who has exactly these rights.
-fn user(rights: &[Right]) -> String {
-    rights
+/// The user who has exactly these permissions.
+fn user(permissions: &[Grant]) -> String {
+    permissions
         .iter()
         .fold("u".to_owned(), |name, it| format!("{name}x{}y{}", it.0.code(), it.1.code()))
 }
 
-/// Every version of every API that needs rights. Deletions come last: listings would differ while
-/// they take effect.
+/// Every version of every API that needs permissions. Deletions come last: listings would differ
+/// while they take effect.
 fn rows() -> Vec<(ApiKey, i16)> {
     let guarded = ApiKey::ALL.iter().filter(|api| !OPEN.contains(api));
     let mut rows = Vec::from_iter(guarded.flat_map(|api| api.versions().map(|v| (*api, v))));
@@ -165,7 +166,7 @@ fn cases_with(
     cases(api, &Inputs { version, topics: topics.map(with_id).collect(), groups })
 }
 
-fn all_rights() -> BTreeSet<Vec<Right>> {
+fn all_permissions() -> BTreeSet<Vec<Grant>> {
     let all = rows().into_iter().flat_map(|(api, v)| cases_with(&BTreeMap::new(), api, v, 1));
     all.flat_map(|case| insufficient(&case).into_iter().chain([case.needs])).collect()
 }
@@ -173,11 +174,12 @@ fn all_rights() -> BTreeSet<Vec<Right>> {
 /// Creates the ACLs, the topics and the group, and returns the topics' ids.
 async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
     let mut acls = CreateAclsRequest::default();
-    for rights in all_rights() {
-        let is_known = |right: &&Right| {
-            right.0 != ResourceType::ClusterMirror || matches!(target, Target::Heliograph(_))
+    for permissions in all_permissions() {
+        let is_known = |permission: &&Grant| {
+            permission.0 != ResourceType::ClusterMirror || matches!(target, Target::Heliograph(_))
         };
-        acls.creations.extend(rights.iter().filter(is_known).map(|it| allow(&user(&rights), *it)));
+        acls.creations
+            .extend(permissions.iter().filter(is_known).map(|it| allow(&user(&permissions), *it)));
     }
     target.call(ADMIN, false, 3, acls.into()).await.unwrap();
     let mut names = BTreeSet::from_iter(rows().into_iter().map(|(api, v)| topic_for(api, v)));
@@ -214,16 +216,18 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
             assert_eq!(single[0].needs[0], (of, operation), "the table's rule for {api:?}");
         }
         for (number, (case, mixed)) in single.iter().zip(&mixed).enumerate() {
-            let denied = insufficient(case).into_iter().map(|rights| (case, rights, "too few"));
+            let denied =
+                insufficient(case).into_iter().map(|permissions| (case, permissions, "too few"));
             let mut trials = Vec::from_iter(denied);
             if mixed.request != case.request {
                 trials.push((mixed, case.needs.clone(), "mixed"));
             }
             trials.push((case, case.needs.clone(), "enough"));
-            for (case, rights, kind) in trials.iter().filter(|_| target.serves(case, version)) {
-                let outcome = target.outcome(&user(rights), case, version).await;
-                let label = format!("{api:?} v{version} case {number}, {kind}: {rights:?}");
-                if !is_expected(case, rights, kind, &outcome) {
+            for (case, permissions, kind) in trials.iter().filter(|_| target.serves(case, version))
+            {
+                let outcome = target.outcome(&user(permissions), case, version).await;
+                let label = format!("{api:?} v{version} case {number}, {kind}: {permissions:?}");
+                if !is_expected(case, permissions, kind, &outcome) {
                     faults.push(format!("{label}: unexpected {outcome:?}"));
                 }
                 outcomes.insert(label, outcome);
@@ -233,13 +237,15 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
     outcomes
 }
 
-fn is_expected(case: &Case, rights: &[Right], kind: &str, outcome: &Outcome) -> bool {
+fn is_expected(case: &Case, permissions: &[Grant], kind: &str, outcome: &Outcome) -> bool {
     let (api, denials) = (case.request.api_key(), outcome.denials());
-    let lacks_mirror =
-        case.needs.iter().any(|it| it.0 == ResourceType::ClusterMirror && !rights.contains(it));
+    let lacks_mirror = case
+        .needs
+        .iter()
+        .any(|it| it.0 == ResourceType::ClusterMirror && !permissions.contains(it));
     match kind {
         "enough" => {
-            let sees_all = rights.contains(&(ResourceType::Cluster, Operation::Describe));
+            let sees_all = permissions.contains(&(ResourceType::Cluster, Operation::Describe));
             let sees_all = sees_all || api == ApiKey::ListConfigResources;
             !outcome.is_denied() && (sees_all || !outcome.names.contains(&FORBIDDEN))
         }
@@ -258,7 +264,7 @@ async fn heliograph() -> Target {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_api_needs_exactly_its_rights() {
+async fn every_api_needs_exactly_its_permissions() {
     let mut faults = Vec::new();
     run(&heliograph().await, &mut faults).await;
     assert!(faults.is_empty(), "{}", faults.join("\n"));
@@ -268,7 +274,7 @@ async fn every_api_needs_exactly_its_rights() {
 #[ignore = "long: starts Apache Kafka"]
 async fn codes_and_hidden_names_equal_those_of_kafka() {
     let mut faults = Vec::new();
-    let kafka = Kafka::start(all_rights().iter().map(|rights| user(rights))).await;
+    let kafka = Kafka::start(all_permissions().iter().map(|permissions| user(permissions))).await;
     let theirs = run(&Target::Kafka(kafka), &mut faults).await;
     let ours = run(&heliograph().await, &mut faults).await;
     println!("compared {} of {} requests", theirs.len(), ours.len());

@@ -94,10 +94,10 @@ fn a_missing_topic_is_distinguished_from_another_one() {
     );
     // Without topic ids, a recreated topic cannot be detected.
     assert!(survey.leader(&partition("old", 1, 0)).is_ok());
-    let right = "DESCRIBE on topic secret".to_owned();
+    let permission = "DESCRIBE on topic secret".to_owned();
     assert_eq!(
         survey.leader(&partition("secret", 1, 0)),
-        Err(TopicFault::Failed(SourceError::NotAuthorized { right }))
+        Err(TopicFault::Failed(SourceError::NotAuthorized { permission }))
     );
     assert!(matches!(
         survey.leader(&partition("again", 2, 1)),

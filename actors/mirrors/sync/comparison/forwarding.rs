@@ -15,7 +15,7 @@ use raft::acl::Operation;
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::survey::metadata_request;
-use crate::mirrors::sync::write_rights;
+use crate::mirrors::sync::write_permissions;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect};
 
 /// A transactional id and a group that no application uses.
@@ -33,13 +33,13 @@ impl Comparer<'_> {
         if !topics.any(|topic| self.image.forwards_writes(topic.id)) {
             return Ok(Vec::new());
         }
-        let rights = write_rights::read(self.context).await?;
+        let permissions = write_permissions::read(self.context).await?;
         let denied = |operation| -> Vec<&str> {
-            rights.denied(operation).filter(|topic| !self.ignored.matches(topic)).collect()
+            permissions.denied(operation).filter(|topic| !self.ignored.matches(topic)).collect()
         };
         let examples = self.uncreatable_names().await?;
         let faults = [
-            Finding::about_topics(Problem::WritingDenied, rights.denied(Operation::Write)),
+            Finding::about_topics(Problem::WritingDenied, permissions.denied(Operation::Write)),
             Finding::about_topics(Problem::CreatingDenied, examples),
             Finding::about_topics(Problem::AddingPartitionsDenied, denied(Operation::Alter)),
             Finding::about_topics(Problem::DeletingRecordsDenied, denied(Operation::Delete)),
@@ -71,7 +71,7 @@ impl Comparer<'_> {
     }
 
     /// Examples of new topics that the mirror's user may not create. They resemble the mirror's
-    /// topics, but do not exist: a right on those topics alone would not be enough.
+    /// topics, but do not exist: a permission on those topics alone would not be enough.
     async fn uncreatable_names(&self) -> Result<Vec<String>, Error> {
         let included =
             TopicPatterns::new(&self.config.topics_include, &self.config.topics_exclude)?;
@@ -84,7 +84,8 @@ impl Comparer<'_> {
             .map(|name| TopicName::from(name.as_str()))
             .collect();
         if names.is_empty()
-            || write_rights::is_allowed_on_cluster(&self.context.client, Operation::Create).await?
+            || write_permissions::is_allowed_on_cluster(&self.context.client, Operation::Create)
+                .await?
         {
             return Ok(Vec::new());
         }
@@ -95,15 +96,18 @@ impl Comparer<'_> {
         let response: MetadataResponse =
             expect(self.context.client.call_any(request, SOURCE_TIMEOUT).await)?;
         let denied = response.topics.into_iter().filter(|topic| {
-            !write_rights::includes(topic.topic_authorized_operations, Operation::Create)
+            !write_permissions::includes(topic.topic_authorized_operations, Operation::Create)
         });
         Ok(denied.filter_map(|topic| topic.name).collect())
     }
 
     /// The first question is cheaper, and settles it for nearly every user of a secured source.
     async fn has_no_authorizer(&self) -> Result<bool, Error> {
-        Ok(write_rights::is_allowed_on_cluster(&self.context.client, Operation::ClusterAction)
-            .await?
+        Ok(write_permissions::is_allowed_on_cluster(
+            &self.context.client,
+            Operation::ClusterAction,
+        )
+        .await?
             && matches!(
                 acls::describe(self.context).await,
                 Err(Error::Problem(Problem::NoSourceAuthorizer))
@@ -125,8 +129,8 @@ impl Comparer<'_> {
         Ok(feature.map_or(0, |feature| feature.max_version_level))
     }
 
-    /// No API reports the rights on a transactional id, so this sends requests that are authorized
-    /// first and then always fail: their producer and their member do not exist.
+    /// No API reports the permissions on a transactional id, so this sends requests that are
+    /// authorized first and then always fail: their producer and their member do not exist.
     async fn is_transaction_denied(&self, ids: &[String]) -> Result<bool, Error> {
         let client = &self.context.client;
         if !self.ignored.matches(PROBE) {

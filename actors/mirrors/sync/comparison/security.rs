@@ -1,5 +1,5 @@
-//! Checks whether the source's applications could log in to this cluster, with the same rights and
-//! quotas. The mirror's own user is not an application, so it is left out.
+//! Checks whether the source's applications could log in to this cluster, with the same
+//! permissions and quotas. The mirror's own user is not an application, so it is left out.
 
 use std::collections::BTreeSet;
 

@@ -34,7 +34,7 @@ pub enum Shift {
     /// and accepted a later one.
     Occupied,
     /// The login at the source may not write the markers that serve as fillers.
-    NoRight,
+    NoPermission,
     /// Compaction or retention has left gaps that are too large to fill.
     LargeGaps,
     /// The operator has chosen to write no fillers.
@@ -378,10 +378,10 @@ mod tests {
 
     #[test]
     fn offsets_shift_only_where_fillers_are_needed_and_impossible() {
-        let no_right = Fillers::Never(Shift::NoRight);
+        let no_permission = Fillers::Never(Shift::NoPermission);
         let cases = [
-            (12, no_right, 0, None),
-            (13, no_right, 0, Some(Shift::NoRight)),
+            (12, no_permission, 0, None),
+            (13, no_permission, 0, Some(Shift::NoPermission)),
             (11, Fillers::Always, 0, Some(Shift::Occupied)),
             (50_012, Fillers::Always, 50_000, None),
             (512, Fillers::Limited, 500, None),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
-use self::refusal::{Refusal, Right, StayingTopics};
+use self::refusal::{Permission, Refusal, StayingTopics};
 use self::stranded::SpanningTransactions;
 use self::survey::SourceScan;
 use super::Backfill;
@@ -39,7 +39,7 @@ pub struct Plan {
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    missing_rights: Vec<Refusal>,
+    missing_permissions: Vec<Refusal>,
     staying_topics: Option<StayingTopics>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
@@ -48,7 +48,7 @@ pub struct Plan {
 impl Plan {
     /// The reasons why the plan may not be executed.
     pub fn refusals(&self) -> Vec<Refusal> {
-        let mut refusals = self.missing_rights.clone();
+        let mut refusals = self.missing_permissions.clone();
         refusals.extend(self.staying_topics.clone().map(Refusal::TopicsStayBehind));
         refusals.extend(self.open_transaction.clone().map(Refusal::OpenTransaction));
         refusals
@@ -78,13 +78,13 @@ impl Backfill<'_> {
         let ends = Box::pin(self.source_ends(timeout)).await?;
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
         let checkpoints = Box::pin(self.survey_all(&ends)).await?;
-        let missing_rights = Box::pin(self.missing_rights()).await?;
+        let missing_permissions = Box::pin(self.missing_permissions()).await?;
         let staying_topics = Box::pin(self.staying_topics()).await?;
         Ok(Plan {
             source_ends: ends.offsets,
             records_to_export: self.partitions.iter().map(Partition::records_to_export).sum(),
             open_transaction: ends.open_transaction,
-            missing_rights,
+            missing_permissions,
             staying_topics,
             checkpoints,
         })
@@ -142,19 +142,22 @@ impl Backfill<'_> {
         concurrently(surveys).await
     }
 
-    /// Checks the rights whose lack would otherwise show only in the middle of the run.
-    async fn missing_rights(&self) -> Result<Vec<Refusal>> {
+    /// Checks the permissions whose lack would otherwise show only in the middle of the run.
+    async fn missing_permissions(&self) -> Result<Vec<Refusal>> {
         let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
         let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
         let mut refusals = Vec::new();
-        let mut refuse = |right, names: Vec<String>| {
+        let mut refuse = |permission, names: Vec<String>| {
             if !names.is_empty() {
-                refusals.push(Refusal::MissingRight { right, names });
+                refusals.push(Refusal::MissingPermission { permission, names });
             }
         };
-        refuse(Right::WriteTopics, self.source.denied_topics(&self.topic_names, WRITE).await?);
-        refuse(Right::AlterTopics, self.source.denied_topics(&grown, ALTER).await?);
-        refuse(Right::ReadGroups, self.denied_groups().await?);
+        refuse(
+            Permission::WriteTopics,
+            self.source.denied_topics(&self.topic_names, WRITE).await?,
+        );
+        refuse(Permission::AlterTopics, self.source.denied_topics(&grown, ALTER).await?);
+        refuse(Permission::ReadGroups, self.denied_groups().await?);
         Ok(refusals)
     }
 }

@@ -25,7 +25,7 @@ pub struct Report {
     pub groups: Vec<Group>,
     pub records_exported: u64,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
-    pub lacks_filler_right: bool,
+    pub lacks_filler_permission: bool,
     pub warnings: Vec<Warning>,
 }
 

@@ -107,9 +107,9 @@ async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Optio
     if options.shifts_offsets {
         return Ok(Some(Shift::Requested));
     }
-    // The right applies to the whole cluster, so any topic can test it.
+    // The permission applies to the whole cluster, so any topic can test it.
     let Some(topic) = topics.first() else { return Ok(None) };
-    Ok(if topic.source.may_write_markers().await? { None } else { Some(Shift::NoRight) })
+    Ok(if topic.source.may_write_markers().await? { None } else { Some(Shift::NoPermission) })
 }
 
 /// The topics of sorted partitions, each once.

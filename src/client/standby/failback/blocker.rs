@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::new_topics::{Creation, NewTopics};
-use crate::mirrors::backfill::{PartitionReport, Refusal, Report, Right, Shift, StayingTopics};
+use crate::mirrors::backfill::{self, PartitionReport, Refusal, Report, Shift, StayingTopics};
 use crate::standby::applications::SCHEMAS_TOPIC;
 
 /// Why a failback does not go on until the operator has acted.
@@ -58,11 +58,11 @@ impl Blocker {
     /// Returns `None` for conflicting offsets, because the options choose between them.
     pub(super) fn of_refusal(refusal: &Refusal) -> Option<Blocker> {
         Some(match refusal.clone() {
-            Refusal::MissingRight { right, names } => {
-                let permission = match right {
-                    Right::WriteTopics => Permission::WriteTopics,
-                    Right::AlterTopics => Permission::AddPartitions,
-                    Right::ReadGroups => Permission::CommitOffsets,
+            Refusal::MissingPermission { permission, names } => {
+                let permission = match permission {
+                    backfill::Permission::WriteTopics => Permission::WriteTopics,
+                    backfill::Permission::AlterTopics => Permission::AddPartitions,
+                    backfill::Permission::ReadGroups => Permission::CommitOffsets,
                 };
                 Blocker::MissingPermission { permission, names }
             }
@@ -101,7 +101,7 @@ pub(super) fn of_plan(
     blockers.extend(preview.refusals().iter().filter_map(Blocker::of_refusal));
     let needs_fillers =
         !new_topics.returning.is_empty() || preview.partitions.iter().any(could_keep_offsets);
-    if preview.lacks_filler_right && needs_fillers {
+    if preview.lacks_filler_permission && needs_fillers {
         blockers.push(missing(Permission::WriteFillers, Vec::new()));
     }
     if !allows_conflicting_schemas && preview.partitions.iter().any(has_conflicting_schemas) {
@@ -112,7 +112,7 @@ pub(super) fn of_plan(
 
 /// Offsets shift anyway where the source has records of its own.
 fn could_keep_offsets(partition: &PartitionReport) -> bool {
-    partition.shift.is_none_or(|shift| shift == Shift::NoRight)
+    partition.shift.is_none_or(|shift| shift == Shift::NoPermission)
 }
 
 fn has_conflicting_schemas(partition: &PartitionReport) -> bool {
@@ -126,7 +126,7 @@ mod tests {
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::mirrors::backfill::{Ending, Totals};
+    use crate::mirrors::backfill::{self, Ending, Totals};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {
@@ -149,7 +149,7 @@ mod tests {
             finished: Vec::new(),
             groups: Vec::new(),
             records_exported: 0,
-            lacks_filler_right: false,
+            lacks_filler_permission: false,
             warnings: Vec::new(),
         }
     }
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn permission_for_fillers_is_required_only_if_offsets_could_stay_equal() {
         let without_permission = |only_at_source| Report {
-            lacks_filler_right: true,
+            lacks_filler_permission: true,
             ..preview("orders", 1, only_at_source)
         };
         assert_eq!(blockers(&without_permission(1), false), []);

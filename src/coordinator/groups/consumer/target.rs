@@ -38,7 +38,7 @@ impl ConsumerGroup {
         has_other_topics || assignor != self.assignor(cx)
     }
 
-    /// Whether the topics or the rights to them may have changed since `regex` was resolved.
+    /// Whether the topics or the permissions to them may have changed since `regex` was resolved.
     pub(super) fn must_resolve(&self, cx: &Context<'_>, regex: &str) -> bool {
         let interval = 0..i64::from(cx.config.consumer.regex_refresh_interval_ms);
         let current = cx.metadata.names_version()..=cx.metadata.version();

@@ -86,7 +86,7 @@ fn error() -> impl Strategy<Value = SourceError> {
     prop_oneof![
         (0..90_000_i64).prop_map(|at| SourceError::Unreachable { since: TimestampMs(at) }),
         Just(SourceError::NotLeader),
-        Just(SourceError::NotAuthorized { right: "READ".into() }),
+        Just(SourceError::NotAuthorized { permission: "READ".into() }),
         Just(SourceError::NotAuthenticated { reason: "no such user".into() }),
         Just(SourceError::TopicDeleted),
         Just(SourceError::TopicRecreated { found: TopicId::ZERO }),

@@ -121,7 +121,9 @@ impl<'a> Words<'a> {
                 SourceError::Unreachable { since: TimestampMs(self.number("since", 0)) }
             }
             Some("not-leader") => SourceError::NotLeader,
-            Some("not-authorized") => SourceError::NotAuthorized { right: self.text("right") },
+            Some("not-authorized") => {
+                SourceError::NotAuthorized { permission: self.text("permission") }
+            }
             Some("not-authenticated") => {
                 SourceError::NotAuthenticated { reason: self.text("reason") }
             }

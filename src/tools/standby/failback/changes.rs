@@ -81,7 +81,8 @@ impl Clusters {
         Ok(added.iter().map(|user| format!("Only the standby has the user {user}.")).collect())
     }
 
-    /// Leaves out the ACLs of the failback's `own_principal`, which has just been given rights.
+    /// Leaves out the ACLs of the failback's `own_principal`, which has just been given
+    /// permissions.
     async fn acls(
         &self,
         connection: &Connection,

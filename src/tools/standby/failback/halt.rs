@@ -71,7 +71,7 @@ impl EndedRun<'_> {
         }
         self.dialog.set("errors", errors);
         if !grants.is_empty() {
-            lines.push("The login on Kafka needs more rights for a failback.".to_owned());
+            lines.push("The login on Kafka needs more permissions for a failback.".to_owned());
             lines.extend(self.paste(&grants));
         }
         lines

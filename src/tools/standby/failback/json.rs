@@ -93,7 +93,7 @@ fn conflict_json(conflict: &OffsetConflict) -> Value {
 fn shift_code(shift: Shift) -> &'static str {
     match shift {
         Shift::Occupied => "occupied",
-        Shift::NoRight => "missing-permission",
+        Shift::NoPermission => "missing-permission",
         Shift::LargeGaps => "large-gaps",
         Shift::Requested => "requested",
         Shift::Stranded => "committed-only-on-standby",

@@ -17,7 +17,7 @@ UNUSED_MAC = "02:00:00:00:00:ff"
 
 
 def available():
-    """Root in a container usually lacks the right, so this tries."""
+    """Root in a container usually lacks the permission, so this tries."""
     probe = "unshare --net --mount true"
     return subprocess.run(probe, shell=True, capture_output=True).returncode == 0
 

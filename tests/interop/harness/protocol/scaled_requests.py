@@ -158,7 +158,7 @@ def _newest(api):
 
 class Node:
     """A node with `scale` ACLs, and a topic with a tenth as many partitions. Its client has all
-    rights, but is no super user."""
+    permissions, but is no super user."""
 
     def __init__(self, cluster, scale):
         self.cluster, self.scale, self.topic_id, self.producer_id = cluster, scale, 0, 0

@@ -10,7 +10,7 @@ from harness.protocol import batches, wire
 from harness.security.certificates import Issuer
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE, DESCRIBE_PRODUCERS, LIST_TRANSACTIONS = 17, 36, 61, 66
-# Options of `dev`. The user `nobody` has no right.
+# Options of `dev`. The user `nobody` has no permission.
 USERS = ["--user", "admin:x", "--user", "nobody:x", "--acls", "--topic", "orders:1"]
 BACKLOG = {"socket.listen.backlog.size": 1024}
 # Large enough to need memory from the budget.

@@ -19,7 +19,7 @@ SECRET = "open-sesame"
 MODULES = "org.apache.kafka.common.security."
 
 # What a mirror's user needs: an operation, and the type of resource it is for.
-RIGHTS = [
+PERMISSIONS = [
     (AclOperation.DESCRIBE, ResourceType.TOPIC),
     (AclOperation.READ, ResourceType.TOPIC),
     (AclOperation.DESCRIBE_CONFIGS, ResourceType.TOPIC),
@@ -30,8 +30,8 @@ SCRAM = (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512)
 SESSION_SECONDS = 2
 
 
-def user_without(right):
-    return f"no-{right[0].name.lower().replace('_', '-')}-{right[1].name.lower()}"
+def user_without(permission):
+    return f"no-{permission[0].name.lower().replace('_', '-')}-{permission[1].name.lower()}"
 
 
 # Nobody listens there.
@@ -50,7 +50,7 @@ class SecuredKafka(harness.Kafka):
         plain = f"PLAINTEXT://{self.address(1)}"
         identity = issuer.identity("broker", "subjectAltName=DNS:localhost")
         users = " ".join(f'user_{user}="{SECRET}"'
-                         for user in ["alice", *map(user_without, RIGHTS)])
+                         for user in ["alice", *map(user_without, PERMISSIONS)])
         scram = f"{MODULES}scram.ScramLoginModule required;"
         token = (f"{MODULES}oauthbearer.OAuthBearerLoginModule required "
                  'unsecuredLoginStringClaim_sub="broker";')
@@ -92,15 +92,16 @@ class SecuredKafka(harness.Kafka):
         for change in changes:
             client.alter_user_scram_credentials([change])[user].result(20)
 
-    def set_rights(self, user, rights, permission=AclPermissionType.ALLOW, name="*"):
+    def set_permissions(self, user, permissions, permission_type=AclPermissionType.ALLOW,
+                        name="*"):
         acls = [AclBinding(resource, name, ResourcePatternType.LITERAL, f"User:{user}", "*",
-                           operation, permission) for operation, resource in rights]
+                           operation, permission_type) for operation, resource in permissions]
         client = harness.admin(self.bootstrap)
         for result in client.create_acls(acls).values():
             result.result(20)
 
-    def lift_denial(self, user, right):
-        operation, resource = right
+    def lift_denial(self, user, permission):
+        operation, resource = permission
         denial = AclBindingFilter(resource, "*", ResourcePatternType.LITERAL, f"User:{user}", "*",
                                   operation, AclPermissionType.DENY)
         client = harness.admin(self.bootstrap)

@@ -107,7 +107,7 @@ impl Backfill<'_> {
     }
 
     /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
-    /// member, which needs the same right as a commit, and changes nothing.
+    /// member, which needs the same permission as a commit, and changes nothing.
     pub(crate) async fn denied_groups(&self) -> Result<Vec<String>> {
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
         groups.retain(|group| !group.is_left_out());

@@ -84,7 +84,7 @@ impl Backfill<'_> {
         let origins = self.here.group(&group.id).of_type(&group.group_type).origins().await?;
         let at_source = match self.group_at_source(group).committed(false).await {
             Ok(commits) => commits,
-            // The plan reports this missing right together with the others.
+            // The plan reports this missing permission together with the others.
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
                 Commits::new()
             }

@@ -5,8 +5,8 @@ use protocol::ids::TopicPartition;
 /// Why a run is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The login at the source lacks a right on these topics or groups.
-    MissingRight { right: Right, names: Vec<String> },
+    /// The login at the source lacks a permission on these topics or groups.
+    MissingPermission { permission: Permission, names: Vec<String> },
     /// Applications would resume at the source without what they wrote to these topics.
     TopicsStayBehind(StayingTopics),
     /// A transaction has stayed open in this partition of the source.
@@ -15,9 +15,9 @@ pub enum Refusal {
     OffsetConflicts(Vec<OffsetConflict>),
 }
 
-/// A right that a backfill needs at the source.
+/// A permission that a backfill needs at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
+pub enum Permission {
     WriteTopics,
     /// Needed to add partitions.
     AlterTopics,

@@ -41,7 +41,7 @@ pub struct Window<'a> {
     acknowledged_fillers: i64,
     /// Until the leader has accepted a batch, writes are sent one at a time. It may not know the
     /// producer, and would then accept any sequence after a refused batch. This also finds a
-    /// missing right, or a broker that does not lead yet, before that can shift offsets.
+    /// missing permission, or a broker that does not lead yet, before that can shift offsets.
     has_accepted_batch: bool,
 }
 

@@ -1,4 +1,4 @@
-"""All rights on a mirror give no access to other topics, files, stored passwords or ACLs."""
+"""All permissions on a mirror give no access to other topics, files, stored passwords or ACLs."""
 
 
 import harness
@@ -17,7 +17,7 @@ DENY = ALLOW.replace("allow", "deny")
 
 @pytest.fixture
 def users():
-    """A super user, and an operator with all rights on mirrors and on the topics `own-…`."""
+    """A super user, and an operator with all permissions on mirrors and on the topics `own-…`."""
     secured = ["--user", "admin:x", "--user", "op:x", "--acls"]
     with harness.Heliograph(nodes=1, arguments=secured) as cluster:
         admin = User(cluster, "admin")
@@ -170,7 +170,8 @@ def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):
     operator.set("m", "mirror.topics.include=newer-.*", CLUSTER)
 
 
-def test_changing_the_source_requires_rights_on_all_topics_of_the_mirror(users, single, unique):
+def test_changing_the_source_requires_permissions_on_all_topics_of_the_mirror(users, single,
+                                                                              unique):
     admin, operator = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
     elsewhere = "bootstrap.servers=127.0.0.1:1"

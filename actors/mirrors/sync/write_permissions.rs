@@ -15,10 +15,10 @@ use crate::mirrors::source::survey::metadata_request;
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
-pub(super) struct TopicRights(Vec<(String, i32)>);
+pub(super) struct TopicPermissions(Vec<(String, i32)>);
 
-impl TopicRights {
-    /// The topics on which it lacks a right.
+impl TopicPermissions {
+    /// The topics on which it lacks a permission.
     pub(super) fn denied(&self, operation: Operation) -> impl Iterator<Item = &str> {
         let denied = self.0.iter().filter(move |(_, bits)| !includes(*bits, operation));
         denied.map(|(topic, _)| topic.as_str())
@@ -30,7 +30,7 @@ pub(super) fn includes(bits: i32, operation: Operation) -> bool {
     bits & (1 << operation.code()) != 0
 }
 
-/// Whether the mirror's user has a right on the source cluster. Also false if the source is
+/// Whether the mirror's user has a permission on the source cluster. Also false if the source is
 /// too old to say.
 pub(in crate::mirrors) async fn is_allowed_on_cluster(
     client: &net::Client,
@@ -47,13 +47,13 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
-pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {
+pub(super) async fn read(context: &SyncContext) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
     let topics =
         image.mirror_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
     let names: Vec<_> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
-        return Ok(TopicRights::default());
+        return Ok(TopicPermissions::default());
     }
     let request = MetadataRequest {
         include_topic_authorized_operations: true,
@@ -66,17 +66,17 @@ pub(super) async fn read(context: &SyncContext) -> Result<TopicRights, Error> {
     if described.iter().any(|topic| topic.topic_authorized_operations < 0) {
         return Err(Problem::PermissionsNotReported.into());
     }
-    let rights = described
+    let permissions = described
         .into_iter()
         .filter_map(|topic| Some((topic.name?, topic.topic_authorized_operations)));
-    Ok(TopicRights(rights.collect()))
+    Ok(TopicPermissions(permissions.collect()))
 }
 
 /// Records in each topic's status whether the source denies writes. If the source does not
 /// respond, the status stays as it is.
 pub(super) async fn note(context: &SyncContext) {
-    let Ok(rights) = read(context).await else { return };
-    let denied: BTreeSet<&str> = rights.denied(Operation::Write).collect();
+    let Ok(permissions) = read(context).await else { return };
+    let denied: BTreeSet<&str> = permissions.denied(Operation::Write).collect();
     for topic in context.host.image().mirror_topics(context.mirror()) {
         let is_denied = denied.contains(topic.name.as_str());
         context.shared.syncs.edit_topic(topic.id, |status| status.is_write_denied = is_denied);

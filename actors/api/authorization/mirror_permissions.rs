@@ -1,6 +1,6 @@
-//! Rights that mirror commands need beyond those of KIP-1279. A mirror acts with the broker's own
-//! authority, so the right to change one must not open other topics, the broker's files or AWS
-//! identity, stored passwords or the cluster's ACLs.
+//! Permissions that mirror commands need beyond those of KIP-1279. A mirror acts with the broker's
+//! own authority, so the permission to change one must not open other topics, the broker's files
+//! or AWS identity, stored passwords or the cluster's ACLs.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> D
     all_or_nothing(request.into(), checked)
 }
 
-/// A note for the creator of a mirror that copies no offsets, if missing rights may be why.
+/// A note for the creator of a mirror that copies no offsets, if missing permissions may be why.
 pub(crate) fn groups_note(access: &Access<'_>, mirror: &str) -> Option<String> {
     let image = access.image();
     let is_empty =
@@ -113,7 +113,7 @@ pub(crate) fn standard_start(access: &Access<'_>, request: StartMirrorTopicsRequ
     all_or_nothing(request.into(), checked)
 }
 
-/// A preview needs the same rights as the start.
+/// A preview needs the same permissions as the start.
 pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequest) -> Divided {
     let checked = check_start(access, &request.to_start());
     all_or_nothing(request.into(), checked)
@@ -137,13 +137,13 @@ pub(crate) fn standard_stop(access: &Access<'_>, request: StopMirrorTopicsReques
     all_or_nothing(request.into(), checked)
 }
 
-/// A preview needs the same rights as the stop.
+/// A preview needs the same permissions as the stop.
 pub(crate) fn preview_stop(access: &Access<'_>, request: PreviewMirrorStopRequest) -> Divided {
     let checked = check_stop(access, &request.to_stop());
     all_or_nothing(request.into(), checked)
 }
 
-/// A drain needs the same rights as the stop that follows it.
+/// A drain needs the same permissions as the stop that follows it.
 pub(crate) fn lease_drain(access: &Access<'_>, request: LeaseMirrorDrainRequest) -> Divided {
     let checked = check_stop(access, &request.to_stop());
     all_or_nothing(request.into(), checked)
@@ -264,7 +264,7 @@ struct Change<'a> {
 
 impl Change<'_> {
     fn check(&self) -> Result<(), Refusal> {
-        if let Some(reason) = self.reason_for_cluster_right() {
+        if let Some(reason) = self.reason_for_cluster_permission() {
             check_admin(self.access, &reason)?;
         }
         let image = self.access.image();
@@ -276,11 +276,11 @@ impl Change<'_> {
     }
 
     /// Why the change needs ALTER on the cluster, if it does.
-    fn reason_for_cluster_right(&self) -> Option<String> {
+    fn reason_for_cluster_permission(&self) -> Option<String> {
         if let Some(key) =
             self.named_keys().find(|key| is_location(key) && is_set(self.after, key.name))
         {
-            return Some(format!("Brokers would open '{}' with their own rights.", key.name));
+            return Some(format!("Brokers would open '{}' with their own permissions.", key.name));
         }
         if self.affects_connection()
             && let Some((key, _)) =
@@ -319,7 +319,7 @@ impl Change<'_> {
         let kept = self.unnamed_keys().find(|key| is_secret(key) && is_set(self.after, key.name));
         if let Some(key) = kept.filter(|_| self.affects_connection()) {
             return Some(format!(
-                "Without that right, a change of the connection must replace or delete '{}'.",
+                "Without that permission, a change of the connection must replace or delete '{}'.",
                 key.name
             ));
         }
@@ -436,7 +436,7 @@ fn check_redirect(access: &Access<'_>, mirror: &str, redirects: bool) -> Result<
     }
 }
 
-/// Checks the right to stop each affected topic of a mirror that a pattern matches.
+/// Checks the permission to stop each affected topic of a mirror that a pattern matches.
 fn check_stop_patterns(
     access: &Access<'_>,
     mirror: &str,
