@@ -56,7 +56,7 @@ pub async fn watch(host: &Host, directory: &NodeDirectory) -> Result<(), String>
     Ok(())
 }
 
-/// An outdated address may lead to a stranger's cluster, which must not end this one.
+/// An outdated address may lead to an unrelated cluster, which must not end this one.
 fn is_related(host: &Host, state: &QuorumHelloResponse) -> bool {
     state.cluster_id.as_deref() == host.image().cluster.id()
         || listed(state).iter().any(|voter| host.founders().contains(voter))

@@ -1,12 +1,13 @@
-//! Bounds the connections of strangers: those in their TLS handshake or first SASL login, and
-//! those that a bootstrap port relays. So clients without credentials cannot use up the file
-//! descriptors that the logs need.
+//! Bounds the connections of unauthenticated clients: those in their TLS handshake or first SASL
+//! login, and those that a bootstrap port relays. So clients without credentials cannot use up the
+//! file descriptors that the logs need.
 //!
 //! A full port closes the oldest such connection of the address that has the most. A flood thus
 //! displaces its own connections, and others still get in.
 //!
-//! On a listener without logins, anonymous clients stay strangers. Their connections are bounded
-//! only by `max.connections`, and are closed in the same way at that limit, silent ones first.
+//! On a listener without logins, anonymous clients stay unauthenticated. Their connections are
+//! bounded only by `max.connections`, and are closed in the same way at that limit, silent ones
+//! first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -49,13 +50,13 @@ struct PoolName {
 #[derive(Debug, Default)]
 struct Pool {
     /// By address and order of arrival.
-    connections: BTreeMap<IpAddr, BTreeMap<u64, Stranger>>,
+    connections: BTreeMap<IpAddr, BTreeMap<u64, UnauthenticatedClient>>,
     count: usize,
 }
 
 /// Dropping it evicts its connection.
 #[derive(Debug)]
-struct Stranger {
+struct UnauthenticatedClient {
     _keep: oneshot::Sender<()>,
     /// Only for an anonymous connection.
     usage: Option<Arc<dyn Usage>>,
@@ -107,8 +108,8 @@ impl PendingLogins {
         let pool = PoolName { listener: Arc::clone(listener), is_anonymous: usage.is_some() };
         let limit = if pool.is_anonymous { usize::MAX } else { self.limit };
         let number = self.arrivals.fetch_add(1, Ordering::Relaxed);
-        let stranger = Stranger { _keep: keep, usage };
-        self.pools.lock().entry(pool.clone()).or_default().add(address, number, stranger, limit);
+        let client = UnauthenticatedClient { _keep: keep, usage };
+        self.pools.lock().entry(pool.clone()).or_default().add(address, number, client, limit);
         let _registration = Registration { logins: self, pool, address, number };
         // Nothing is ever sent.
         let _ = evicted.await;
@@ -140,9 +141,9 @@ impl PendingLogins {
         if most <= of_newcomer + 1 {
             return Room::OnlyForOthers;
         }
-        let strangers = pools.iter().filter_map(|pool| pool.connections.get(&address)).flatten();
-        let least_used = strangers.min_by_key(|(number, stranger)| {
-            (stranger.usage.as_ref().map_or(0, |usage| usage.bytes_received()), **number)
+        let clients = pools.iter().filter_map(|pool| pool.connections.get(&address)).flatten();
+        let least_used = clients.min_by_key(|(number, client)| {
+            (client.usage.as_ref().map_or(0, |usage| usage.bytes_received()), **number)
         });
         if let Some(number) = least_used.map(|(number, _)| *number) {
             for pool in &mut pools {
@@ -154,9 +155,9 @@ impl PendingLogins {
 }
 
 impl Pool {
-    fn add(&mut self, address: IpAddr, number: u64, stranger: Stranger, limit: usize) {
+    fn add(&mut self, address: IpAddr, number: u64, client: UnauthenticatedClient, limit: usize) {
         self.count += 1;
-        self.connections.entry(address).or_default().insert(number, stranger);
+        self.connections.entry(address).or_default().insert(number, client);
         if self.count > limit
             && let Some((address, number)) = self.victim()
         {

@@ -204,7 +204,7 @@ impl ListenerTls {
         if self.is_server && self.tls.keystore.is_none() {
             return Err(Fault::missing("ssl.keystore.location", "TLS needs a certificate"));
         }
-        // The system's authorities would vouch for strangers.
+        // The system's authorities would vouch for unknown clients.
         if self.client_auth != ClientAuth::None && self.tls.truststore.is_none() {
             let reason = "'ssl.client.auth' needs the issuers of the clients' certificates";
             return Err(Fault::missing("ssl.truststore.location", reason));

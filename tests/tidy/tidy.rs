@@ -169,9 +169,9 @@ fn assert_tidy(faults: &[Fault]) {
 fn check_tests_listing<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
     let inner = paths.filter_map(|path| path.strip_prefix("tests/"));
     let entries: BTreeSet<&str> = inner.filter_map(|path| path.split('/').next()).collect();
-    let strangers = entries.into_iter().filter(|entry| !TESTS_ENTRIES.contains(entry));
+    let unexpected = entries.into_iter().filter(|entry| !TESTS_ENTRIES.contains(entry));
     let fix = "tests/ holds bench, fuzz, interop, it, sim and tidy: put this into one of them";
-    strangers.map(|entry| fault(&format!("tests/{entry}"), 1, fix)).collect()
+    unexpected.map(|entry| fault(&format!("tests/{entry}"), 1, fix)).collect()
 }
 
 fn check_name(path: &str) -> Vec<Fault> {

@@ -196,7 +196,8 @@ impl Sockets {
         }
     }
 
-    /// During a flood, closes a stranger's connection that counts towards [`Sockets::limits`].
+    /// During a flood, closes an unauthenticated connection that counts towards
+    /// [`Sockets::limits`].
     pub(super) fn make_room(
         &self,
         broker: &Broker,

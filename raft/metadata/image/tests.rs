@@ -54,7 +54,7 @@ fn a_snapshot_holds_the_whole_image() {
 fn only_a_replica_without_a_fault_can_take_over() {
     let image = applied(&log());
     let (_, known) = image.topics.partitions().next().expect("the log makes a partition");
-    let [in_sync, lagging, stranger] = [1, 2, 3].map(NodeId);
+    let [in_sync, lagging, unknown] = [1, 2, 3].map(NodeId);
     let mut partition = PartitionImage::clone(known);
     (partition.replicas, partition.isr) = (vec![in_sync, lagging], vec![in_sync]);
     partition.eligibility.faults.clear();
@@ -62,7 +62,7 @@ fn only_a_replica_without_a_fault_can_take_over() {
     assert!(!partition.can_take_over(in_sync, |_| false));
     assert!(!partition.can_take_over(lagging, |_| true));
     assert!(partition.can_take_over_later(in_sync) && partition.can_take_over_later(lagging));
-    assert!(!partition.can_take_over_later(stranger));
+    assert!(!partition.can_take_over_later(unknown));
     for fault in [ReplicaFault::Offline, ReplicaFault::Incomplete, ReplicaFault::Damaged] {
         partition.eligibility.faults = vec![(in_sync, fault), (lagging, fault)];
         assert!(!partition.can_take_over(in_sync, |_| true), "{fault:?}");

@@ -174,7 +174,7 @@ def test_key_and_certificates_are_read_again(secured, standby, secret, topic, is
         "ssl.keystore.key": secret.placeholder("key"),
         "ssl.key.password": secret.placeholder("password"),
         "ssl.keystore.certificate.chain": secret.placeholder("chain")})
-    issue(Issuer(tmp_path, "stranger"), "second")
+    issue(Issuer(tmp_path, "untrusted"), "second")
     reconnect(standby)
     wait_for_problem(standby, "does not accept our certificate")
     issue(issuer, "third")

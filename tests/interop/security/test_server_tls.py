@@ -107,7 +107,7 @@ def test_three_processes_survive_kill_and_a_new_issuer_under_load(issuers, tmp_p
 
 
 def test_kafka_configs_replaces_a_keystore_after_the_broker_has_checked_it(issuers, tmp_path):
-    issuer, stranger = issuers
+    issuer, untrusted = issuers
     jks, pkcs12 = issuer.jks_keystore("Node", "key-secret"), issuer.keystore("node")
     settings = {
         **ACLS, "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL",
@@ -136,7 +136,7 @@ def test_kafka_configs_replaces_a_keystore_after_the_broker_has_checked_it(issue
         cluster.start()
         assert "CLUSTER_AUTHORIZATION_FAILED" in replace(tmp_path / "none", client=anonymous)
         assert "cannot be read" in replace(tmp_path / "none")
-        assert "would refuse" in replace(stranger.nodes)
+        assert "would refuse" in replace(untrusted.nodes)
         assert served(cluster.bootstrap) == certificate(jks)
         assert "Completed" in replace(pkcs12)
         assert served(cluster.bootstrap) == certificate(pkcs12)

@@ -184,8 +184,8 @@ def test_cluster_id_comes_from_the_environment_and_cannot_change(cluster, node, 
 
 def test_broker_with_another_cluster_id_does_not_join():
     with Cluster([COMBINED], environment={"CLUSTER_ID": CLUSTER_ID}) as cluster:
-        stranger = cluster.add_broker().file()
-        message = refusal("server", stranger, "--format", environment={"CLUSTER_ID": "different"})
+        foreign = cluster.add_broker().file()
+        message = refusal("server", foreign, "--format", environment={"CLUSTER_ID": "different"})
         assert CLUSTER_ID in message and "different" in message
         assert list(servers.metadata(cluster.address(1)).brokers) == [1]
 

@@ -221,18 +221,18 @@ fn groups(of: &Inputs) -> Vec<Case> {
             }
         })
     };
-    let stranger = || (missing(GROUP), "member".to_owned());
+    let unknown = || (missing(GROUP), "member".to_owned());
     let join = build(|it: &mut JoinGroupRequest| {
-        (it.group_id, it.member_id) = stranger();
+        (it.group_id, it.member_id) = unknown();
         it.session_timeout_ms = 30_000;
     });
     let sync = build(|it: &mut SyncGroupRequest| {
-        (it.group_id, it.member_id) = stranger();
+        (it.group_id, it.member_id) = unknown();
         (it.protocol_type, it.protocol_name) = (Some("consumer".into()), Some("range".into()));
     });
-    let heartbeat = build(|it: &mut HeartbeatRequest| (it.group_id, it.member_id) = stranger());
+    let heartbeat = build(|it: &mut HeartbeatRequest| (it.group_id, it.member_id) = unknown());
     let leave = build(|it: &mut LeaveGroupRequest| match of.version {
-        ..3 => (it.group_id, it.member_id) = stranger(),
+        ..3 => (it.group_id, it.member_id) = unknown(),
         _ => (it.group_id, it.members) = (missing(GROUP), vec![Default::default()]),
     });
     let include_authorized_operations = of.version >= 3;
@@ -441,7 +441,7 @@ fn cluster(of: &Inputs) -> Vec<Case> {
         case(&describe, describe_acls),
         case(&describe, DescribeUserScramCredentialsRequest::default()),
         case(&alter, CreateAclsRequest { creations }),
-        case(&alter, super::revoke("stranger")),
+        case(&alter, super::revoke("unknown")),
         case(&alter, credentials),
         case(&alter, elect),
         case(&alter, cancellation()),

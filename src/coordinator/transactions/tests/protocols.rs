@@ -82,8 +82,8 @@ fn verification_finds_only_partitions_of_the_open_transaction() {
     assert_eq!(world.verify(at_epoch(0), "a"), missing(&[]));
     assert_eq!(world.verify(at_epoch(0), "b"), missing(&["b"]));
     assert_eq!(world.verify(at_epoch(1), "a"), Refused(ErrorCode::ProducerFenced));
-    let stranger = Producer::new(9, 0);
-    assert_eq!(world.verify(stranger, "a"), Refused(ErrorCode::InvalidProducerIdMapping));
+    let unknown = Producer::new(9, 0);
+    assert_eq!(world.verify(unknown, "a"), Refused(ErrorCode::InvalidProducerIdMapping));
     world.send(world.end(at_epoch(0), Abort));
     world.end_append(Ok(()));
     assert_eq!(world.verify(at_epoch(0), "a"), Refused(ErrorCode::ConcurrentTransactions));

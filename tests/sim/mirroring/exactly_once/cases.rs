@@ -89,8 +89,8 @@ async fn expect(site: &Site, numbers: &[u64]) {
 #[test]
 fn offsets_are_checked_here_and_acknowledged_once_the_source_has_them() {
     run(async |clusters, mut producer| {
-        let stranger = Member { id: "stranger".to_owned(), epoch: 7 };
-        producer.send_offsets(Some(&stranger), &[(input(), 9)]).await.unwrap_err();
+        let unknown = Member { id: "unknown".to_owned(), epoch: 7 };
+        producer.send_offsets(Some(&unknown), &[(input(), 9)]).await.unwrap_err();
         assert!(!is_blocked(expect(&clusters.pair.source, &[])).await, "the offset is pending");
         producer.end(Abort).await.unwrap();
 
