@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::membership::own_member;
 use super::older_cluster;
-use super::voters::{hello, raft_id, survey_bootstrap_servers};
+use super::voters::{hello, raft_id, scan_bootstrap_servers};
 use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 
@@ -71,7 +71,7 @@ async fn finds_cluster(host: &Host) -> bool {
     }
     let (until, mut pauses) = (Instant::now() + host.config.timing.broker_session, retry_pauses());
     loop {
-        let states = survey_bootstrap_servers(host).await;
+        let states = scan_bootstrap_servers(host).await;
         if states.iter().any(|(_, state)| {
             state
                 .as_ref()

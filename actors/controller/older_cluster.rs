@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::messages::QuorumHelloResponse;
 use uuid::Uuid;
 
-use super::voters::{listed, survey_bootstrap_servers};
+use super::voters::{listed, scan_bootstrap_servers};
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
 
@@ -41,7 +41,7 @@ pub async fn watch(host: &Host, directory: &NodeDirectory) -> Result<(), String>
         if own.is_nil() {
             continue;
         }
-        for (address, state) in survey_bootstrap_servers(host).await {
+        for (address, state) in scan_bootstrap_servers(host).await {
             let Ok(state) = state else { continue };
             if raft::generation::is_same_cluster(state.instance_id, own) {
                 unconfirmed.retain(|other| *other != address);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft::consensus::Consensus;
 use raft::generation;
 
-use super::voters::{survey, survey_bootstrap_servers};
+use super::voters::{scan, scan_bootstrap_servers};
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
 
@@ -27,7 +27,7 @@ pub async fn watch(
     loop {
         let own = host.instance_id();
         if !own.is_nil() && lacks_a_voter(host, consensus) {
-            let (voters, servers) = tokio::join!(survey(host), survey_bootstrap_servers(host));
+            let (voters, servers) = tokio::join!(scan(host), scan_bootstrap_servers(host));
             let mut states = Vec::from_iter(voters.into_values().flatten());
             states.extend(servers.into_iter().filter_map(|(_, state)| state.ok()));
             for state in states {

@@ -44,13 +44,13 @@ enum Target {
 }
 
 /// Queries all voters at once.
-pub async fn survey(host: &Host) -> VoterStates {
+pub async fn scan(host: &Host) -> VoterStates {
     let queries = host.voters().into_iter().map(|id| async move { (id, hello(host, id).await) });
     join_all(queries).await.into_iter().collect()
 }
 
 /// Queries all bootstrap servers at once.
-pub async fn survey_bootstrap_servers(
+pub async fn scan_bootstrap_servers(
     host: &Host,
 ) -> Vec<(&HostPort, Result<QuorumHelloResponse, String>)> {
     let servers = host.config.discovery.bootstrap_servers.iter();
@@ -139,7 +139,7 @@ async fn own_cluster_remains(host: &Host) -> bool {
     if host.consensus().is_some_and(|own| own.metrics().voters.contains(&own.raft_id())) {
         return true;
     }
-    let (states, me) = (survey(host).await, host.node_id().0);
+    let (states, me) = (scan(host).await, host.node_id().0);
     states
         .values()
         .flatten()
@@ -192,7 +192,7 @@ pub fn raft_id(on_the_wire: i64) -> RaftId {
 pub async fn majority_lost(host: &Host) {
     loop {
         tokio::time::sleep(TIMEOUT / 4).await;
-        let states = survey(host).await;
+        let states = scan(host).await;
         if states.values().flatten().count() * 2 <= states.len() {
             return;
         }

@@ -16,7 +16,7 @@ use storage::ReadView;
 use super::error::Error as SyncError;
 use super::mirror::{EpochQuery, MirrorMsg, UnfetchedPartition};
 use super::shared::MirrorShared;
-use super::source::survey::TopicListing;
+use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use super::unmirrored;

@@ -2,12 +2,12 @@
 //! fetchers of the partitions led here. It appends nothing and decides no state: it reports what
 //! it learns to the partitions, whose state machines decide.
 //!
-//! `mirror/surveys.rs` surveys the source, `mirror/fetching.rs` assigns partitions to fetchers,
+//! `mirror/scans.rs` scans the source, `mirror/fetching.rs` assigns partitions to fetchers,
 //! `mirror/upkeep.rs` reacts to changes of the source and the settings.
 
 mod fetching;
+mod scans;
 mod source_ends;
-mod surveys;
 mod upkeep;
 
 pub use source_ends::UnfetchedPartition;
@@ -29,14 +29,14 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::fetching::Fetching;
-pub use self::surveys::EpochQuery;
-use self::surveys::{Query, Surveys};
+pub use self::scans::EpochQuery;
+use self::scans::{Query, Scans};
 use super::error::Error;
 use super::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
-use super::source::survey::{Survey, TopicListing};
+use super::source::scan::{MetadataScan, TopicListing};
 use super::source::{self, CallError, TopicSettings};
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
@@ -49,13 +49,13 @@ use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 
-/// Timeout for requests to the source that are not part of the shared survey.
+/// Timeout for requests to the source that are not part of the shared scan.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Delay before looking up a moved leader, so that many partitions share one survey.
+/// Delay before looking up a moved leader, so that many partitions share one scan.
 const MOVED_PAUSE: Duration = Duration::from_millis(50);
 
-/// Minimum interval between periodic surveys.
+/// Minimum interval between periodic scans.
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 
 type Reply<T> = RpcReplyPort<Result<T, SourceError>>;
@@ -105,15 +105,15 @@ pub enum MirrorMsg {
     ProbeSoon,
     /// Send a client's batch to the source.
     Forward(ForwardedBatch),
-    /// A survey is over. One that began under other settings is ignored.
-    Surveyed {
-        /// The number of the survey.
+    /// A scan is over. One that began under other settings is ignored.
+    Scanned {
+        /// The number of the scan.
         number: u64,
-        outcome: Result<Survey, CallError>,
+        outcome: Result<MetadataScan, CallError>,
     },
-    /// Time for the scheduled survey.
-    SurveyTimeout,
-    /// Time for the periodic survey.
+    /// Time for the scheduled scan.
+    ScanTimeout,
+    /// Time for the periodic scan.
     RefreshTimeout,
     /// Time for the periodic copy of the groups' offsets.
     OffsetCopyTimeout,
@@ -185,7 +185,7 @@ pub struct MirrorState {
     /// Whether the client requests topics by name.
     requires_topic_names: bool,
     client: Client,
-    surveys: Surveys,
+    scans: Scans,
     fetching: Fetching,
     children: Children<FetcherId>,
     /// The tasks that forward writes, by broker of the source and lane.
@@ -231,7 +231,7 @@ impl Supervisor for MirrorState {
             stopped_patterns,
             requires_topic_names,
             client,
-            surveys: Surveys::default(),
+            scans: Scans::default(),
             fetching: Fetching::default(),
             children,
             forwarders: BTreeMap::new(),
@@ -273,8 +273,8 @@ impl Supervisor for MirrorState {
             }
             MirrorMsg::Forward(batch) => self.on_forward(batch),
             MirrorMsg::ProbeSoon => self.on_probe_soon(),
-            MirrorMsg::Surveyed { number, outcome } => self.on_surveyed(number, outcome),
-            MirrorMsg::SurveyTimeout => self.on_survey_timeout(),
+            MirrorMsg::Scanned { number, outcome } => self.on_scanned(number, outcome),
+            MirrorMsg::ScanTimeout => self.on_scan_timeout(),
             MirrorMsg::RefreshTimeout => self.on_refresh_timeout(),
             MirrorMsg::OffsetCopyTimeout => self.on_offset_copy_timeout(),
             MirrorMsg::CopyOffsets { purpose, reply } => self.on_copy_offsets(purpose, reply),
@@ -354,8 +354,8 @@ impl MirrorState {
         }
         let fetched_from =
             self.fetching.fetcher_of(batch.partition.id()).map(|fetcher| fetcher.broker);
-        let surveyed = || self.surveys.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
-        let Some(broker) = fetched_from.or_else(surveyed) else {
+        let scanned = || self.scans.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
+        let Some(broker) = fetched_from.or_else(scanned) else {
             return batch.finish(not_written(SourceFault::UnknownLeader));
         };
         let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
@@ -373,11 +373,11 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {
-            let survey = source::survey_for_start(client, names, REQUEST_TIMEOUT).await;
-            let listing = survey.map_err(|failure| source_error(&host, &shared, failure));
-            let checked = listing.and_then(|survey| {
-                source::check_cluster(&host, &shared.name, survey.cluster_id.as_deref())?;
-                Ok(survey.listing())
+            let scan = source::scan_for_start(client, names, REQUEST_TIMEOUT).await;
+            let listing = scan.map_err(|failure| source_error(&host, &shared, failure));
+            let checked = listing.and_then(|scan| {
+                source::check_cluster(&host, &shared.name, scan.cluster_id.as_deref())?;
+                Ok(scan.listing())
             });
             respond(reply, checked);
         });

@@ -39,7 +39,7 @@ use tokio::time::Instant;
 use super::shared::MirrorShared;
 use super::shared_budget::{Seat, SharedBudget};
 use super::source::CallError;
-use super::source::survey::SourceLeader;
+use super::source::scan::SourceLeader;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;

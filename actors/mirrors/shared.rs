@@ -13,7 +13,7 @@ use raft::MirrorName;
 use tokio::sync::{Notify, Semaphore};
 
 use super::shared_budget::SharedBudget;
-use super::source::survey::TopicListing;
+use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
 use super::sync_status::SyncStatus;
 use crate::host::Host;

@@ -5,7 +5,7 @@ pub(crate) mod allowance;
 pub(crate) mod common_epoch;
 pub(crate) mod copy_ranges;
 pub(crate) mod loops;
-pub(crate) mod survey;
+pub(crate) mod scan;
 mod topic_settings;
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ use protocol::messages::{
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
-use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
+use self::scan::{MetadataScan, SourceMirrors, metadata_request, mirrors_of_ours};
 pub use self::topic_settings::{SourceSettings, TopicSettings, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
@@ -177,24 +177,24 @@ pub(super) fn check_cluster(
     })
 }
 
-/// What a survey includes.
+/// What a scan includes.
 #[derive(Debug, Clone)]
-pub struct SurveyPlan {
+pub struct ScanPlan {
     /// The topics; all if `None`.
     pub topics: Option<Vec<TopicName>>,
     /// This cluster's id, to include the source's mirrors that copy from it.
     pub mirrors_of: Option<String>,
 }
 
-/// Surveys the source.
+/// Scans the source.
 ///
 /// # Errors
 /// No broker responded, or the response as a whole was an error.
-pub async fn survey(
+pub async fn scan(
     client: Client,
-    plan: SurveyPlan,
+    plan: ScanPlan,
     timeout: Duration,
-) -> Result<Survey, CallError> {
+) -> Result<MetadataScan, CallError> {
     let request = metadata_request(plan.topics.as_deref());
     let metadata = MetadataResponse::try_from(client.call_any(request, timeout).await?)?;
     match ErrorCode::from_code(metadata.error_code) {
@@ -205,50 +205,50 @@ pub async fn survey(
             return Err(CallError::other(format!("the source's metadata: {}", code.message())));
         }
     }
-    let mut survey = Survey::new(metadata);
+    let mut scan = MetadataScan::new(metadata);
     if let Some(requested) = &plan.topics {
-        survey.restrict_to(requested);
+        scan.restrict_to(requested);
     }
-    confirm_missing(&client, &mut survey, timeout).await;
+    confirm_missing(&client, &mut scan, timeout).await;
     let Some(ours) = plan.mirrors_of else {
-        return Ok(survey);
+        return Ok(scan);
     };
     let mirrors = match query_mirrors(&client, &ours, timeout).await {
         Ok(mirrors) => Ok(mirrors),
         Err(CallError::Source(error)) => Err(error),
         Err(failure @ CallError::Link(_)) => return Err(failure),
     };
-    Ok(survey.with_mirrors(mirrors))
+    Ok(scan.with_mirrors(mirrors))
 }
 
-/// Surveys topics that an operator named, or all. Checks missing ones again before it reports
+/// Scans topics that an operator named, or all. Checks missing ones again before it reports
 /// them: they may be so new that some brokers do not know them yet.
 ///
 /// # Errors
-/// As [`survey()`].
-pub async fn survey_for_start(
+/// As [`scan()`].
+pub async fn scan_for_start(
     client: Client,
     topics: Option<Vec<TopicName>>,
     timeout: Duration,
-) -> Result<Survey, CallError> {
-    let plan = SurveyPlan { topics, mirrors_of: None };
-    let mut found = survey(client.clone(), plan, timeout).await?;
+) -> Result<MetadataScan, CallError> {
+    let plan = ScanPlan { topics, mirrors_of: None };
+    let mut found = scan(client.clone(), plan, timeout).await?;
     let missing = found.topic_names().filter(|topic| found.missing(topic).is_some());
     let missing: Vec<TopicName> = missing.cloned().collect();
     if !missing.is_empty() {
         tokio::time::sleep(NEW_TOPIC_PAUSE).await;
-        let plan = SurveyPlan { topics: Some(missing), mirrors_of: None };
-        found.replace(survey(client, plan, timeout).await?);
+        let plan = ScanPlan { topics: Some(missing), mirrors_of: None };
+        found.replace(scan(client, plan, timeout).await?);
     }
     Ok(found)
 }
 
 /// Queries brokers one by one about topics that seem to be missing, until two agree or one has
 /// them. Brokers that do not respond do not count.
-async fn confirm_missing(client: &Client, survey: &mut Survey, timeout: Duration) {
+async fn confirm_missing(client: &Client, scan: &mut MetadataScan, timeout: Duration) {
     let brokers: Vec<i32> = client.view().brokers.into_keys().take(OPINIONS_MAX).collect();
     for broker in brokers {
-        let topics = survey.unconfirmed();
+        let topics = scan.unconfirmed();
         if topics.is_empty() {
             return;
         }
@@ -258,7 +258,7 @@ async fn confirm_missing(client: &Client, survey: &mut Survey, timeout: Duration
             .map_err(CallError::from)
             .and_then(|response| Ok(MetadataResponse::try_from(response)?))
         {
-            Ok(metadata) => survey.add_opinion(metadata),
+            Ok(metadata) => scan.add_opinion(metadata),
             Err(error) => {
                 tracing::debug!(broker, ?error, "a broker did not report on missing topics")
             }

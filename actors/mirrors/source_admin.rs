@@ -16,7 +16,7 @@ use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, MetadataRe
 use super::RunningMirrors;
 use super::error::Error;
 use super::source::check_cluster;
-use super::source::survey::{Survey, metadata_request};
+use super::source::scan::{MetadataScan, metadata_request};
 use super::sync::{self, SyncContext, expect};
 use super::unmirrored::is_forwarding;
 use crate::host::Host;
@@ -79,7 +79,7 @@ impl SourceAdmin {
 
     /// Sends CreateTopics or CreatePartitions to the source's controller.
     pub(crate) async fn create(&self, request: Request) -> Result<Response, Error> {
-        self.survey(metadata_request(Some(&[]))).await?;
+        self.scan(metadata_request(Some(&[]))).await?;
         let client = &self.context.client;
         let controller = client.view().controller_id.ok_or(Problem::SourceUnreachable)?;
         Ok(client.call_on(controller, CREATION_LANE, request, TIMEOUT).await?)
@@ -88,18 +88,18 @@ impl SourceAdmin {
     /// Requests the topics as a producer does, so that the source's own settings decide whether
     /// and how it creates them. Those that it has already are mirrored.
     pub(crate) async fn create_automatically(&self, topics: &[TopicName]) -> Result<(), Error> {
-        self.survey(metadata_request(Some(&[]))).await?;
+        self.scan(metadata_request(Some(&[]))).await?;
         let request =
             MetadataRequest { allow_auto_topic_creation: true, ..metadata_request(Some(topics)) };
-        self.survey(request).await?;
+        self.scan(request).await?;
         self.mirror_now(topics).await
     }
 
     /// Mirrors those of the topics and their partitions that the source lists by now.
     pub(crate) async fn mirror_now(&self, topics: &[TopicName]) -> Result<(), Error> {
-        let mut survey = self.survey(metadata_request(Some(topics))).await?;
-        survey.restrict_to(topics);
-        Box::pin(sync::add_surveyed(&self.context, &survey)).await
+        let mut scan = self.scan(metadata_request(Some(topics))).await?;
+        scan.restrict_to(topics);
+        Box::pin(sync::add_scanned(&self.context, &scan)).await
     }
 
     /// Deletes the records below each offset. The result leaves out partitions that have no
@@ -111,10 +111,10 @@ impl SourceAdmin {
     ) -> Result<LogStarts, Error> {
         let mut names: Vec<_> = deletions.iter().map(|(at, _)| at.topic.clone()).collect();
         names.dedup();
-        let survey = self.survey(metadata_request(Some(&names))).await?;
+        let scan = self.scan(metadata_request(Some(&names))).await?;
         let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<_>>> = BTreeMap::new();
         for (at, offset) in deletions {
-            if let Some(leader) = survey.leader(at).ok().and_then(|leader| leader.broker) {
+            if let Some(leader) = scan.leader(at).ok().and_then(|leader| leader.broker) {
                 let row =
                     DeleteRecordsPartition { partition_index: at.partition.0, offset: offset.0 };
                 by_leader
@@ -151,10 +151,10 @@ impl SourceAdmin {
         Ok(starts)
     }
 
-    async fn survey(&self, request: MetadataRequest) -> Result<Survey, Error> {
+    async fn scan(&self, request: MetadataRequest) -> Result<MetadataScan, Error> {
         let SyncContext { host, shared, client } = &self.context;
-        let survey = Survey::new(expect(Box::pin(client.call_any(request, TIMEOUT)).await)?);
-        check_cluster(host, &shared.name, survey.cluster_id.as_deref())?;
-        Ok(survey.with_local_ids(&host.image()))
+        let scan = MetadataScan::new(expect(Box::pin(client.call_any(request, TIMEOUT)).await)?);
+        check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
+        Ok(scan.with_local_ids(&host.image()))
     }
 }

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 use self::min_isr::Shortfall;
 use super::error::Error;
 use super::shared::MirrorShared;
-use super::source::survey::{Survey, TopicListing, metadata_request};
+use super::source::scan::{MetadataScan, TopicListing, metadata_request};
 use super::source::{check_cluster, loops};
 use super::sync::expect;
 use super::sync_status::UncopiedOffsets;
@@ -94,7 +94,7 @@ impl SourceChecker<'_> {
         let began = self.host.clock.wall_time();
         let metadata = self.metadata(patterns.is_empty().then_some(&topics)).await?;
         status.heard_ms = began.0;
-        let listing = Survey::new(metadata.clone()).listing();
+        let listing = MetadataScan::new(metadata.clone()).listing();
         status.unmirrored_topics = self.unmirrored(&listing, &patterns);
         if check.except_mirrored_back {
             let names = topics.keys().map(ToString::to_string).collect();

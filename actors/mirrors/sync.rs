@@ -45,8 +45,8 @@ use protocol::api::Response;
 use self::group_settings::Report;
 use super::error::Error;
 use super::shared::MirrorShared;
-use super::source::survey::Survey;
-use super::source::{self, SurveyPlan, check_cluster};
+use super::source::scan::MetadataScan;
+use super::source::{self, ScanPlan, check_cluster};
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
 use crate::host::Host;
@@ -88,9 +88,9 @@ pub async fn run(context: SyncContext) {
         let now = context.host.clock.wall_time();
         context.shared.syncs.record(context.mirror(), step, now, result);
     };
-    let (config, survey) = match survey_source(&context).await {
+    let (config, scan) = match scan_source(&context).await {
         Ok(found) => found,
-        // The survey that finds the leaders has logged why.
+        // The scan that finds the leaders has logged why.
         Err(error) => {
             context.shared.syncs.expiry.lock().note_unreachable();
             settings::note_unread(&context, &error);
@@ -99,15 +99,15 @@ pub async fn run(context: SyncContext) {
             return context.shared.syncs.fail_all(&error);
         }
     };
-    record(SyncStep::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
+    record(SyncStep::Topics, topics::sync(&context, &config, &scan).await.map(|()| None));
     Box::pin(acls::sync(&context, Ok(()))).await;
     Box::pin(quotas::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
-    let survey = survey.with_local_ids(&context.host.image());
-    Box::pin(topic_ids::record_first(&context, &survey, &copied.mirroring)).await;
+    let scan = scan.with_local_ids(&context.host.image());
+    Box::pin(topic_ids::record_first(&context, &scan, &copied.mirroring)).await;
     record(
         SyncStep::Partitions,
-        partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
+        partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
     let result = settings::sync(&context, &config, &copied).await;
     let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
@@ -116,9 +116,9 @@ pub async fn run(context: SyncContext) {
         record(SyncStep::Settings, result);
     }
     drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
-    record(SyncStep::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
+    record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
     Box::pin(write_permissions::note(&context)).await;
-    Box::pin(expiry::sync(&context, &config, &survey)).await;
+    Box::pin(expiry::sync(&context, &config, &scan)).await;
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns
@@ -131,7 +131,7 @@ pub async fn before_stop(
     purpose: &CopyPurpose,
 ) -> Result<UncopiedOffsets, Error> {
     let permit = context.shared.offset_copies.acquire().await;
-    let (config, _survey) = survey_source(context).await?;
+    let (config, _scan) = scan_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
@@ -146,41 +146,41 @@ pub async fn before_stop(
     uncopied
 }
 
-/// Mirrors the new topics and partitions of a survey now, because a client is waiting for them.
+/// Mirrors the new topics and partitions of a scan now, because a client is waiting for them.
 /// Any broker may do that: the controller refuses what another has done first.
 ///
 /// # Errors
 /// Why some of them were not added.
-pub(super) async fn add_surveyed(context: &SyncContext, survey: &Survey) -> Result<(), Error> {
+pub(super) async fn add_scanned(context: &SyncContext, scan: &MetadataScan) -> Result<(), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
-    let listing = survey.listing();
+    let listing = scan.listing();
     let errors = topics::start(context, StartPosition::Earliest, &patterns, &listing).await?;
     let has_grown = listing.topics.iter().any(|(name, listed)| {
         image.topics.by_name(name).is_some_and(|topic| topic.partition_count() < listed.partitions)
     });
     if has_grown {
         let copied = locate::copied_topics(context).await;
-        partitions::sync(context, survey, &copied.all).await?;
+        partitions::sync(context, scan, &copied.all).await?;
     }
     join_errors(errors)
 }
 
 /// Lists everything that the source has, and remembers its topics.
-async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), Error> {
-    let (config, survey) = list_source(context).await?;
-    context.shared.set_inventory(Some(survey.listing()));
-    Ok((config, survey))
+async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataScan), Error> {
+    let (config, scan) = list_source(context).await?;
+    context.shared.set_inventory(Some(scan.listing()));
+    Ok((config, scan))
 }
 
-async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), Error> {
+async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataScan), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
-    let everything = SurveyPlan { topics: None, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), everything, SOURCE_TIMEOUT).await?;
-    check_cluster(&context.host, context.mirror(), survey.cluster_id.as_deref())?;
-    Ok((config, survey))
+    let everything = ScanPlan { topics: None, mirrors_of: None };
+    let scan = source::scan(context.client.clone(), everything, SOURCE_TIMEOUT).await?;
+    check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
+    Ok((config, scan))
 }
 
 /// The response that a request of type `R` must have.

@@ -7,7 +7,7 @@ use mirror::problem::{Item, List, Problem};
 use protocol::ids::TopicName;
 use raft::{Listing, MetadataImage, MirrorName, ResourceKind};
 
-use super::source::survey::{ListedTopic, TopicListing};
+use super::source::scan::{ListedTopic, TopicListing};
 
 /// Names per message; the rest are only counted.
 const NAMES_MAX: usize = 10;

@@ -21,7 +21,7 @@ use crate::request::broker::Broker;
 /// The wait ends after this long without progress: one damaged log must not hold back the rest.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Lengthens the pause between surveys, so that they leave the CPU to the partitions that start.
+/// Lengthens the pause between scans, so that they leave the CPU to the partitions that start.
 const PAUSE_PER_STEP: Duration = Duration::from_micros(4);
 
 /// What the brokers still wait for.
@@ -42,7 +42,7 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
     loop {
         let mut pending = Pending::default();
         for broker in brokers {
-            pending.survey(broker, &local).await;
+            pending.scan(broker, &local).await;
         }
         let (Some(example), Some(broker)) = (pending.steps.first(), brokers.first()) else {
             return;
@@ -55,15 +55,15 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
             let partition = example.partition.0;
             return tracing::warn!(topic, partition, "not every partition has recovered yet");
         }
-        let survey_pause = PAUSE_PER_STEP * u32::try_from(pending.steps.len()).unwrap_or(u32::MAX);
+        let scan_pause = PAUSE_PER_STEP * u32::try_from(pending.steps.len()).unwrap_or(u32::MAX);
         if !pending.elections.is_empty() {
             let topic_partitions = Some(pending.elections);
             let request = ElectLeadersRequest { topic_partitions, ..Default::default() }.into();
             let elect = controller_client::forward(&broker.host, Forwarding::default(), &request);
-            // The next survey shows the outcome.
+            // The next scan shows the outcome.
             drop(tokio::time::timeout_at(give_up, elect).await);
         }
-        tokio::time::sleep(pauses().max(survey_pause)).await;
+        tokio::time::sleep(pauses().max(scan_pause)).await;
     }
 }
 
@@ -87,7 +87,7 @@ fn warn_of_missing_disk(host: &Host) {
 }
 
 impl Pending {
-    async fn survey(&mut self, broker: &Broker, local: &[NodeId]) {
+    async fn scan(&mut self, broker: &Broker, local: &[NodeId]) {
         let (host, image) = (&broker.host, broker.host.image());
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {

@@ -159,7 +159,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
     if host.voters().is_empty() {
         return Some(missing_cluster(host).await);
     }
-    let states = voters::survey(host).await;
+    let states = voters::scan(host).await;
     host.why_unavailable()?;
     let up = states.values().flatten();
     if let Some(leader) = up.clone().find(|state| state.leads) {
@@ -199,7 +199,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
 
 /// Whom a node waits for that knows only its bootstrap servers.
 async fn missing_cluster(host: &Host) -> String {
-    let states = voters::survey_bootstrap_servers(host).await;
+    let states = voters::scan_bootstrap_servers(host).await;
     let described = states.iter().map(|(address, state)| match state {
         Ok(_) => format!("the controller at {address} (it is not in a cluster yet)"),
         Err(why) => format!("the controller at {address} ({})", why.trim_end_matches('.')),

@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 
 use crate::paragraph::{Paragraph, paragraphs};
 use crate::query::{Named, Parameters};
-use crate::survey::{Survey, abridged, check_mirror_exists};
+use crate::scan::{ClusterScan, abridged, check_mirror_exists};
 use crate::{Console, Reply};
 
 /// The maximum number of topics that a report lists. The rest are only counted.
@@ -88,12 +88,12 @@ pub async fn describe(
     console: State<Console>,
     Parameters(Named { name }): Parameters<Named>,
 ) -> Reply<FinishedFailover> {
-    let (survey, admin) = Survey::of_mirrors(&console).await?;
-    check_mirror_exists(&survey.image, &name)?;
+    let (scan, admin) = ClusterScan::of_mirrors(&console).await?;
+    check_mirror_exists(&scan.image, &name)?;
     let (report, port, check) = tokio::join!(
-        survey.require("the report", Box::pin(stop::review(&admin, &name))),
-        survey.query("the bootstrap port", Box::pin(bootstrap::port(&admin, &name))),
-        survey.query("the check", Box::pin(admin.check(&name, Duration::ZERO))),
+        scan.require("the report", Box::pin(stop::review(&admin, &name))),
+        scan.query("the bootstrap port", Box::pin(bootstrap::port(&admin, &name))),
+        scan.query("the check", Box::pin(admin.check(&name, Duration::ZERO))),
     );
     let report = report?;
     Ok(Json(FinishedFailover {
@@ -102,9 +102,9 @@ pub async fn describe(
             [wording::report::warnings(&report), wording::report::loss_warnings(&report)].concat(),
         )),
         bootstrap_port: port.flatten().map(|port| port.servers),
-        listeners: client_listeners(&survey.broker),
+        listeners: client_listeners(&scan.broker),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
-        problems: survey.problems(),
+        problems: scan.problems(),
     }))
 }
 

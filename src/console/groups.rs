@@ -18,7 +18,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::query::{Filter, Named, Paging, Parameters};
-use crate::survey::Survey;
+use crate::scan::ClusterScan;
 use crate::{Console, Reply, topics};
 
 /// Lower than in other lists, because each group takes several requests.
@@ -95,18 +95,18 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<GroupList> {
-    let (survey, matches) = (Survey::begin(&console).await?, filter.matcher());
-    let all = listings(&survey).await.into_values().filter(|group| matches(&group.id));
+    let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
+    let all = listings(&scan).await.into_values().filter(|group| matches(&group.id));
     let (total, page) = paging.page_within(LIMIT_DEFAULT, LIMIT_MAX, all)?;
     let mut queries = Vec::new();
     for GroupListing { id: group_id, .. } in &page {
-        let query = Box::pin(read_group(&survey.admin, group_id));
-        queries.push(survey.query(format!("group {group_id}"), query));
+        let query = Box::pin(read_group(&scan.admin, group_id));
+        queries.push(scan.query(format!("group {group_id}"), query));
     }
     let found: Vec<_> = join_all(queries).await.into_iter().map(Option::flatten).collect();
     let committed = found.iter().flatten().flat_map(|(_, commits)| commits.keys());
     let committed = Vec::from_iter(BTreeSet::from_iter(committed).into_iter().cloned());
-    let ends = survey.offsets(&committed, END).await;
+    let ends = scan.offsets(&committed, END).await;
     let groups = page.into_iter().zip(found).map(|(listing, found)| ListedGroup {
         name: listing.id,
         r#type: listing.group_type,
@@ -114,7 +114,7 @@ pub async fn list(
         members: found.as_ref().map(|(description, _)| description.members.len()),
         lag: found.and_then(|(_, commits)| total_lag(&commits, &ends)),
     });
-    Ok(Json(GroupList { total, groups: groups.collect(), problems: survey.problems() }))
+    Ok(Json(GroupList { total, groups: groups.collect(), problems: scan.problems() }))
 }
 
 /// Describes a group: its members, and a page of its partitions.
@@ -127,12 +127,12 @@ pub async fn describe(
     Parameters(Named { name }): Parameters<Named>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<GroupDetails> {
-    let survey = Survey::begin(&console).await?;
+    let scan = ClusterScan::begin(&console).await?;
     let unknown = || ErrorKind::NoMatch.because(format!("there is no group '{name}'"));
     // Looking up a coordinator would create this topic.
-    survey.topic(raft::CONSUMER_OFFSETS).map_err(|_| unknown())?;
-    let found = survey.query("the group", Box::pin(read_group(&survey.admin, &name))).await;
-    let found = found.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;
+    scan.topic(raft::CONSUMER_OFFSETS).map_err(|_| unknown())?;
+    let found = scan.query("the group", Box::pin(read_group(&scan.admin, &name))).await;
+    let found = found.ok_or_else(|| ErrorKind::Failed.because(scan.problems().join(" ")))?;
     let (group, commits) = found.ok_or_else(unknown)?;
     let mut owners: BTreeMap<&TopicPartition, Option<&String>> =
         commits.keys().map(|at| (at, None)).collect();
@@ -140,7 +140,7 @@ pub async fn describe(
         owners.extend(member.assignment.iter().map(|at| (at, Some(&member.id))));
     }
     let used: Vec<TopicPartition> = owners.keys().copied().cloned().collect();
-    let ends = survey.offsets(&used, END).await;
+    let ends = scan.offsets(&used, END).await;
     let (total, page) = paging.page(owners)?;
     let partitions = page.into_iter().map(|(at, owner)| GroupPartition {
         topic: at.topic.to_string(),
@@ -167,25 +167,25 @@ pub async fn describe(
         members: members.collect(),
         total,
         partitions: partitions.collect(),
-        problems: survey.problems(),
+        problems: scan.problems(),
     }))
 }
 
 /// The groups of those coordinators that respond, by name.
-async fn listings(survey: &Survey<'_>) -> BTreeMap<String, GroupListing> {
-    let Ok(topic) = survey.topic(raft::CONSUMER_OFFSETS) else { return BTreeMap::new() };
+async fn listings(scan: &ClusterScan<'_>) -> BTreeMap<String, GroupListing> {
+    let Ok(topic) = scan.topic(raft::CONSUMER_OFFSETS) else { return BTreeMap::new() };
     let (partitions, mut queries) = (Vec::from_iter(topics::partitions(topic)), Vec::new());
-    for broker in survey.by_leader(&partitions).into_keys() {
-        let query = Box::pin(listings_at(survey, broker));
-        queries.push(survey.query(format!("the groups on node {broker}"), query));
+    for broker in scan.by_leader(&partitions).into_keys() {
+        let query = Box::pin(listings_at(scan, broker));
+        queries.push(scan.query(format!("the groups on node {broker}"), query));
     }
     let groups = join_all(queries).await.into_iter().flatten().flatten();
     groups.map(|group| (group.id.clone(), group)).collect()
 }
 
-async fn listings_at(survey: &Survey<'_>, broker: i32) -> client::Result<Vec<GroupListing>> {
-    let admin = &survey.admin;
-    if survey.broker.host.config.authorizer.is_some() {
+async fn listings_at(scan: &ClusterScan<'_>, broker: i32) -> client::Result<Vec<GroupListing>> {
+    let admin = &scan.admin;
+    if scan.broker.host.config.authorizer.is_some() {
         // Without the permission that this request needs, the list would lack groups and not say
         // so.
         let probe = DescribeLogDirsRequest { topics: Some(Vec::new()) };

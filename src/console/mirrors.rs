@@ -25,7 +25,7 @@ use crate::failback::FailbackProgress;
 use crate::failover::standby_endpoint;
 use crate::protection::{MirrorCheck, MirrorProtection};
 use crate::query::{Filter, Named, Paging, Parameters};
-use crate::survey::{Survey, abridged, best_broker, check_mirror_exists};
+use crate::scan::{ClusterScan, abridged, best_broker, check_mirror_exists};
 use crate::switchover::{SwitchoverProgress, Switchovers};
 use crate::{CLIENT_ID, Console, Reply, now_ms, take_turn};
 
@@ -138,14 +138,14 @@ pub struct MirrorOutcome {
     (status = "default", description = "Why it failed", body = Error),
 ))]
 pub async fn list(console: State<Console>) -> Reply<MirrorList> {
-    let (survey, admin) = Survey::of_mirrors(&console).await?;
-    let listed = survey.require("the list of mirrors", Box::pin(admin.list())).await?;
-    let all = survey.query("the state of the mirrors", Box::pin(admin.describe_all(None))).await;
+    let (scan, admin) = ClusterScan::of_mirrors(&console).await?;
+    let listed = scan.require("the list of mirrors", Box::pin(admin.list())).await?;
+    let all = scan.query("the state of the mirrors", Box::pin(admin.describe_all(None))).await;
     let mut all = all.unwrap_or_default();
     let mut states = all.protection();
     // The state comes with the partitions, and a mirror may have none.
-    if listed.iter().any(|row| survey.image.mirror_topics(&row.mirror).next().is_none()) {
-        let query = survey.query("the state of the mirrors", Box::pin(admin.protection(None)));
+    if listed.iter().any(|row| scan.image.mirror_topics(&row.mirror).next().is_none()) {
+        let query = scan.query("the state of the mirrors", Box::pin(admin.protection(None)));
         states.extend(query.await.unwrap_or_default());
     }
     let mut mirrors: Vec<ListedMirror> = listed
@@ -153,11 +153,11 @@ pub async fn list(console: State<Console>) -> Reply<MirrorList> {
         .map(|row| {
             let state = states.remove(&row.mirror).map(MirrorProtection::from);
             let description = take_mirror(&mut all, &row.mirror);
-            summary(description, state, row, &survey, &console.shared.switchovers)
+            summary(description, state, row, &scan, &console.shared.switchovers)
         })
         .collect();
     mirrors.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(Json(MirrorList { now_ms: now_ms(), mirrors, problems: survey.problems() }))
+    Ok(Json(MirrorList { now_ms: now_ms(), mirrors, problems: scan.problems() }))
 }
 
 /// Lists a page of a mirror's partitions. The filter applies to their topics.
@@ -173,9 +173,9 @@ pub async fn describe(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<MirrorDetails> {
-    let ((survey, admin), matches) = (Survey::of_mirrors(&console).await?, filter.matcher());
-    check_mirror_exists(&survey.image, &name)?;
-    let mut rows = survey.require("the mirror", Box::pin(admin.describe(Some(&name)))).await?;
+    let ((scan, admin), matches) = (ClusterScan::of_mirrors(&console).await?, filter.matcher());
+    check_mirror_exists(&scan.image, &name)?;
+    let mut rows = scan.require("the mirror", Box::pin(admin.describe(Some(&name)))).await?;
     rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let (total, page) = paging.page(rows.into_iter().filter(|row| matches(&row.topic)))?;
     let partitions = page.into_iter().map(|row| MirroredPartition {
@@ -278,10 +278,10 @@ fn summary(
     description: Description,
     protection: Option<MirrorProtection>,
     listed: ListRow,
-    survey: &Survey<'_>,
+    scan: &ClusterScan<'_>,
     switchovers: &Switchovers,
 ) -> ListedMirror {
-    let image = &survey.image;
+    let image = &scan.image;
     let mut states: BTreeMap<String, usize> = BTreeMap::new();
     for row in &description.rows {
         *states.entry(row.state.to_string()).or_default() += 1;
@@ -307,7 +307,7 @@ fn summary(
         port_leads_to: description.port(&listed.mirror).map(|port| port.leads_to.name()),
         command_options: format!(
             "--on {} --name {}",
-            shell_word(&standby_endpoint(&survey.broker)),
+            shell_word(&standby_endpoint(&scan.broker)),
             shell_word(&listed.mirror)
         ),
         switchover: switchovers.progress(&listed.mirror),

@@ -12,7 +12,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::query::{Named, Parameters};
-use crate::survey::{Survey, check_mirror_exists};
+use crate::scan::{ClusterScan, check_mirror_exists};
 use crate::{Console, Reply};
 
 #[derive(Clone, Serialize, ToSchema)]
@@ -82,10 +82,10 @@ pub async fn latest_check(
     console: State<Console>,
     Parameters(Named { name }): Parameters<Named>,
 ) -> Reply<MirrorCheck> {
-    let (survey, admin) = Survey::of_mirrors(&console).await?;
-    check_mirror_exists(&survey.image, &name)?;
+    let (scan, admin) = ClusterScan::of_mirrors(&console).await?;
+    check_mirror_exists(&scan.image, &name)?;
     let readiness =
-        survey.require("the check", Box::pin(admin.check(&name, Duration::ZERO))).await?;
+        scan.require("the check", Box::pin(admin.check(&name, Duration::ZERO))).await?;
     Ok(Json(readiness.into()))
 }
 

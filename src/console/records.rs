@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::query::{Parameters, checked_limit};
-use crate::survey::Survey;
+use crate::scan::ClusterScan;
 use crate::{Console, Reply, topics};
 
 const LIMIT_DEFAULT: usize = 20;
@@ -132,20 +132,20 @@ pub async fn list(
 ) -> Reply<RecordList> {
     let limit = checked_limit(query.limit, LIMIT_DEFAULT, LIMIT_MAX)?;
     let order = query.order()?;
-    let survey = Survey::begin(&console).await?;
-    let topic = survey.topic(&query.topic)?;
+    let scan = ClusterScan::begin(&console).await?;
+    let topic = scan.topic(&query.topic)?;
     let partitions = selected(topic, query.partition)?;
     let (starts, ends) = tokio::join!(
-        survey.offsets(
+        scan.offsets(
             &partitions,
             query.from_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)
         ),
-        survey.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
+        scan.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
     );
     // Every other offset may be a transaction's marker.
     let window = i64::try_from(2 * limit).unwrap_or(i64::MAX);
     let mut reads = Vec::new();
-    for (leader, led) in survey.by_leader(&partitions) {
+    for (leader, led) in scan.by_leader(&partitions) {
         for at in led {
             let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
             let offsets = match order {
@@ -155,8 +155,8 @@ pub async fn list(
                 Order::OldestFirst => query.from_offset.unwrap_or(0).max(*start)..*end,
             };
             let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
-            let read = Box::pin(read(&survey, leader, position, offsets, order, limit));
-            reads.push(survey.query(format!("the records of {at}"), read));
+            let read = Box::pin(read(&scan, leader, position, offsets, order, limit));
+            reads.push(scan.query(format!("the records of {at}"), read));
         }
     }
     let (mut records, mut partitions_read) = (Vec::new(), 0);
@@ -175,7 +175,7 @@ pub async fn list(
     let is_paged = order == Order::OldestFirst && partitions.len() == 1;
     let next_offset = records.last().map(|last| last.offset + 1);
     let next_offset = next_offset.filter(|next| is_paged && ends.values().any(|end| next < end));
-    let (partitions, problems) = (topic.partitions.len(), survey.problems());
+    let (partitions, problems) = (topic.partitions.len(), scan.problems());
     Ok(Json(RecordList { partitions, partitions_read, records, next_offset, problems }))
 }
 
@@ -190,7 +190,7 @@ fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition
 
 /// Up to `limit` records from one end of `offsets`.
 async fn read(
-    survey: &Survey<'_>,
+    scan: &ClusterScan<'_>,
     leader: i32,
     mut position: Position,
     offsets: Range<i64>,
@@ -206,7 +206,7 @@ async fn read(
     let (mut batches, mut fetches) = (Vec::new(), 0);
     position.offset = offsets.start;
     while position.offset < offsets.end {
-        let results = survey.admin.fetch(leader, std::slice::from_ref(&position), options).await?;
+        let results = scan.admin.fetch(leader, std::slice::from_ref(&position), options).await?;
         let fetched = client::only(&position.partition.topic, results)?.1?;
         if fetched.next_offset == position.offset {
             break;
@@ -239,7 +239,7 @@ async fn read(
     };
     let (decoded, listed) = tokio::task::spawn_blocking(decode).await?;
     if let Err(error) = decoded {
-        survey.report(format!("Cannot read all records of {}: {error}", position.partition));
+        scan.report(format!("Cannot read all records of {}: {error}", position.partition));
     }
     Ok(listed)
 }

@@ -20,7 +20,7 @@ use crate::failover::{LossReport, client_listeners};
 use crate::mirrors::{admin_for_change, within_timeout};
 use crate::paragraph::{Paragraph, paragraphs};
 use crate::protection::MirrorCheck;
-use crate::survey::{abridged, best_broker};
+use crate::scan::{abridged, best_broker};
 use crate::switchover::{self, Switchovers};
 use crate::{Console, Reply, take_turn};
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::query::{Filter, Named, Paging, Parameters};
-use crate::survey::Survey;
+use crate::scan::ClusterScan;
 use crate::{Console, Reply};
 
 #[derive(Deserialize, IntoParams)]
@@ -96,13 +96,13 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<TopicList> {
-    let (survey, matches) = (Survey::begin(&console).await?, filter.matcher());
+    let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
     let is_listed =
         |name: &str| matches(name) && (internal == Some(true) || !raft::is_internal(name));
     let (total, page) =
-        paging.page(survey.image.topics.iter_by_name().filter(|topic| is_listed(&topic.name)))?;
+        paging.page(scan.image.topics.iter_by_name().filter(|topic| is_listed(&topic.name)))?;
     let all: Vec<TopicPartition> = page.iter().flat_map(|topic| partitions(topic)).collect();
-    let sizes = sizes(&survey, &all).await;
+    let sizes = sizes(&scan, &all).await;
     let topics = page.into_iter().map(|topic| {
         let count = |is: fn(&PartitionImage) -> bool| {
             topic.partitions.values().filter(|partition| is(partition)).count()
@@ -118,7 +118,7 @@ pub async fn list(
             mirror: mirror(topic),
         }
     });
-    Ok(Json(TopicList { total, topics: topics.collect(), problems: survey.problems() }))
+    Ok(Json(TopicList { total, topics: topics.collect(), problems: scan.problems() }))
 }
 
 /// Describes a topic: its settings, and a page of its partitions.
@@ -131,13 +131,13 @@ pub async fn describe(
     Parameters(Named { name }): Parameters<Named>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<TopicDetails> {
-    let survey = Survey::begin(&console).await?;
-    let topic = survey.topic(&name)?;
+    let scan = ClusterScan::begin(&console).await?;
+    let topic = scan.topic(&name)?;
     let (total, page) = paging.page(partitions(topic))?;
     let (starts, ends, sizes) = tokio::join!(
-        survey.offsets(&page, OffsetSpec::Earliest),
-        survey.offsets(&page, OffsetSpec::Latest(Isolation::Uncommitted)),
-        sizes(&survey, &page),
+        scan.offsets(&page, OffsetSpec::Earliest),
+        scan.offsets(&page, OffsetSpec::Latest(Isolation::Uncommitted)),
+        sizes(&scan, &page),
     );
     let partitions = page.iter().map(|at| {
         let partition = &topic.partitions[&at.partition];
@@ -158,8 +158,8 @@ pub async fn describe(
         mirror: mirror(topic),
         total,
         partitions: partitions.collect(),
-        settings: settings(&survey, &name),
-        problems: survey.problems(),
+        settings: settings(&scan, &name),
+        problems: scan.problems(),
         name,
     }))
 }
@@ -183,9 +183,8 @@ fn mirror(topic: &TopicImage) -> Option<String> {
     topic.mirror.as_ref().map(|membership| membership.mirror.to_string())
 }
 
-fn settings(survey: &Survey<'_>, topic: &str) -> Vec<TopicSetting> {
-    let (own, of_broker) =
-        (survey.image.configs.topic_settings(topic), survey.broker.host.settings());
+fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
+    let (own, of_broker) = (scan.image.configs.topic_settings(topic), scan.broker.host.settings());
     let described = config::describe_topic(own, of_broker.broker()).into_iter();
     described
         .map(|setting| TopicSetting {
@@ -198,11 +197,11 @@ fn settings(survey: &Survey<'_>, topic: &str) -> Vec<TopicSetting> {
 }
 
 /// The sizes of those partitions whose leader responds.
-async fn sizes(survey: &Survey<'_>, partitions: &[TopicPartition]) -> Sizes {
+async fn sizes(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> Sizes {
     let mut queries = Vec::new();
-    for (leader, led) in survey.by_leader(partitions) {
-        let query = Box::pin(survey.admin.log_sizes(leader, Some(led)));
-        queries.push(survey.query(format!("the sizes on node {leader}"), query));
+    for (leader, led) in scan.by_leader(partitions) {
+        let query = Box::pin(scan.admin.log_sizes(leader, Some(led)));
+        queries.push(scan.query(format!("the sizes on node {leader}"), query));
     }
     join_all(queries).await.into_iter().flatten().flatten().collect()
 }

@@ -77,7 +77,7 @@
 //! the topic again under the same id, the partition resumes. A new leader at the source is not a
 //! failure. STOPPING never fails but retries, because a failover must always be possible.
 //!
-//! **Periodic sync.** One broker per mirror, its coordinator, surveys the whole source every 30 s.
+//! **Periodic sync.** One broker per mirror, its coordinator, scans the whole source every 30 s.
 //! New topics that match the patterns are started, unless the name is taken here. Partitions are
 //! added, and topic settings are set and unset to match the source, except those that the mirror
 //! excludes; defaults of the source that decide what a topic keeps count as set. Every 5 s, the

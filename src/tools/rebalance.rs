@@ -80,7 +80,7 @@ pub struct Arguments {
 }
 
 /// A cluster as it will be once its reassignments in progress have ended.
-struct Survey {
+struct ClusterScan {
     layout: Layout,
     running: Vec<Reassignment>,
     leaderless: BTreeSet<TopicPartition>,
@@ -104,11 +104,11 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     let mut throttle = Throttle::new(&admin, arguments.throttle);
     let mut is_first = true;
     loop {
-        let mut survey = with_spinner("reading the cluster", survey(&admin)).await?;
+        let mut scan = with_spinner("reading the cluster", scan(&admin)).await?;
         if drained.is_empty() {
-            survey.layout.factors = internal_factors(&admin, &survey.layout).await?;
+            scan.layout.factors = internal_factors(&admin, &scan.layout).await?;
         }
-        let planned = next_moves(&mut survey, &drained);
+        let planned = next_moves(&mut scan, &drained);
         if planned.is_err() && !is_first {
             throttle.remove().await?;
         }
@@ -117,20 +117,20 @@ async fn execute(arguments: &Arguments) -> Result<()> {
         // end while topics come and go.
         let is_due = is_first || !drained.is_empty();
         if arguments.dry_run {
-            say(&report::dry_run(&survey, &moves));
-        } else if is_due && !(moves.is_empty() && survey.running.is_empty()) {
-            say(&report::summary(&survey, &moves));
-            Box::pin(carry_out(&admin, &survey, &moves, &mut throttle)).await?;
+            say(&report::dry_run(&scan, &moves));
+        } else if is_due && !(moves.is_empty() && scan.running.is_empty()) {
+            say(&report::summary(&scan, &moves));
+            Box::pin(carry_out(&admin, &scan, &moves, &mut throttle)).await?;
             is_first = false;
             continue;
         } else {
             throttle.remove().await?;
         }
-        if let Some(obstacles) = report::obstacles(&stuck, &survey.hidden) {
+        if let Some(obstacles) = report::obstacles(&stuck, &scan.hidden) {
             bail!(obstacles);
         }
         if !arguments.dry_run {
-            say(&report::conclusion(&survey, &moves, &drained));
+            say(&report::conclusion(&scan, &moves, &drained));
         }
         return Ok(());
     }
@@ -139,19 +139,19 @@ async fn execute(arguments: &Arguments) -> Result<()> {
 /// The moves to start, and those that have no leader to copy from. A move replaces a reassignment
 /// in progress of the same partition, whose target may be down.
 fn next_moves(
-    survey: &mut Survey,
+    scan: &mut ClusterScan,
     drained: &BTreeSet<i32>,
 ) -> Result<(Vec<Reassignment>, Vec<Reassignment>)> {
-    let mut moves = plan::plan(&survey.layout, drained)?;
-    survey.running.retain(|running| {
+    let mut moves = plan::plan(&scan.layout, drained)?;
+    scan.running.retain(|running| {
         let found = moves.binary_search_by(|it| it.partition.cmp(&running.partition));
         found.map(|at| moves[at].from.clone_from(&running.from)).is_err()
     });
-    let is_stuck = |it: &Reassignment| survey.leaderless.contains(&it.partition);
+    let is_stuck = |it: &Reassignment| scan.leaderless.contains(&it.partition);
     let (mut stuck, moves): (Vec<_>, Vec<_>) = moves.into_iter().partition(is_stuck);
-    stuck.extend(survey.running.extract_if(.., |it| is_stuck(it)));
-    for running in &survey.running {
-        if let Some(down) = running.adding().find(|id| !survey.layout.racks.contains_key(id)) {
+    stuck.extend(scan.running.extract_if(.., |it| is_stuck(it)));
+    for running in &scan.running {
+        if let Some(down) = running.adding().find(|id| !scan.layout.racks.contains_key(id)) {
             bail!(
                 "Broker {down} is to receive {}, but is down. Start the broker, or add its id to \
                  --drain to move its replicas elsewhere.",
@@ -165,18 +165,18 @@ fn next_moves(
 /// Waits for the reassignments in progress, then runs the moves.
 async fn carry_out(
     admin: &Admin,
-    survey: &Survey,
+    scan: &ClusterScan,
     moves: &[Reassignment],
     throttle: &mut Throttle<'_>,
 ) -> Result<()> {
-    let mut watch = Watch::new(admin, &survey.sizes, survey.running.iter().chain(moves));
-    let running = survey.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
+    let mut watch = Watch::new(admin, &scan.sizes, scan.running.iter().chain(moves));
+    let running = scan.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
     let new = moves.chunks(BATCH_PARTITIONS).map(|batch| (batch, false));
     for (batch, is_running) in running.chain(new) {
         throttle.apply(batch).await?;
         if !is_running {
             for grows in [true, false] {
-                let moves = batch.iter().filter(|it| survey.layout.grows(it) == grows);
+                let moves = batch.iter().filter(|it| scan.layout.grows(it) == grows);
                 let targets: Vec<_> = moves.map(|it| (&it.partition, Some(&it.to[..]))).collect();
                 if !targets.is_empty() {
                     admin.reassign(&targets, grows).await.context("cannot start a move")?;
@@ -200,7 +200,7 @@ async fn cancel(admin: &Admin) -> Result<()> {
     Throttle::new(admin, None).remove().await
 }
 
-async fn survey(admin: &Admin) -> Result<Survey> {
+async fn scan(admin: &Admin) -> Result<ClusterScan> {
     let brokers = admin.retry(|| admin.brokers()).await?;
     let view = admin.client().view();
     let rack = |id: &i32| (*id, view.brokers.get(id).and_then(|it| it.rack.clone()));
@@ -229,7 +229,7 @@ async fn survey(admin: &Admin) -> Result<Survey> {
     let hidden = sizes.keys().filter(|partition| !replicas.contains_key(partition));
     let hidden = hidden.map(|partition| partition.topic.to_string()).collect();
     let layout = Layout { racks, replicas, factors: BTreeMap::new() };
-    Ok(Survey { layout, running, leaderless, hidden, sizes })
+    Ok(ClusterScan { layout, running, leaderless, hidden, sizes })
 }
 
 /// How many replicas the internal topics should have. Each broker warns by its own settings, so
@@ -286,9 +286,9 @@ mod tests {
     use super::*;
 
     /// Brokers 1 to 3 are running, and the partitions of topic `a` have these replicas.
-    fn survey_of(replicas: &[&[i32]]) -> Survey {
+    fn scan_of(replicas: &[&[i32]]) -> ClusterScan {
         let partitions = (0..).map(|index| TopicPartition::new("a", index));
-        Survey {
+        ClusterScan {
             layout: Layout {
                 racks: (1..=3).map(|id| (id, None)).collect(),
                 replicas: partitions.zip(replicas.iter().map(|it| it.to_vec())).collect(),
@@ -303,21 +303,21 @@ mod tests {
 
     #[test]
     fn drain_reports_a_running_move_without_a_leader_instead_of_waiting() {
-        let mut survey = survey_of(&[&[2]]);
+        let mut scan = scan_of(&[&[2]]);
         let partition = TopicPartition::new("a", 0);
-        survey.leaderless.insert(partition.clone());
-        survey.running.push(Reassignment { partition, from: vec![4], to: vec![2] });
-        let running = survey.running.clone();
-        assert_eq!(next_moves(&mut survey, &[4].into()).unwrap(), (Vec::new(), running));
-        assert_eq!(survey.running, []);
+        scan.leaderless.insert(partition.clone());
+        scan.running.push(Reassignment { partition, from: vec![4], to: vec![2] });
+        let running = scan.running.clone();
+        assert_eq!(next_moves(&mut scan, &[4].into()).unwrap(), (Vec::new(), running));
+        assert_eq!(scan.running, []);
     }
 
     #[test]
     fn cluster_is_called_balanced_only_if_no_move_remains() {
         let conclusion = |replicas: &[&[i32]]| {
-            let (mut survey, drained) = (survey_of(replicas), BTreeSet::new());
-            let (moves, _) = next_moves(&mut survey, &drained).unwrap();
-            report::conclusion(&survey, &moves, &drained)
+            let (mut scan, drained) = (scan_of(replicas), BTreeSet::new());
+            let (moves, _) = next_moves(&mut scan, &drained).unwrap();
+            report::conclusion(&scan, &moves, &drained)
         };
         assert_eq!(conclusion(&[&[1], &[2], &[3]]), "The cluster is balanced.\n");
         assert!(conclusion(&[&[1], &[1], &[1]]).contains("Run the command again"));

@@ -38,7 +38,7 @@ use crate::host::controller_client::{self, Forwarding};
 use crate::host::peers::typed;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::source::loops;
-use crate::mirrors::source::survey::TopicListing;
+use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::start_parts::parts;
 use crate::request::context::RequestContext;
 
@@ -494,7 +494,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::mirrors::source::survey::ListedTopic;
+    use crate::mirrors::source::scan::ListedTopic;
 
     fn listing(topics: &[(&str, u128, bool)]) -> TopicListing {
         let topics = topics.iter().map(|(name, id, internal)| {

@@ -1,4 +1,4 @@
-//! Manages a mirror's fetchers and assigns partitions to them. Surveys and the fetchers' reports
+//! Manages a mirror's fetchers and assigns partitions to them. Scans and the fetchers' reports
 //! show which source broker leads each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use super::MirrorState;
 use crate::mirrors::mirror_fetcher::{
     Assignment, FetcherId, FetcherReport, MirrorFetcher, MirrorFetcherArgs, MirrorFetcherHandle,
 };
-use crate::mirrors::source::survey::{SourceLeader, TopicFault};
+use crate::mirrors::source::scan::{SourceLeader, TopicFault};
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
@@ -107,17 +107,17 @@ impl MirrorState {
         if let Some(since) = self.shared.unreachable_since() {
             self.notify_unreachable(id, since);
         }
-        let known = self.surveys.latest.as_ref().is_some_and(|survey| {
+        let known = self.scans.latest.as_ref().is_some_and(|scan| {
             self.fetching
                 .partitions
                 .get(&id)
-                .is_some_and(|fetched| survey.leader(&fetched.partition).is_ok())
+                .is_some_and(|fetched| scan.leader(&fetched.partition).is_ok())
         });
         if known {
             self.reassign(id, true);
         } else {
             self.unassign(id);
-            self.request_survey();
+            self.request_scan();
         }
     }
 
@@ -179,17 +179,17 @@ impl MirrorState {
         })
     }
 
-    /// Reassigns all partitions according to the last survey.
+    /// Reassigns all partitions according to the last scan.
     pub(super) fn reassign_all(&mut self) {
         for id in self.fetching.ids() {
-            let covered = match (self.fetching.partitions.get(&id), &self.surveys.latest) {
-                (Some(fetched), Some(survey)) => survey.covers(&fetched.partition.topic),
+            let covered = match (self.fetching.partitions.get(&id), &self.scans.latest) {
+                (Some(fetched), Some(scan)) => scan.covers(&fetched.partition.topic),
                 _ => false,
             };
             if covered {
                 self.reassign(id, false);
             } else {
-                self.request_survey();
+                self.request_scan();
             }
         }
         self.report_down_brokers();
@@ -198,21 +198,20 @@ impl MirrorState {
     /// Assigns a partition to the fetcher of its leader. `restart` starts over at the log end even
     /// if nothing changed.
     fn reassign(&mut self, id: TopicIdPartition, restart: bool) {
-        let (Some(fetched), Some(survey)) =
-            (self.fetching.partitions.get(&id), &self.surveys.latest)
+        let (Some(fetched), Some(scan)) = (self.fetching.partitions.get(&id), &self.scans.latest)
         else {
             return;
         };
-        let leader = match survey.leader(&fetched.partition) {
+        let leader = match scan.leader(&fetched.partition) {
             Ok(leader) => leader,
             Err(TopicFault::Failed(error)) => return self.fail(id, error),
-            Err(TopicFault::Missing) if self.surveys.is_deleted(&fetched.partition.topic) => {
+            Err(TopicFault::Missing) if self.scans.is_deleted(&fetched.partition.topic) => {
                 return self.fail(id, SourceError::TopicDeleted);
             }
             Err(TopicFault::Missing) => return self.recheck_missing_topics(),
         };
         match fetched.placement {
-            // A fetcher has seen a newer leader than this survey.
+            // A fetcher has seen a newer leader than this scan.
             Placement::At(at, epoch) if leader.epoch < epoch => {
                 if restart {
                     self.assign(id, SourceLeader { broker: Some(at.broker), epoch });
@@ -265,7 +264,7 @@ impl MirrorState {
         let Some(broker) = leader.broker else {
             self.unassign(id);
             let pause = self.shared.fetch_config(&self.host).fetch.backoff.max(BROKER_DOWN_PAUSE);
-            return self.request_survey_in(pause);
+            return self.request_scan_in(pause);
         };
         let fetched = self.fetching.partitions.get(&id);
         let fetcher = fetched.map(|fetched| self.fetcher_for(&fetched.partition, broker));
@@ -377,7 +376,7 @@ impl MirrorState {
             }
             FetcherReport::LinkFailed(fetcher, since) => {
                 self.fetching.down.entry(fetcher).or_insert(since);
-                self.request_survey();
+                self.request_scan();
             }
             FetcherReport::Saturated(fetcher) => self.add_fetchers(fetcher.broker),
             FetcherReport::Responded(fetcher) => {
@@ -409,7 +408,7 @@ impl MirrorState {
             return self.assign(id, leader);
         }
         self.unassign(id);
-        self.request_survey_in(super::MOVED_PAUSE);
+        self.request_scan_in(super::MOVED_PAUSE);
     }
 
     /// Notifies the partitions of brokers that have been down for long, if others still respond
@@ -426,11 +425,11 @@ impl MirrorState {
             }
         }
         if !self.fetching.down.is_empty() {
-            self.request_survey_in(BROKER_DOWN_PAUSE);
+            self.request_scan_in(BROKER_DOWN_PAUSE);
         }
     }
 
-    /// Marks the source as unreachable after a survey begun at `began`; returns since when.
+    /// Marks the source as unreachable after a scan begun at `began`; returns since when.
     pub(super) fn mark_unreachable(&self, began: TimestampMs) -> TimestampMs {
         let known = self.shared.unreachable_since().unwrap_or_else(|| {
             self.fetching.down.values().copied().chain([began]).min().unwrap_or(began)

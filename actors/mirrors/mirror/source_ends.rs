@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{MirrorMsg, MirrorState};
 use crate::host::Host;
 use crate::mirrors::shared::MirrorShared;
-use crate::mirrors::source::survey::{Survey, metadata_request};
+use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::mirrors::source::{self, CallError, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
@@ -65,12 +65,13 @@ async fn refresh(
         partitions.iter().map(|one| one.partition.topic.clone()).collect();
     let names: Vec<TopicName> = names.into_iter().collect();
     let metadata = client.call_any(metadata_request(Some(&names)), TIMEOUT).await?;
-    let survey = Survey::new(MetadataResponse::try_from(metadata)?).with_local_ids(&host.image());
-    check_cluster(host, &shared.name, survey.cluster_id.as_deref()).map_err(CallError::Source)?;
+    let scan =
+        MetadataScan::new(MetadataResponse::try_from(metadata)?).with_local_ids(&host.image());
+    check_cluster(host, &shared.name, scan.cluster_id.as_deref()).map_err(CallError::Source)?;
     let mut led: BTreeMap<i32, Vec<UnfetchedPartition>> = BTreeMap::new();
     for one in partitions {
         // Without a leader, or if it was deleted there, its end stays unknown.
-        if let Some(broker) = survey.leader(&one.partition).ok().and_then(|found| found.broker) {
+        if let Some(broker) = scan.leader(&one.partition).ok().and_then(|found| found.broker) {
             led.entry(broker).or_default().push(one);
         }
     }

@@ -19,7 +19,7 @@ use crate::host::controller_client;
 use crate::mirrors::automatic_failover;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::check_cluster;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::sync::{self, SyncContext};
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::partition::Partitions;
@@ -100,9 +100,9 @@ impl MirrorState {
                 self.client = client;
                 self.drop_fetchers();
                 self.forwarders.clear();
-                self.surveys.forget();
+                self.scans.forget();
                 self.shared.set_refusal(None);
-                self.request_survey();
+                self.request_scan();
                 // Partitions that failed permanently may work with the new settings.
                 notify_partitions(&self.host, &self.partitions, &self.shared.name, || {
                     MirrorInput::RetryNow
@@ -127,14 +127,14 @@ impl MirrorState {
     }
 
     /// Handles the first response to a fetch after failures. If the source was unreachable, the
-    /// surveys and syncs need not find out by themselves that it is back.
+    /// scans and syncs need not find out by themselves that it is back.
     pub(super) fn on_fetch_responded(&mut self) {
         if self.shared.unreachable_since().is_none() {
             return;
         }
         self.on_source_reached();
-        self.surveys.abandon();
-        self.request_survey();
+        self.scans.abandon();
+        self.request_scan();
         self.refresh();
     }
 
@@ -149,9 +149,9 @@ impl MirrorState {
     }
 
     /// Checks the source's cluster id, and has the controller record it at first contact.
-    pub(super) fn check_and_record(&mut self, survey: &Survey) -> Result<(), SourceError> {
-        check_cluster(&self.host, &self.shared.name, survey.cluster_id.as_deref())?;
-        let Some(found) = &survey.cluster_id else {
+    pub(super) fn check_and_record(&mut self, scan: &MetadataScan) -> Result<(), SourceError> {
+        check_cluster(&self.host, &self.shared.name, scan.cluster_id.as_deref())?;
+        let Some(found) = &scan.cluster_id else {
             return Ok(());
         };
         let image = self.host.image();
@@ -208,7 +208,7 @@ impl MirrorState {
             self.shared.set_inventory(None);
             return self.shared.syncs.clear();
         }
-        self.request_survey();
+        self.request_scan();
         if self.sync.as_ref().is_some_and(|sync| !sync.is_finished()) {
             return;
         }

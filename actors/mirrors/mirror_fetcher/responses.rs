@@ -19,7 +19,7 @@ use super::history_check::HistoryCheck;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse};
 use crate::error::{Error, Refusal};
 use crate::mirrors::batches::{self, Halt};
-use crate::mirrors::source::survey::SourceLeader;
+use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::MirrorInput;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};

@@ -25,7 +25,7 @@ use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::Instant;
 
 pub use self::samples::Sample;
-use super::{CallError, SourceSettings, SurveyPlan, check_partition};
+use super::{CallError, ScanPlan, SourceSettings, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Timeout for each request.
@@ -137,17 +137,17 @@ impl RangeQuery<'_> {
 
     async fn attempt(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
         let names = topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
-        let plan = SurveyPlan { topics: Some(names), mirrors_of: None };
-        let survey = super::survey(self.client.clone(), plan, TIMEOUT).await?;
+        let plan = ScanPlan { topics: Some(names), mirrors_of: None };
+        let scan = super::scan(self.client.clone(), plan, TIMEOUT).await?;
         let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
-        for topic in survey.topic_names() {
+        for topic in scan.topic_names() {
             let requested = topics.iter().find(|requested| *requested.topic_name == **topic);
             let Some(requested) = requested else { continue };
             let topic_id = TopicId(requested.topic_id);
             for partition in (0..requested.num_partitions).map(PartitionIndex) {
                 let partition = SourcePartition { topic: topic.clone(), topic_id, partition };
-                let leader = survey.leader(&partition).ok().and_then(|leader| leader.broker);
+                let leader = scan.leader(&partition).ok().and_then(|leader| leader.broker);
                 by_leader.entry(leader.ok_or_else(no_leader)?).or_default().push(partition);
             }
         }

@@ -47,11 +47,10 @@ async fn source(unknown: usize) -> Client {
 #[tokio::test]
 async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
     let topic = TopicName::from(TOPIC_NAME);
-    // Each survey requests a missing topic twice: from any broker, then from each one.
+    // Each scan requests a missing topic twice: from any broker, then from each one.
     for (unknown, is_missing) in [(2, false), (4, true)] {
         let client = source(unknown).await;
-        let found =
-            survey_for_start(client, Some(vec![topic.clone()]), WAIT_TIMEOUT).await.unwrap();
+        let found = scan_for_start(client, Some(vec![topic.clone()]), WAIT_TIMEOUT).await.unwrap();
         assert_eq!(found.missing(&topic).is_some(), is_missing, "{found:?}");
     }
     for (unknown, is_missing) in [(1, false), (2, true)] {
@@ -81,7 +80,7 @@ async fn unrequested_and_repeated_topics_are_dropped() {
         Some(DescribeConfigsResponse { results, ..Default::default() }.into())
     };
     let (client, topic) = (fake_source::start(other, handler).await, TopicName::from(TOPIC_NAME));
-    let found = survey_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
+    let found = scan_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
     assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
     let found = topic_configs(client, vec![topic.clone()], WAIT_TIMEOUT).await.unwrap();
     assert_eq!(found.len(), 1);

@@ -25,7 +25,7 @@ use super::{
     SOURCE_TIMEOUT, SyncContext, group_settings, groups, join_errors, list_source, settings,
 };
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::TopicListing;
+use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::source::{self, SourceSettings};
 
 /// The findings on one subject, or why the source did not show it.
@@ -64,13 +64,13 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     let time_left = || until.saturating_duration_since(Instant::now());
     context.client.refresh(time_left()).await?;
     let listing = timeout_at(until, list_source(context));
-    let (config, survey) = listing.await.map_err(|_| Problem::SourceTimedOut)??;
+    let (config, scan) = listing.await.map_err(|_| Problem::SourceTimedOut)??;
     let dialect = context.client.dialect(time_left()).await?;
     let source_can_mirror = [Dialect::Heliograph, Dialect::Kip1279].contains(&dialect);
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);
     let comparer = Comparer { context, image, config, ignored };
-    let listing = survey.listing();
+    let listing = scan.listing();
     let parts: [Vec<Finding>; 8] = tokio::join!(
         comparer.part(Subject::Topics, until, Box::pin(comparer.topics(&listing))),
         comparer.part(Subject::Writes, until, Box::pin(comparer.writes())),

@@ -15,18 +15,18 @@ use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 use super::{SyncContext, join_errors};
 use crate::host::controller_client;
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::runtime::crash_point::is_skipped;
 
 /// Timeout for the controller.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), Error> {
+pub(super) async fn sync(context: &SyncContext, scan: &MetadataScan) -> Result<(), Error> {
     let image = context.host.image();
     let mut topics = Vec::new();
     for topic in image.active_topics(context.mirror()) {
         let near = topic.partitions.iter().filter_map(|(index, partition)| {
-            let source = survey.leader_epoch(&topic.name, topic.id, *index);
+            let source = scan.leader_epoch(&topic.name, topic.id, *index);
             needs_bump(partition.leader_epoch, source).then(|| {
                 let LeaderEpoch(min_leader_epoch) = bump_target(source);
                 BumpPartition { partition_index: index.0, min_leader_epoch }

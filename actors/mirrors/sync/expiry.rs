@@ -26,7 +26,7 @@ use super::origins::Origins;
 use super::{SyncContext, groups, join_errors, rewinds};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
@@ -35,7 +35,7 @@ const CHECKS_PER_RETENTION: u32 = 100;
 type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
 
 /// Notes that the source is reachable, and checks the copied offsets if that is due.
-pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, survey: &Survey) {
+pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, scan: &MetadataScan) {
     let settings = &context.host.config;
     let previous = {
         let mut expiry = context.shared.syncs.expiry.lock();
@@ -53,7 +53,7 @@ pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, survey: &
             Expiry { reached_at: expiry.reached_at, has_checked: true, ..Expiry::default() };
         std::mem::replace(&mut *expiry, next)
     };
-    if let Err(error) = check(context, config, survey, &previous).await {
+    if let Err(error) = check(context, config, scan, &previous).await {
         let mirror = context.mirror();
         tracing::info!(mirror, %error, "could not check all copied offsets for expiry");
     }
@@ -88,13 +88,13 @@ pub(super) async fn reset_returned(
 async fn check(
     context: &SyncContext,
     config: &MirrorConfig,
-    survey: &Survey,
+    scan: &MetadataScan,
     previous: &Expiry,
 ) -> Result<(), Error> {
     let image = context.host.image();
     let visible_topics: BTreeMap<&str, TopicId> = image
         .active_topics(context.mirror())
-        .filter(|topic| survey.partition_count(&topic.name, topic.id).is_some())
+        .filter(|topic| scan.partition_count(&topic.name, topic.id).is_some())
         .map(|topic| (&*topic.name, topic.id))
         .collect();
     let mut results = Committed::default();

@@ -10,21 +10,21 @@ use raft::NEW_PARTITIONS_MAX;
 
 use super::{SyncContext, join_errors, refusal, send_to_controller};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 
 /// Timeout for adding partitions, in milliseconds.
 const GROWTH_TIMEOUT_MS: i32 = 30_000;
 
 pub(super) async fn sync(
     context: &SyncContext,
-    survey: &Survey,
+    scan: &MetadataScan,
     copied: &BTreeSet<TopicId>,
 ) -> Result<(), Error> {
     let image = context.host.image();
     let topics = image.active_topics(context.mirror());
     let grown = topics.filter(|topic| copied.contains(&topic.id)).filter_map(|topic| {
         let (current, count) =
-            (topic.partition_count(), survey.partition_count(&topic.name, topic.id)?);
+            (topic.partition_count(), scan.partition_count(&topic.name, topic.id)?);
         (count > current).then(|| (current, count, topic.name.clone()))
     });
     let grown: Vec<(i32, i32, TopicName)> = grown.collect();

@@ -26,8 +26,8 @@ use super::locate::{self, Located};
 use super::offsets::{GroupOffsets, SourceOffset};
 use super::{SOURCE_TIMEOUT, SyncContext};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::{Survey, TopicListing};
-use crate::mirrors::source::{self, SurveyPlan};
+use crate::mirrors::source::scan::{MetadataScan, TopicListing};
+use crate::mirrors::source::{self, ScanPlan};
 use crate::mirrors::sync_status::CopyPurpose;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -177,17 +177,17 @@ impl Round {
 
         let mut offset_topic_ends = Watermarks::default();
         if !with_offsets.is_empty() {
-            let survey = survey(context, Some(names(&with_offsets))).await?;
-            offset_topic_ends = query_ends(context, &survey, &with_offsets).await;
+            let scan = scan(context, Some(names(&with_offsets))).await?;
+            offset_topic_ends = query_ends(context, &scan, &with_offsets).await;
         }
 
         let discovers_topics = !config.topics_include.is_empty();
-        let surveyed_topics = if discovers_topics { None } else { Some(names(&with_output)) };
-        let survey = survey(context, surveyed_topics).await?;
-        let mut watermarks = query_ends(context, &survey, &with_output).await;
+        let scanned_topics = if discovers_topics { None } else { Some(names(&with_output)) };
+        let scan = scan(context, scanned_topics).await?;
+        let mut watermarks = query_ends(context, &scan, &with_output).await;
         let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
         let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
-        let absent = absent_partitions(&survey.listing(), &image, context.mirror(), is_output);
+        let absent = absent_partitions(&scan.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
 
         let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
@@ -245,15 +245,22 @@ fn is_stopped(topic: &TopicImage) -> bool {
     topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
 }
 
-async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, Error> {
-    let plan = SurveyPlan { topics, mirrors_of: None };
-    let survey = source::survey(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
-    Ok(survey.with_local_ids(&context.host.image()))
+async fn scan(
+    context: &SyncContext,
+    topics: Option<Vec<TopicName>>,
+) -> Result<MetadataScan, Error> {
+    let plan = ScanPlan { topics, mirrors_of: None };
+    let scan = source::scan(context.client.clone(), plan, SOURCE_TIMEOUT).await?;
+    Ok(scan.with_local_ids(&context.host.image()))
 }
 
 /// Queries the source's high watermarks for all partitions of these mirror topics.
-async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImage]) -> Watermarks {
-    let listing = survey.listing();
+async fn query_ends(
+    context: &SyncContext,
+    scan: &MetadataScan,
+    topics: &[&TopicImage],
+) -> Watermarks {
+    let listing = scan.listing();
     let mut watermarks = Watermarks::default();
     let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
     for topic in topics {
@@ -265,7 +272,7 @@ async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImag
             watermarks.0.insert((topic.name.clone(), partition), watermark);
             let partition =
                 SourcePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
-            if let Some(leader) = survey.leader(&partition).ok().and_then(|leader| leader.broker) {
+            if let Some(leader) = scan.leader(&partition).ok().and_then(|leader| leader.broker) {
                 by_leader.entry(leader).or_default().push(partition);
             }
         }

@@ -36,7 +36,7 @@ use super::{SOURCE_TIMEOUT, expect};
 use crate::mirrors::error::Error;
 use crate::mirrors::source;
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::source::survey::{Survey, metadata_request};
+use crate::mirrors::source::scan::{MetadataScan, metadata_request};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Groups per request, unless their response is too large.
@@ -46,7 +46,7 @@ const GROUPS_MAX: usize = 1_000;
 const TIME_PER_GROUP: Duration = Duration::from_millis(50);
 
 /// These requests have their own connection. Kafka can take seconds to compute the groups' lag,
-/// and surveys must not wait behind that.
+/// and scans must not wait behind that.
 const LANE: u16 = u16::MAX;
 
 /// How long a floor is remembered for a group that the source no longer shows.
@@ -228,11 +228,11 @@ async fn log_ends(
     }
     let names: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
     let request = metadata_request(Some(&Vec::from_iter(names)));
-    let survey = Survey::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
+    let scan = MetadataScan::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
     let mut by_leader: BTreeMap<i32, Vec<&SourcePartition>> = BTreeMap::new();
     for partition in partitions.iter().filter(|partition| seen.insert(partition.id())) {
-        if let Some(leader) = survey.leader(partition).ok().and_then(|leader| leader.broker) {
+        if let Some(leader) = scan.leader(partition).ok().and_then(|leader| leader.broker) {
             by_leader.entry(leader).or_default().push(partition);
         }
     }

@@ -7,7 +7,7 @@ use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
 use super::SyncContext;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::watch;
 
 /// The maximum number of ids in one request. The next sync records the rest.
@@ -19,10 +19,10 @@ const IDS_MAX: usize = 5_000;
 /// Fetchers compare the logs whenever they reconnect, and a recreated topic fails that comparison.
 pub(super) async fn record_first(
     context: &SyncContext,
-    survey: &Survey,
+    scan: &MetadataScan,
     mirroring: &BTreeSet<TopicId>,
 ) {
-    let verified = survey.first_ids().iter().filter(|(local_id, _)| mirroring.contains(local_id));
+    let verified = scan.first_ids().iter().filter(|(local_id, _)| mirroring.contains(local_id));
     let source_topic_ids: Vec<SourceTopicId> = verified
         .take(IDS_MAX)
         .map(|(local_id, source_id)| SourceTopicId {

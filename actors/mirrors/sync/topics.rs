@@ -23,7 +23,7 @@ use super::{
 use crate::host::controller_client::{self, Forwarding};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::copy_ranges::{RangeQuery, copy_starts, is_compacted};
-use crate::mirrors::source::survey::{Survey, TopicListing};
+use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, TopicSettings};
 use crate::mirrors::start_parts::parts;
 use crate::mirrors::unmirrored;
@@ -31,10 +31,10 @@ use crate::mirrors::unmirrored;
 pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
-    survey: &Survey,
+    scan: &MetadataScan,
 ) -> Result<(), Error> {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
-    let started = start(context, position(context, config), &patterns, &survey.listing()).await;
+    let started = start(context, position(context, config), &patterns, &scan.listing()).await;
     let stopped = stop(context, &patterns).await;
     let errors = [started, stopped].map(|result| result.unwrap_or_else(|error| vec![error]));
     join_errors(errors.concat())

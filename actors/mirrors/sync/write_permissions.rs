@@ -11,7 +11,7 @@ use raft::acl::Operation;
 
 use super::{SOURCE_TIMEOUT, SyncContext, expect};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::metadata_request;
+use crate::mirrors::source::scan::metadata_request;
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]

@@ -6,22 +6,22 @@ use client::admin::replicas::{Reassignment, Sizes};
 use client::text::plural;
 use indicatif::DecimalBytes;
 
-use super::{Survey, plan};
+use super::{ClusterScan, plan};
 use crate::layout::columns;
 use crate::terminal_width;
 
 /// A table of all moves, and their summary.
-pub fn dry_run(survey: &Survey, moves: &[Reassignment]) -> String {
-    if moves.is_empty() && survey.running.is_empty() {
+pub fn dry_run(scan: &ClusterScan, moves: &[Reassignment]) -> String {
+    if moves.is_empty() && scan.running.is_empty() {
         return "Nothing has to move.\n".to_owned();
     }
-    let sizes = &survey.sizes;
+    let sizes = &scan.sizes;
     let row = |it: &Reassignment| {
         [it.partition.to_string(), list(&it.from), list(&it.to), bytes(bytes_to_copy(it, sizes))]
     };
-    let rows: Vec<_> = survey.running.iter().chain(moves).map(row).collect();
+    let rows: Vec<_> = scan.running.iter().chain(moves).map(row).collect();
     let table = columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width());
-    format!("{table}\n{}Dry run: nothing was changed.\n", summary(survey, moves))
+    format!("{table}\n{}Dry run: nothing was changed.\n", summary(scan, moves))
 }
 
 /// What the plan has to leave out, and what to do about it.
@@ -47,10 +47,10 @@ pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Opti
 }
 
 /// What each broker holds before and after the moves, and how much is to be copied.
-pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
-    let layout = &survey.layout;
+pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
+    let layout = &scan.layout;
     let (mut before, mut after) = (layout.replicas.clone(), layout.replicas.clone());
-    before.extend(survey.running.iter().map(|it| (it.partition.clone(), it.from.clone())));
+    before.extend(scan.running.iter().map(|it| (it.partition.clone(), it.from.clone())));
     before.extend(moves.iter().map(|it| (it.partition.clone(), it.from.clone())));
     after.extend(moves.iter().map(|it| (it.partition.clone(), it.to.clone())));
     let replicas = [&before, &after].map(|all| plan::count(all.values().flatten()));
@@ -69,8 +69,8 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
     };
     let rows: Vec<_> = brokers.into_iter().map(row).collect();
     let header = ["BROKER", "RACK", "REPLICAS", "PREFERRED-LEADERS"];
-    let all = || survey.running.iter().chain(moves);
-    let running = match survey.running.len() {
+    let all = || scan.running.iter().chain(moves);
+    let running = match scan.running.len() {
         0 => String::new(),
         running => format!(" ({running} in progress)"),
     };
@@ -83,13 +83,13 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
         columns(header, &rows, &[1], terminal_width()),
         plural(all().count(), "reassignment"),
         plural(all().map(|it| it.adding().count()).sum::<usize>(), "replica"),
-        bytes(all().map(|it| bytes_to_copy(it, &survey.sizes)).sum()),
+        bytes(all().map(|it| bytes_to_copy(it, &scan.sizes)).sum()),
     )
 }
 
 /// The last line of a run that has succeeded. `moves` is the plan for the cluster as it is now.
-pub fn conclusion(survey: &Survey, moves: &[Reassignment], drained: &BTreeSet<i32>) -> String {
-    if !moves.is_empty() || !survey.running.is_empty() {
+pub fn conclusion(scan: &ClusterScan, moves: &[Reassignment], drained: &BTreeSet<i32>) -> String {
+    if !moves.is_empty() || !scan.running.is_empty() {
         return "The planned moves are done, but the cluster has changed meanwhile.\n\
                 Run the command again to balance it.\n"
             .to_owned();
@@ -97,7 +97,7 @@ pub fn conclusion(survey: &Survey, moves: &[Reassignment], drained: &BTreeSet<i3
     if drained.is_empty() {
         return "The cluster is balanced.\n".to_owned();
     }
-    let line = |id| match survey.layout.racks.contains_key(id) {
+    let line = |id| match scan.layout.racks.contains_key(id) {
         true => format!(
             "Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n"
         ),

@@ -1,4 +1,4 @@
-//! Tests of the assignments of a mirror, whose surveys are written by the test.
+//! Tests of the assignments of a mirror, whose scans are written by the test.
 
 use config::FAILOVER_AFTER;
 use protocol::ids::PartitionIndex;
@@ -12,12 +12,12 @@ use crate::limits::throttled_rate::ThrottledRate;
 use crate::mirrors::mirror::{MirrorArgs, MirrorMsg};
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::shared_budget::SharedBudget;
-use crate::mirrors::source::survey::Survey;
+use crate::mirrors::source::scan::MetadataScan;
 use crate::supervision::supervisor::Supervisor;
 use crate::test_nodes::{TestNodes, mirrored, record};
 
 /// The source says that this broker leads the only partition.
-fn led_by(nodes: &TestNodes, leader_id: i32) -> Survey {
+fn led_by(nodes: &TestNodes, leader_id: i32) -> MetadataScan {
     let partition = MetadataResponsePartition {
         leader_id,
         leader_epoch: leader_id,
@@ -29,7 +29,7 @@ fn led_by(nodes: &TestNodes, leader_id: i32) -> Survey {
         partitions: vec![partition],
         ..MetadataResponseTopic::default()
     };
-    Survey::new(MetadataResponse { topics: vec![topic], ..MetadataResponse::default() })
+    MetadataScan::new(MetadataResponse { topics: vec![topic], ..MetadataResponse::default() })
 }
 
 fn setting(key: &str, value: &str) -> MetadataRecord {
@@ -58,7 +58,7 @@ async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorS
         host,
     };
     let mut mirror = MirrorState::start(myself, args).await.unwrap();
-    mirror.surveys.latest = Some(led_by(nodes, 7));
+    mirror.scans.latest = Some(led_by(nodes, 7));
     let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
     mirror.on_start_fetching(SourcePartition { topic, topic_id, partition }, LeaderEpoch(0));
     mirror
@@ -119,7 +119,7 @@ async fn stop_and_restart_of_a_pattern_without_topics_do_not_reconnect() {
     }
 }
 
-/// Otherwise the source would be surveyed every second for ever.
+/// Otherwise the source would be scanned every second for ever.
 #[tokio::test]
 async fn broker_without_fetched_partitions_is_not_reported_down() {
     let mut nodes = TestNodes::start(1, "").await;
@@ -129,7 +129,7 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
     mirror.on_fetcher_reported(FetcherReport::LinkFailed(fetcher, TimestampMs(1)));
     mirror.reassign_all();
     assert_eq!(mirror.fetching.down.len(), 1, "it still leads");
-    mirror.surveys.latest = Some(led_by(&nodes, 8));
+    mirror.scans.latest = Some(led_by(&nodes, 8));
     mirror.reassign_all();
     assert!(mirror.fetching.down.is_empty(), "{:?}", mirror.fetching.down);
 }

@@ -14,7 +14,7 @@ use raft::acl::Operation;
 
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::survey::metadata_request;
+use crate::mirrors::source::scan::metadata_request;
 use crate::mirrors::sync::write_permissions;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect};
 

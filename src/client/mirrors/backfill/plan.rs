@@ -2,8 +2,8 @@
 
 pub(super) mod exports;
 pub(super) mod refusal;
+pub(super) mod scan;
 pub(super) mod stranded;
-pub(super) mod survey;
 pub(crate) mod unmirrored;
 
 use std::rc::Rc;
@@ -13,8 +13,8 @@ use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use self::refusal::{Permission, Refusal, StayingTopics};
+use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
-use self::survey::SourceScan;
 use super::Backfill;
 use super::checkpoint::Checkpoint;
 use super::concurrency::concurrently;
@@ -77,7 +77,7 @@ impl Backfill<'_> {
     pub(crate) async fn plan(&mut self, timeout: Duration) -> Result<Plan> {
         let ends = Box::pin(self.source_ends(timeout)).await?;
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
-        let checkpoints = Box::pin(self.survey_all(&ends)).await?;
+        let checkpoints = Box::pin(self.scan_all(&ends)).await?;
         let missing_permissions = Box::pin(self.missing_permissions()).await?;
         let staying_topics = Box::pin(self.staying_topics()).await?;
         Ok(Plan {
@@ -135,11 +135,10 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    async fn survey_all(&mut self, ends: &SourceEnds) -> Result<Vec<Checkpoint>> {
+    async fn scan_all(&mut self, ends: &SourceEnds) -> Result<Vec<Checkpoint>> {
         let _stage = self.events.begin(Stage::ReadingSource);
-        let surveys =
-            self.partitions.iter_mut().map(|partition| survey_partition(partition, ends));
-        concurrently(surveys).await
+        let scans = self.partitions.iter_mut().map(|partition| scan_partition(partition, ends));
+        concurrently(scans).await
     }
 
     /// Checks the permissions whose lack would otherwise show only in the middle of the run.
@@ -168,7 +167,7 @@ async fn find_divergence(
     forwards_transactions: bool,
 ) -> Result<()> {
     if !partition.is_stored() {
-        let start = survey::common_end(partition, source_end).await?;
+        let start = scan::common_end(partition, source_end).await?;
         partition.checkpoint = Checkpoint::new(start, source_end);
     }
     partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
@@ -181,14 +180,14 @@ async fn find_divergence(
 
 /// Finds a partition's stranded records, counts its records to export, and returns its checkpoint
 /// for after the export.
-async fn survey_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<Checkpoint> {
+async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<Checkpoint> {
     let source_end = ends.offsets[&partition.id];
-    let scan = survey::scan_source(partition, source_end).await;
+    let scanned = scan::scan_source(partition, source_end).await;
     let SourceScan { mut checkpoint, foreign_records } =
-        scan.map_err(|error| error.in_partition(&partition.id))?;
+        scanned.map_err(|error| error.in_partition(&partition.id))?;
     // An interrupted run has not verified its last batches.
     if partition.checkpoint.records > 0 {
-        survey::verify(partition).await.map_err(|error| error.in_partition(&partition.id))?;
+        scan::verify(partition).await.map_err(|error| error.in_partition(&partition.id))?;
     }
     let stable_end = ends.stable.get(&partition.id).copied().unwrap_or(0);
     let stranded = Box::pin(stranded::find(partition, stable_end)).await;

@@ -7,7 +7,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{TimestampMs, TopicPartition};
 
 use super::Plan;
-use super::survey;
+use super::scan;
 use crate::admin::Admin;
 use crate::admin::offsets::Offsets;
 use crate::mirrors::admin::MirrorAdmin;
@@ -105,10 +105,9 @@ impl Backfill<'_> {
         for partitions in due.chunks(CONCURRENCY) {
             let tails = partitions
                 .iter()
-                .map(|partition| survey::source_tail(partition, plan.source_ends[&partition.id]));
+                .map(|partition| scan::source_tail(partition, plan.source_ends[&partition.id]));
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
-                records +=
-                    survey::scan_tail(partition, tail, sink.as_mut()).await?.foreign_records;
+                records += scan::scan_tail(partition, tail, sink.as_mut()).await?.foreign_records;
             }
         }
         sink.finish()?;

@@ -8,7 +8,7 @@ use crate::mirrors::backfill::Backfill;
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
-use crate::mirrors::backfill::plan::survey::reconcile;
+use crate::mirrors::backfill::plan::scan::reconcile;
 use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;

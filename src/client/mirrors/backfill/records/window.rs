@@ -13,7 +13,7 @@ use super::BatchSize;
 use super::meter::Meter;
 use crate::mirrors::backfill::checkpoint::Unconfirmed;
 use crate::mirrors::backfill::error::{Error, Result};
-use crate::mirrors::backfill::plan::survey::reconcile;
+use crate::mirrors::backfill::plan::scan::reconcile;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Pipeline;
 

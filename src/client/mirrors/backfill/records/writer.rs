@@ -11,7 +11,7 @@ use super::window::Window;
 use crate::admin::TIMEOUT;
 use crate::mirrors::backfill::checkpoint::store::Store;
 use crate::mirrors::backfill::error::Result;
-use crate::mirrors::backfill::plan::survey;
+use crate::mirrors::backfill::plan::scan;
 use crate::mirrors::backfill::records::{self, BatchSize, LocalRecord};
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::ReadSlot;
@@ -38,7 +38,7 @@ impl Writer<'_> {
     /// Backfills the committed records below `end`, and verifies that the source has them.
     pub async fn backfill(mut self, end: i64) -> Result<()> {
         self.backfill_with_retries(end).await?;
-        self.partition.checkpoint.verified = Some(survey::verify(self.partition).await?);
+        self.partition.checkpoint.verified = Some(scan::verify(self.partition).await?);
         Ok(())
     }
 
@@ -72,7 +72,7 @@ impl Writer<'_> {
             tokio::time::sleep(RETRY_PAUSE).await;
             self.store.save_one(self.partition).await?;
             self.partition.topic.source.refresh().await;
-            survey::reconcile(self.partition).await?;
+            scan::reconcile(self.partition).await?;
             if self.partition.checkpoint.source_end == previous_end {
                 return Ok(());
             }

@@ -35,9 +35,9 @@ fn topic(name: &str, id: u128, code: ErrorCode, leaders: &[(i32, i32)]) -> Metad
     }
 }
 
-fn survey(topics: Vec<MetadataResponseTopic>) -> Survey {
+fn scan(topics: Vec<MetadataResponseTopic>) -> MetadataScan {
     let cluster_id = Some("source".to_owned());
-    Survey::new(MetadataResponse { topics, cluster_id, ..MetadataResponse::default() })
+    MetadataScan::new(MetadataResponse { topics, cluster_id, ..MetadataResponse::default() })
 }
 
 fn described(mirror: &str, rows: &[(&str, i32, MirroringState, i32)]) -> DescribedMirror {
@@ -62,48 +62,45 @@ fn described(mirror: &str, rows: &[(&str, i32, MirroringState, i32)]) -> Describ
 
 #[test]
 fn existing_topic_has_leaders_and_epochs() {
-    let survey = survey(vec![topic("a", 1, ErrorCode::None, &[(4, 7), (-1, 8)])]);
-    let leader = survey.leader(&partition("a", 1, 0)).unwrap();
+    let scan = scan(vec![topic("a", 1, ErrorCode::None, &[(4, 7), (-1, 8)])]);
+    let leader = scan.leader(&partition("a", 1, 0)).unwrap();
     assert_eq!(leader, SourceLeader { broker: Some(4), epoch: LeaderEpoch(7) });
-    let none = survey.leader(&partition("a", 1, 1)).unwrap();
+    let none = scan.leader(&partition("a", 1, 1)).unwrap();
     assert_eq!(none, SourceLeader { broker: None, epoch: LeaderEpoch(8) });
-    let facts = survey.facts(&partition("a", 1, 0)).unwrap();
+    let facts = scan.facts(&partition("a", 1, 0)).unwrap();
     assert_eq!(facts.leader_epoch, LeaderEpoch(7));
     assert_eq!(facts.last_mirror_epoch, LeaderEpoch::NONE);
-    assert_eq!(
-        survey.partition_count(&TopicName::from("a"), TopicId(Uuid::from_u128(1))),
-        Some(2)
-    );
-    assert_eq!(survey.partition_count(&TopicName::from("a"), TopicId(Uuid::from_u128(2))), None);
+    assert_eq!(scan.partition_count(&TopicName::from("a"), TopicId(Uuid::from_u128(1))), Some(2));
+    assert_eq!(scan.partition_count(&TopicName::from("a"), TopicId(Uuid::from_u128(2))), None);
 }
 
 #[test]
 fn a_missing_topic_is_distinguished_from_another_one() {
-    let survey = survey(vec![
+    let scan = scan(vec![
         topic("gone", 0, ErrorCode::UnknownTopicOrPartition, &[]),
         topic("again", 2, ErrorCode::None, &[(1, 0)]),
         topic("old", 0, ErrorCode::None, &[(1, 0)]),
         topic("secret", 0, ErrorCode::TopicAuthorizationFailed, &[]),
     ]);
-    assert_eq!(survey.leader(&partition("gone", 1, 0)), Err(TopicFault::Missing));
-    assert_eq!(survey.leader(&partition("never-requested", 1, 0)), Err(TopicFault::Missing));
+    assert_eq!(scan.leader(&partition("gone", 1, 0)), Err(TopicFault::Missing));
+    assert_eq!(scan.leader(&partition("never-requested", 1, 0)), Err(TopicFault::Missing));
     let found = TopicId(Uuid::from_u128(2));
     assert_eq!(
-        survey.leader(&partition("again", 1, 0)),
+        scan.leader(&partition("again", 1, 0)),
         Err(TopicFault::Failed(SourceError::TopicRecreated { found }))
     );
     // Without topic ids, a recreated topic cannot be detected.
-    assert!(survey.leader(&partition("old", 1, 0)).is_ok());
+    assert!(scan.leader(&partition("old", 1, 0)).is_ok());
     let permission = "DESCRIBE on topic secret".to_owned();
     assert_eq!(
-        survey.leader(&partition("secret", 1, 0)),
+        scan.leader(&partition("secret", 1, 0)),
         Err(TopicFault::Failed(SourceError::NotAuthorized { permission }))
     );
     assert!(matches!(
-        survey.leader(&partition("again", 2, 1)),
+        scan.leader(&partition("again", 2, 1)),
         Err(TopicFault::Failed(SourceError::Other { .. }))
     ));
-    let listing = survey.listing();
+    let listing = scan.listing();
     assert_eq!(listing.topics.len(), 2);
     assert_eq!(listing.refused.len(), 2);
 }
@@ -118,16 +115,16 @@ fn a_missing_topic_is_confirmed_by_a_second_broker() {
         ..MetadataResponse::default()
     };
     let [gone, new] = ["gone", "new"].map(TopicName::from);
-    let mut survey = survey(opinion(GONE).topics);
+    let mut scan = scan(opinion(GONE).topics);
     // Any broker may have sent the first response, and the same one may send the next.
-    survey.add_opinion(opinion(GONE));
-    assert_eq!(survey.missing(&gone), Some(Missing { is_confirmed: false }));
-    assert_eq!(survey.unconfirmed(), [gone.clone(), new.clone()]);
-    survey.add_opinion(opinion(ErrorCode::None));
-    assert_eq!(survey.missing(&gone), Some(Missing { is_confirmed: true }));
-    assert_eq!(survey.missing(&new), None, "only one broker was behind");
-    assert!(survey.leader(&partition("new", 1, 0)).is_ok());
-    assert!(survey.unconfirmed().is_empty());
+    scan.add_opinion(opinion(GONE));
+    assert_eq!(scan.missing(&gone), Some(Missing { is_confirmed: false }));
+    assert_eq!(scan.unconfirmed(), [gone.clone(), new.clone()]);
+    scan.add_opinion(opinion(ErrorCode::None));
+    assert_eq!(scan.missing(&gone), Some(Missing { is_confirmed: true }));
+    assert_eq!(scan.missing(&new), None, "only one broker was behind");
+    assert!(scan.leader(&partition("new", 1, 0)).is_ok());
+    assert!(scan.unconfirmed().is_empty());
 }
 
 #[test]
@@ -136,11 +133,11 @@ fn brokers_without_any_topics_do_not_confirm_a_missing_topic() {
         topics: vec![topic("a", 0, ErrorCode::UnknownTopicOrPartition, &[])],
         ..MetadataResponse::default()
     };
-    let mut survey = Survey::new(response());
+    let mut scan = MetadataScan::new(response());
     for _ in 0..3 {
-        survey.add_opinion(response());
+        scan.add_opinion(response());
     }
-    assert_eq!(survey.missing(&TopicName::from("a")), Some(Missing { is_confirmed: false }));
+    assert_eq!(scan.missing(&TopicName::from("a")), Some(Missing { is_confirmed: false }));
 }
 
 #[test]
@@ -171,10 +168,10 @@ fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
     };
     let mirrors = SourceMirrors::new(&described);
     let topics = ["a", "b"].map(|name| topic(name, 1, ErrorCode::None, &[(1, 9)]));
-    let survey = survey(topics.to_vec()).with_mirrors(mirrors);
-    let facts = survey.facts(&partition("a", 1, 0)).unwrap();
+    let scan = scan(topics.to_vec()).with_mirrors(mirrors);
+    let facts = scan.facts(&partition("a", 1, 0)).unwrap();
     assert_eq!((facts.last_mirror_epoch, facts.mirroring_from_us), (LeaderEpoch(5), None));
-    let facts = survey.facts(&partition("b", 1, 0)).unwrap();
+    let facts = scan.facts(&partition("b", 1, 0)).unwrap();
     assert_eq!(facts.last_mirror_epoch, LeaderEpoch(2));
     assert_eq!(facts.mirroring_from_us.as_deref(), Some("dr"));
 }
@@ -190,9 +187,9 @@ fn refused_describe_mirrors_is_an_error_not_an_empty_result() {
     };
     let mirrors = SourceMirrors::new(&refused);
     assert!(matches!(mirrors, Err(SourceError::NotAuthorized { .. })));
-    let survey = survey(vec![topic("a", 1, ErrorCode::None, &[(1, 0)])]).with_mirrors(mirrors);
-    assert!(survey.facts(&partition("a", 1, 0)).is_err());
-    assert!(survey.leader(&partition("a", 1, 0)).is_ok());
+    let scan = scan(vec![topic("a", 1, ErrorCode::None, &[(1, 0)])]).with_mirrors(mirrors);
+    assert!(scan.facts(&partition("a", 1, 0)).is_err());
+    assert!(scan.leader(&partition("a", 1, 0)).is_ok());
     let off = ListMirrorsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         ..ListMirrorsResponse::default()
@@ -207,18 +204,18 @@ fn first_id_of_a_topic_that_had_none_is_accepted_and_a_second_is_not() {
     let source_id = |source_id| {
         MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId { topic_id: id(1), source_id })
     };
-    let surveyed = |image: &MetadataImage, found| {
-        survey(vec![topic("a", found, ErrorCode::None, &[(2, 5)])]).with_local_ids(image)
+    let scanned = |image: &MetadataImage, found| {
+        scan(vec![topic("a", found, ErrorCode::None, &[(2, 5)])]).with_local_ids(image)
     };
     let (mut image, here) = (MetadataImage::default(), partition("a", 1, 0));
     let created = TopicRecord { name: TopicName::from("a"), topic_id: id(1) };
     image.replay_batch(&[MetadataRecord::Topic(created), source_id(TopicId::ZERO)]).unwrap();
-    let first = surveyed(&image, 7);
+    let first = scanned(&image, 7);
     assert_eq!(*first.first_ids(), BTreeMap::from([(id(1), id(7))]));
     assert!(!first.facts(&here).unwrap().is_same_topic, "only the logs can show that");
 
     image.replay(&source_id(id(7))).unwrap();
-    assert!(surveyed(&image, 7).facts(&here).unwrap().is_same_topic);
+    assert!(scanned(&image, 7).facts(&here).unwrap().is_same_topic);
     let recreated = TopicFault::Failed(SourceError::TopicRecreated { found: id(8) });
-    assert_eq!(surveyed(&image, 8).leader(&here), Err(recreated));
+    assert_eq!(scanned(&image, 8).leader(&here), Err(recreated));
 }

@@ -31,7 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Problems that a response lists; the rest are counted.
 const PROBLEMS_MAX: usize = 20;
 
-pub struct Survey<'a> {
+pub struct ClusterScan<'a> {
     pub admin: Admin,
     /// The broker whose view of the cluster the response shows.
     pub broker: Arc<Broker>,
@@ -41,31 +41,32 @@ pub struct Survey<'a> {
     _turn: SemaphorePermit<'a>,
 }
 
-impl Survey<'_> {
+impl ClusterScan<'_> {
     /// For requests to particular brokers.
-    pub async fn begin(console: &Console) -> Result<Survey<'_>, Error> {
-        Survey::begin_with(console, Routing::AsAddressed, TIMEOUT).await
+    pub async fn begin(console: &Console) -> Result<ClusterScan<'_>, Error> {
+        ClusterScan::begin_with(console, Routing::AsAddressed, TIMEOUT).await
     }
 
     /// For requests about mirrors, which any broker answers.
-    pub async fn of_mirrors(console: &Console) -> Result<(Survey<'_>, MirrorAdmin), Error> {
-        let survey = Survey::begin_with(console, Routing::ToBestBroker, MIRRORS_TIMEOUT).await?;
-        let admin = MirrorAdmin::new(survey.admin.client().clone());
-        Ok((survey, admin))
+    pub async fn of_mirrors(console: &Console) -> Result<(ClusterScan<'_>, MirrorAdmin), Error> {
+        let scan =
+            ClusterScan::begin_with(console, Routing::ToBestBroker, MIRRORS_TIMEOUT).await?;
+        let admin = MirrorAdmin::new(scan.admin.client().clone());
+        Ok((scan, admin))
     }
 
     async fn begin_with(
         console: &Console,
         routing: Routing,
         timeout: Duration,
-    ) -> Result<Survey<'_>, Error> {
+    ) -> Result<ClusterScan<'_>, Error> {
         let _turn = take_turn(&console.shared.reads).await?;
         let broker = best_broker(console)?;
         let client = internal_client::client(console.chaos.cluster(), CLIENT_ID, routing);
         let outdated = broker.host.why_unavailable().map(|why| {
             format!("This is the view of node {}, which is {why}.", broker.host.node_id())
         });
-        Ok(Survey {
+        Ok(ClusterScan {
             admin: Admin::new(client, REQUEST_TIMEOUT),
             image: broker.host.image(),
             broker,
@@ -89,7 +90,7 @@ impl Survey<'_> {
         None
     }
 
-    /// Like [`Survey::query`], for a result that the response cannot do without.
+    /// Like [`ClusterScan::query`], for a result that the response cannot do without.
     pub async fn require<T, E: Display>(
         &self,
         what: &str,

@@ -1,4 +1,4 @@
-//! Surveys of the source, each shared by all queries that arrived before it. Decides when one
+//! Scans of the source, each shared by all queries that arrived before it. Decides when one
 //! begins and who gets its result; `upkeep.rs` and `fetching.rs` act on it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,17 +14,17 @@ use tokio::time::Instant;
 
 use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
 use crate::mirrors::source::common_epoch::SourceLog;
-use crate::mirrors::source::survey::{Missing, Survey, TopicFault};
-use crate::mirrors::source::{self, CallError, SurveyPlan};
+use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
+use crate::mirrors::source::{self, CallError, ScanPlan};
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::{respond, send_after};
 use crate::runtime::runtimes::AbortOnDrop;
 
-/// Timeout for one survey.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for one scan.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Minimum interval between surveys, so that concurrent queries share one.
-const SURVEY_PAUSE: Duration = Duration::from_millis(20);
+/// Minimum interval between scans, so that concurrent queries share one.
+const SCAN_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long a topic must be missing before it counts as deleted.
 const MISSING_PAUSE: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const WATCHED_FAILURES: u32 = 2;
 /// Timeout for an epoch query: thousands of partitions may send one at once.
 const EPOCH_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A query that waits for the next survey.
+/// A query that waits for the next scan.
 #[derive(Debug)]
 pub(super) enum Query {
     Facts { partition: SourcePartition, reply: Reply<SourceFacts> },
@@ -59,20 +59,20 @@ pub struct EpochQuery {
     pub reply: Reply<CommonPrefix>,
 }
 
-/// The surveys of the source.
+/// The scans of the source.
 #[derive(Debug, Default)]
-pub(super) struct Surveys {
-    /// The last successful survey.
-    pub(super) latest: Option<Survey>,
+pub(super) struct Scans {
+    /// The last successful scan.
+    pub(super) latest: Option<MetadataScan>,
     running: Option<Running>,
-    /// Queries that wait for the next survey.
+    /// Queries that wait for the next scan.
     waiting: Vec<Query>,
-    /// When the next survey begins, if scheduled.
+    /// When the next scan begins, if scheduled.
     next_at: Option<Instant>,
     last_began: Option<Instant>,
     number: u64,
     failures: u32,
-    /// Topics that were missing in the last survey.
+    /// Topics that were missing in the last scan.
     missing: BTreeMap<TopicName, Absence>,
 }
 
@@ -117,13 +117,13 @@ impl Query {
     }
 }
 
-impl Surveys {
+impl Scans {
     /// Whether a topic counts as deleted.
     pub(super) fn is_deleted(&self, topic: &TopicName) -> bool {
         self.missing.get(topic).is_some_and(|absence| absence.is_final(Instant::now()))
     }
 
-    /// Records whether a survey found a topic.
+    /// Records whether a scan found a topic.
     fn record(&mut self, topic: &TopicName, missing: Option<Missing>) {
         let Some(Missing { is_confirmed }) = missing else {
             self.missing.remove(topic);
@@ -135,7 +135,7 @@ impl Surveys {
     }
 
     /// Discards everything that may come from another cluster. Pending queries wait for the next
-    /// survey.
+    /// scan.
     pub(super) fn forget(&mut self) {
         self.latest = None;
         self.missing.clear();
@@ -144,9 +144,9 @@ impl Surveys {
         self.abandon();
     }
 
-    /// Ends the running survey. Its queries wait for the next one.
+    /// Ends the running scan. Its queries wait for the next one.
     pub(super) fn abandon(&mut self) {
-        // A survey that was scheduled behind it has no timer, and would block all later ones.
+        // A scan that was scheduled behind it has no timer, and would block all later ones.
         self.next_at = None;
         self.number += 1;
         if let Some(running) = self.running.take() {
@@ -157,52 +157,52 @@ impl Surveys {
 
 impl MirrorState {
     pub(super) fn enqueue(&mut self, query: Query) {
-        self.surveys.waiting.push(query);
-        self.request_survey();
+        self.scans.waiting.push(query);
+        self.request_scan();
     }
 
-    /// Surveys the source as soon as possible.
-    pub(super) fn request_survey(&mut self) {
-        let began = self.surveys.last_began;
-        let at = began.map_or_else(Instant::now, |began| began + SURVEY_PAUSE);
-        self.schedule_survey(at);
+    /// Scans the source as soon as possible.
+    pub(super) fn request_scan(&mut self) {
+        let began = self.scans.last_began;
+        let at = began.map_or_else(Instant::now, |began| began + SCAN_PAUSE);
+        self.schedule_scan(at);
     }
 
     /// An operator is watching a mirror whose source does not respond: retries, and keeps the
     /// following backoff short.
     pub(super) fn on_probe_soon(&mut self) {
-        let began = self.surveys.last_began;
-        if self.surveys.running.is_none() && began.is_none_or(|at| at.elapsed() >= REFRESH_MIN) {
-            self.surveys.failures = self.surveys.failures.min(WATCHED_FAILURES);
-            self.request_survey();
+        let began = self.scans.last_began;
+        if self.scans.running.is_none() && began.is_none_or(|at| at.elapsed() >= REFRESH_MIN) {
+            self.scans.failures = self.scans.failures.min(WATCHED_FAILURES);
+            self.request_scan();
         }
     }
 
-    /// Surveys the source after a delay, unless a survey runs earlier.
-    pub(super) fn request_survey_in(&mut self, pause: Duration) {
-        self.schedule_survey(Instant::now() + self.host.entropy.jitter(pause));
+    /// Scans the source after a delay, unless a scan runs earlier.
+    pub(super) fn request_scan_in(&mut self, pause: Duration) {
+        self.schedule_scan(Instant::now() + self.host.entropy.jitter(pause));
     }
 
-    fn schedule_survey(&mut self, at: Instant) {
-        if self.surveys.next_at.is_some_and(|next| next <= at) {
+    fn schedule_scan(&mut self, at: Instant) {
+        if self.scans.next_at.is_some_and(|next| next <= at) {
             return;
         }
-        self.surveys.next_at = Some(at);
-        if self.surveys.running.is_some() {
+        self.scans.next_at = Some(at);
+        if self.scans.running.is_some() {
             return;
         }
         let pause = at.saturating_duration_since(Instant::now());
         if pause.is_zero() {
-            self.begin_survey();
+            self.begin_scan();
         } else {
-            send_after(&self.myself, pause, MirrorMsg::SurveyTimeout);
+            send_after(&self.myself, pause, MirrorMsg::ScanTimeout);
         }
     }
 
-    pub(super) fn on_survey_timeout(&mut self) {
-        let due = self.surveys.next_at.is_some_and(|at| at <= Instant::now());
-        if due && self.surveys.running.is_none() {
-            self.begin_survey();
+    pub(super) fn on_scan_timeout(&mut self) {
+        let due = self.scans.next_at.is_some_and(|at| at <= Instant::now());
+        if due && self.scans.running.is_none() {
+            self.begin_scan();
         }
     }
 
@@ -218,31 +218,31 @@ impl MirrorState {
         self.schedule_refresh();
     }
 
-    fn begin_survey(&mut self) {
-        let queries = std::mem::take(&mut self.surveys.waiting);
+    fn begin_scan(&mut self) {
+        let queries = std::mem::take(&mut self.scans.waiting);
         let needs_mirrors = queries.iter().any(|q| matches!(q, Query::Facts { .. }));
         let image = self.host.image();
-        let plan = SurveyPlan {
-            topics: Some(self.topics_to_survey(&queries)),
+        let plan = ScanPlan {
+            topics: Some(self.topics_to_scan(&queries)),
             mirrors_of: image.cluster.id().filter(|_| needs_mirrors).map(str::to_owned),
         };
-        self.surveys.number += 1;
-        self.surveys.next_at = None;
-        self.surveys.last_began = Some(Instant::now());
-        let number = self.surveys.number;
+        self.scans.number += 1;
+        self.scans.next_at = None;
+        self.scans.last_began = Some(Instant::now());
+        let number = self.scans.number;
         let (client, myself) = (self.client.clone(), self.myself.clone());
         let task = self.host.runtimes.spawn_data(async move {
-            let outcome = source::survey(client, plan, SURVEY_TIMEOUT).await;
-            if myself.cast(MirrorMsg::Surveyed { number, outcome }).is_err() {
+            let outcome = source::scan(client, plan, SCAN_TIMEOUT).await;
+            if myself.cast(MirrorMsg::Scanned { number, outcome }).is_err() {
                 tracing::trace!("the mirror is gone");
             }
         });
         let began = self.host.clock.now();
-        self.surveys.running = Some(Running { queries, began, _task: AbortOnDrop::new(task) });
+        self.scans.running = Some(Running { queries, began, _task: AbortOnDrop::new(task) });
     }
 
     /// Active topics with a partition led here, and those being fetched or queried.
-    fn topics_to_survey(&self, queries: &[Query]) -> Vec<TopicName> {
+    fn topics_to_scan(&self, queries: &[Query]) -> Vec<TopicName> {
         let (image, me) = (self.host.image(), self.host.node_id());
         let active = image.active_topics(&self.shared.name);
         let active = active.filter(|topic| topic.led_by(me).next().is_some());
@@ -252,49 +252,49 @@ impl MirrorState {
         topics.into_iter().collect()
     }
 
-    pub(super) fn on_surveyed(&mut self, number: u64, outcome: Result<Survey, CallError>) {
-        if number != self.surveys.number {
+    pub(super) fn on_scanned(&mut self, number: u64, outcome: Result<MetadataScan, CallError>) {
+        if number != self.scans.number {
             return;
         }
-        let Some(Running { queries, began, .. }) = self.surveys.running.take() else {
+        let Some(Running { queries, began, .. }) = self.scans.running.take() else {
             return;
         };
         match outcome {
-            Ok(survey) => self.on_source_responded(survey, queries),
+            Ok(scan) => self.on_source_responded(scan, queries),
             Err(CallError::Link(why)) => self.on_source_unreachable(&why, began, queries),
             Err(CallError::Source(error)) => self.on_source_refused(&error, queries),
         }
-        if let Some(at) = self.surveys.next_at.take() {
-            self.schedule_survey(at);
-        } else if !self.surveys.waiting.is_empty() {
-            self.request_survey();
+        if let Some(at) = self.scans.next_at.take() {
+            self.schedule_scan(at);
+        } else if !self.scans.waiting.is_empty() {
+            self.request_scan();
         }
     }
 
-    fn on_source_responded(&mut self, survey: Survey, queries: Vec<Query>) {
-        self.surveys.failures = 0;
+    fn on_source_responded(&mut self, scan: MetadataScan, queries: Vec<Query>) {
+        self.scans.failures = 0;
         // Partitions that failed under the previous settings try again at once.
-        let was_refused = self.shared.set_refusal(None) || self.surveys.latest.is_none();
+        let was_refused = self.shared.set_refusal(None) || self.scans.latest.is_none();
         if was_refused && self.shared.unreachable_since().is_none() {
             self.announce_reached();
         }
         self.on_source_reached();
-        if let Err(error) = self.check_and_record(&survey) {
-            self.surveys.latest = None;
+        if let Err(error) = self.check_and_record(&scan) {
+            self.scans.latest = None;
             queries.into_iter().for_each(|query| query.refuse(error.clone()));
             self.fail_all(&error);
             return;
         }
-        for topic in survey.topic_names() {
-            let missing = survey.missing(topic);
-            self.surveys.record(topic, missing);
+        for topic in scan.topic_names() {
+            let missing = scan.missing(topic);
+            self.scans.record(topic, missing);
         }
         let image = self.host.image();
-        // A topic that exists here may be surveyed only now and then, when it is queried.
+        // A topic that exists here may be scanned only now and then, when it is queried.
         let matters =
-            |topic: &TopicName| survey.covers(topic) || image.topics.id_of(topic).is_some();
-        self.surveys.missing.retain(|topic, _| matters(topic));
-        self.surveys.latest = Some(survey.with_local_ids(&image));
+            |topic: &TopicName| scan.covers(topic) || image.topics.id_of(topic).is_some();
+        self.scans.missing.retain(|topic, _| matters(topic));
+        self.scans.latest = Some(scan.with_local_ids(&image));
         for query in queries {
             self.respond_to(query);
         }
@@ -303,7 +303,7 @@ impl MirrorState {
 
     /// A refused login is logged once, like an unreachable source, although it is tried again.
     fn on_source_refused(&mut self, error: &SourceError, queries: Vec<Query>) {
-        self.surveys.failures = 0;
+        self.scans.failures = 0;
         self.on_source_reached();
         queries.into_iter().for_each(|query| query.refuse(error.clone()));
         let SourceError::NotAuthenticated { reason } = error else {
@@ -317,34 +317,34 @@ impl MirrorState {
     }
 
     fn on_source_unreachable(&mut self, why: &str, began: TimestampMs, queries: Vec<Query>) {
-        self.surveys.failures = self.surveys.failures.saturating_add(1);
+        self.scans.failures = self.scans.failures.saturating_add(1);
         self.shared.set_refusal(None);
         let since = self.mark_unreachable(began);
-        if self.surveys.failures == 1 {
+        if self.scans.failures == 1 {
             tracing::warn!(mirror = %self.shared.name, why, "the source does not answer");
         }
         let error = SourceError::Unreachable { since };
         queries.into_iter().for_each(|query| query.refuse(error.clone()));
         self.notify_all_unreachable(since);
         let seed = u64::from(self.host.node_id().0.unsigned_abs());
-        self.request_survey_in(PROBE_BACKOFF.delay(self.surveys.failures, seed));
+        self.request_scan_in(PROBE_BACKOFF.delay(self.scans.failures, seed));
     }
 
     fn respond_to(&mut self, query: Query) {
-        let Some(survey) = &self.surveys.latest else {
+        let Some(scan) = &self.scans.latest else {
             return query.refuse(SourceError::NotLeader);
         };
         match query {
             Query::Probe { reply } => respond(reply, Ok(())),
-            Query::Facts { partition, reply } => match survey.facts(&partition) {
-                // Our cluster id was unknown, so the survey left out the source's mirrors.
-                Ok(_) if !survey.knows_mirrors() && self.host.image().cluster.id().is_some() => {
+            Query::Facts { partition, reply } => match scan.facts(&partition) {
+                // Our cluster id was unknown, so the scan left out the source's mirrors.
+                Ok(_) if !scan.knows_mirrors() && self.host.image().cluster.id().is_some() => {
                     self.enqueue(Query::Facts { partition, reply });
                 }
                 Ok(facts) => respond(reply, Ok(facts)),
                 Err(fault) => self.respond_with_fault(fault, Query::Facts { partition, reply }),
             },
-            Query::EpochEnd(query) => match survey.leader(&query.partition) {
+            Query::EpochEnd(query) => match scan.leader(&query.partition) {
                 Ok(leader) => match leader.broker {
                     Some(broker) => self.query_epoch_end(broker, query),
                     None => respond(query.reply, Err(SourceError::NotLeader)),
@@ -360,7 +360,7 @@ impl MirrorState {
         match fault {
             TopicFault::Failed(error) => query.refuse(error),
             TopicFault::Missing => match query.partition() {
-                Some(partition) if !self.surveys.is_deleted(&partition.topic) => {
+                Some(partition) if !self.scans.is_deleted(&partition.topic) => {
                     query.refuse(SourceError::NotLeader);
                     self.recheck_missing_topics();
                 }
@@ -369,10 +369,10 @@ impl MirrorState {
         }
     }
 
-    /// Schedules another survey for missing topics.
+    /// Schedules another scan for missing topics.
     pub(super) fn recheck_missing_topics(&mut self) {
         // Without jitter, because it must not come before the pause is over.
-        self.schedule_survey(Instant::now() + MISSING_PAUSE);
+        self.schedule_scan(Instant::now() + MISSING_PAUSE);
     }
 
     fn query_epoch_end(&mut self, leader: i32, query: EpochQuery) {

@@ -16,18 +16,18 @@ use raft::MetadataImage;
 
 use crate::partition::mirror::services::SourcePartition;
 
-/// The result of one survey of the source.
+/// The result of one scan of the source.
 #[derive(Debug, Clone, Default)]
-pub struct Survey {
+pub struct MetadataScan {
     /// The cluster's id, if it has one.
     pub cluster_id: Option<String>,
     topics: BTreeMap<TopicName, SourceTopic>,
     /// Whether the source has any of the topics. If not, its brokers may have just restarted, and
     /// know none yet.
     has_any: bool,
-    /// See [`Survey::first_ids`].
+    /// See [`MetadataScan::first_ids`].
     first_ids: BTreeMap<TopicId, TopicId>,
-    /// The source's mirrors that copy from this cluster; `None` if the survey left them out.
+    /// The source's mirrors that copy from this cluster; `None` if the scan left them out.
     mirrors: Option<Result<SourceMirrors, SourceError>>,
 }
 
@@ -119,9 +119,9 @@ pub fn metadata_request(names: Option<&[TopicName]>) -> MetadataRequest {
     }
 }
 
-impl Survey {
+impl MetadataScan {
     /// Reads a Metadata response.
-    pub fn new(metadata: MetadataResponse) -> Survey {
+    pub fn new(metadata: MetadataResponse) -> MetadataScan {
         let topics: BTreeMap<TopicName, SourceTopic> = metadata
             .topics
             .into_iter()
@@ -131,7 +131,12 @@ impl Survey {
             })
             .collect();
         let has_any = topics.values().any(|topic| !topic.is_missing());
-        Survey { cluster_id: metadata.cluster_id, topics, has_any, ..Survey::default() }
+        MetadataScan {
+            cluster_id: metadata.cluster_id,
+            topics,
+            has_any,
+            ..MetadataScan::default()
+        }
     }
 
     /// Drops topics that were not requested, and refuses those that the response omits: only a
@@ -149,14 +154,14 @@ impl Survey {
 
     /// Adds what the source knows about its mirrors.
     #[must_use]
-    pub fn with_mirrors(self, mirrors: Result<SourceMirrors, SourceError>) -> Survey {
-        Survey { mirrors: Some(mirrors), ..self }
+    pub fn with_mirrors(self, mirrors: Result<SourceMirrors, SourceError>) -> MetadataScan {
+        MetadataScan { mirrors: Some(mirrors), ..self }
     }
 
     /// Replaces the ids of topics that have another id here, because the source had none when they
     /// were started. Until its first id is recorded, a topic counts as having none.
     #[must_use]
-    pub fn with_local_ids(mut self, image: &MetadataImage) -> Survey {
+    pub fn with_local_ids(mut self, image: &MetadataImage) -> MetadataScan {
         for (name, topic) in &mut self.topics {
             let SourceTopic::Found { topic_id: found, .. } = topic else { continue };
             let Some(here) = image.topics.id_of(name).filter(|_| !found.is_zero()) else {
@@ -177,17 +182,17 @@ impl Survey {
         &self.first_ids
     }
 
-    /// Whether the survey includes the source's mirrors.
+    /// Whether the scan includes the source's mirrors.
     pub fn knows_mirrors(&self) -> bool {
         self.mirrors.is_some()
     }
 
-    /// Whether the survey includes the topic.
+    /// Whether the scan includes the topic.
     pub fn covers(&self, topic: &TopicName) -> bool {
         self.topics.contains_key(topic)
     }
 
-    /// The topics in the survey.
+    /// The topics in the scan.
     pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
         self.topics.keys()
     }
@@ -213,7 +218,7 @@ impl Survey {
 
     /// Adds another broker's response about missing topics.
     pub fn add_opinion(&mut self, metadata: MetadataResponse) {
-        for (name, opinion) in Survey::new(metadata).topics {
+        for (name, opinion) in MetadataScan::new(metadata).topics {
             let Some(SourceTopic::Missing { brokers }) = self.topics.get_mut(&name) else {
                 continue;
             };
@@ -226,8 +231,8 @@ impl Survey {
         }
     }
 
-    /// Takes over what a later survey found about its topics.
-    pub fn replace(&mut self, later: Survey) {
+    /// Takes over what a later scan found about its topics.
+    pub fn replace(&mut self, later: MetadataScan) {
         self.topics.extend(later.topics);
     }
 
@@ -260,7 +265,7 @@ impl Survey {
     /// What the source knows about a partition.
     ///
     /// # Errors
-    /// As [`Survey::leader`], and if the source did not report its mirrors.
+    /// As [`MetadataScan::leader`], and if the source did not report its mirrors.
     pub fn facts(&self, partition: &SourcePartition) -> Result<SourceFacts, TopicFault> {
         let leader = self.leader(partition)?;
         let rows = match &self.mirrors {
