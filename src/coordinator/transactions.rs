@@ -322,7 +322,7 @@ impl TransactionMachine {
             Phase::Ongoing if !was_open => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), timeout_ms);
             }
-            Phase::Asking | Phase::Prepare(_) => {
+            Phase::AwaitingSource | Phase::Prepare(_) => {
                 self.cancel_timer(TransactionTimer::Abort(id.to_owned()));
                 self.proceed(id);
             }
@@ -336,7 +336,7 @@ impl TransactionMachine {
         let next = transition.next.as_ref().map(|it| it.phase);
         match (transition.to, from, next) {
             (Some(to), _, _) => self.reply(to, TransactionResponse::Refused(code)),
-            (None, Some(Phase::Asking), _) => {
+            (None, Some(Phase::AwaitingSource), _) => {
                 self.set_timer(TransactionTimer::Decision(id.to_owned()), ABORT_RETRY_MS);
             }
             (None, Some(Phase::Ongoing), Some(Phase::Prepare(_))) => {
@@ -417,7 +417,7 @@ impl Machine for TransactionMachine {
         for (id, phase, time_left_ms) in unfinished.collect::<Vec<_>>() {
             match phase {
                 Phase::Ongoing => self.set_timer(TransactionTimer::Abort(id), time_left_ms),
-                Phase::Asking | Phase::Prepare(_) => self.proceed(&id),
+                Phase::AwaitingSource | Phase::Prepare(_) => self.proceed(&id),
                 Phase::Empty | Phase::Complete(_) => {}
             }
         }

@@ -31,7 +31,7 @@ impl TransactionMachine {
         self.effects.push(Effect::Forward { call, token });
     }
 
-    /// Takes the next step of a transaction in the phase Asking or Prepare.
+    /// Takes the next step of a transaction in the phase AwaitingSource or Prepare.
     pub(super) fn proceed(&mut self, id: &str) {
         match self.transactions.get(id).and_then(Transaction::next_step) {
             Some((mirror, step)) => self.call(id, mirror, step, None),
@@ -149,8 +149,9 @@ impl TransactionMachine {
 
     /// Asks again, because the decision could not be written.
     pub(super) fn on_decision_timeout(&mut self, id: &str) {
-        let is_asking = self.transactions.get(id).is_some_and(|it| it.phase == Phase::Asking);
-        if is_asking && !self.is_busy(id) {
+        let is_awaiting_source =
+            self.transactions.get(id).is_some_and(|it| it.phase == Phase::AwaitingSource);
+        if is_awaiting_source && !self.is_busy(id) {
             self.proceed(id);
         }
     }

@@ -6,9 +6,9 @@
 //! |---|---|---|
 //! | unknown, Empty, Complete | the source answers InitProducerId | Empty, with its identity |
 //! | Empty, Complete, Ongoing | partitions are added | Ongoing |
-//! | Ongoing | a commit, and every partition has the transaction open | Asking |
+//! | Ongoing | a commit, and every partition has the transaction open | AwaitingSource |
 //! | Ongoing | any other end, or the mirror's stop | Prepare(Abort) |
-//! | Asking | every partition has a final state | Prepare |
+//! | AwaitingSource | every partition has a final state | Prepare |
 //! | Prepare(Abort) | the source answers the abort, or the mirror stops | no longer forwarded |
 //! | Prepare(Commit) | the open partitions have our marker | no longer forwarded |
 //!
@@ -109,7 +109,7 @@ impl Transaction {
         request: &ProducerRequest,
     ) -> Step {
         match (self.phase, request) {
-            (Phase::Asking | Phase::Prepare(Abort), _) => Step::Wait,
+            (Phase::AwaitingSource | Phase::Prepare(Abort), _) => Step::Wait,
             (Phase::Prepare(Commit), _) | (Phase::Ongoing, ProducerRequest::Init { .. }) => {
                 self.decide(now, request)
             }
@@ -182,7 +182,7 @@ impl Transaction {
         let Forwarding { mirror, first_offsets } = self.forwarding.clone()?;
         let ended = previous_epoch(self.producer);
         let step = match self.phase {
-            Phase::Asking => ForwardingStep::Ask(self.producer, first_offsets),
+            Phase::AwaitingSource => ForwardingStep::Ask(self.producer, first_offsets),
             Phase::Prepare(Abort) => ForwardingStep::Abort(ended),
             Phase::Prepare(Commit) => ForwardingStep::WriteCommits(ended, first_offsets),
             Phase::Empty | Phase::Ongoing | Phase::Complete(_) => return None,
@@ -193,10 +193,10 @@ impl Transaction {
     /// The open transaction, once its partitions have located it.
     pub(super) fn asking(&self, now: TimestampMs, first_offsets: FirstOffsets) -> Transaction {
         let forwarding = self.forwarding.clone().map(|it| Forwarding { first_offsets, ..it });
-        Transaction { phase: Phase::Asking, forwarding, updated: now, ..self.clone() }
+        Transaction { phase: Phase::AwaitingSource, forwarding, updated: now, ..self.clone() }
     }
 
-    /// The decision that ends Asking.
+    /// The decision that ends AwaitingSource.
     pub(super) fn decided(
         &self,
         now: TimestampMs,

@@ -19,7 +19,7 @@ impl Phase {
     fn name(self) -> &'static str {
         match self {
             Phase::Empty => "Empty",
-            Phase::Ongoing | Phase::Asking => "Ongoing",
+            Phase::Ongoing | Phase::AwaitingSource => "Ongoing",
             Phase::Prepare(Commit) => "PrepareCommit",
             Phase::Prepare(Abort) => "PrepareAbort",
             Phase::Complete(Commit) => "CompleteCommit",

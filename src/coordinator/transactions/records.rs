@@ -27,7 +27,7 @@ impl Phase {
     ];
 
     fn status(self) -> i8 {
-        let stored = if self == Phase::Asking { Phase::Ongoing } else { self };
+        let stored = if self == Phase::AwaitingSource { Phase::Ongoing } else { self };
         let found = (0..).zip(Phase::ALL).find(|(_, phase)| *phase == stored);
         found.expect("every phase is listed").0
     }
@@ -70,7 +70,7 @@ pub(super) fn record(
         mirror_truncations: state.mirror_truncations,
         issuer: state.issuer as i8,
         forwarding_mirror: forwarding.map(|it| it.mirror.clone()).unwrap_or_default(),
-        is_asking: state.phase == Phase::Asking,
+        is_awaiting_source: state.phase == Phase::AwaitingSource,
         first_offsets: first_offsets.collect(),
         ..TransactionLogValue::default()
     };
@@ -126,7 +126,7 @@ fn state_of(value: TransactionLogValue) -> Result<Transaction, UnreadableRecord>
         next_id: known(value.next_producer_id),
         predecessor: None,
         timeout_ms: value.transaction_timeout_ms,
-        phase: if value.is_asking { Phase::Asking } else { phase },
+        phase: if value.is_awaiting_source { Phase::AwaitingSource } else { phase },
         partitions: partitions.into_iter().collect(),
         mirror_truncations: value.mirror_truncations,
         protocol: TransactionProtocol::of_level(value.client_transaction_version),

@@ -36,7 +36,7 @@ pub(super) enum Phase {
     /// It is open.
     Ongoing,
     /// It is forwarded, and the source may have been asked to commit. Nothing here can abort it.
-    Asking,
+    AwaitingSource,
     /// Its outcome is decided, and its markers are being written.
     Prepare(TransactionEnd),
     /// All its partitions have their marker.
@@ -75,7 +75,8 @@ impl Issuer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Forwarding {
     pub(super) mirror: String,
-    /// The partitions that are awaited: while Asking for their state, and then for our COMMIT.
+    /// The partitions that are awaited: in AwaitingSource for their state, and then for our
+    /// COMMIT.
     pub(super) first_offsets: FirstOffsets,
 }
 
@@ -164,7 +165,7 @@ impl Transaction {
         let (from, to) = (before.map_or(Phase::Empty, |it| it.phase), self.phase);
         match from {
             Phase::Empty | Phase::Complete(_) => assert!(
-                !matches!(to, Phase::Asking | Phase::Prepare(TransactionEnd::Commit)),
+                !matches!(to, Phase::AwaitingSource | Phase::Prepare(TransactionEnd::Commit)),
                 "only an open transaction is committed"
             ),
             Phase::Ongoing => assert!(
@@ -172,8 +173,11 @@ impl Transaction {
                     && before.is_some_and(|it| it.partitions.is_subset(&self.partitions)),
                 "an open transaction keeps its partitions, so that markers end it in each"
             ),
-            Phase::Asking => {
-                assert!(matches!(to, Phase::Prepare(_)), "only an outcome ends the phase Asking")
+            Phase::AwaitingSource => {
+                assert!(
+                    matches!(to, Phase::Prepare(_)),
+                    "only an outcome ends the phase AwaitingSource"
+                )
             }
             Phase::Prepare(_) => unreachable!("the outcome of a transaction never changes"),
         }
@@ -229,7 +233,7 @@ impl Transaction {
         let is_repeated = current.is_some() && current == self.predecessor;
         let is_owner = current.is_none_or(|current| current == self.successor());
         match self.phase {
-            Phase::Asking => return Step::Wait,
+            Phase::AwaitingSource => return Step::Wait,
             Phase::Ongoing if is_owner => return Step::Abort,
             Phase::Prepare(_) if is_owner || is_repeated => return Step::Wait,
             Phase::Empty | Phase::Complete(_) if is_owner || is_repeated => {}
@@ -261,7 +265,7 @@ impl Transaction {
             return refuse(code);
         }
         let started = match self.phase {
-            Phase::Asking | Phase::Prepare(_) => return Step::Wait,
+            Phase::AwaitingSource | Phase::Prepare(_) => return Step::Wait,
             Phase::Ongoing if partitions.is_subset(&self.partitions) => return self.done(),
             Phase::Ongoing => self.started,
             Phase::Empty | Phase::Complete(_) => now,
@@ -277,7 +281,7 @@ impl Transaction {
             return refuse(code);
         }
         match self.phase {
-            Phase::Asking => Step::Wait,
+            Phase::AwaitingSource => Step::Wait,
             Phase::Ongoing => Step::Write(self.prepared(now, end, Classic)),
             Phase::Prepare(decided) | Phase::Complete(decided) if decided == end => self.done(),
             Phase::Empty | Phase::Prepare(_) | Phase::Complete(_) => {
@@ -319,14 +323,16 @@ impl Transaction {
                     previous: Some(producer),
                     ..self.clone()
                 }),
-                Phase::Empty | Phase::Ongoing | Phase::Asking | Phase::Prepare(_) => Step::Wait,
+                Phase::Empty | Phase::Ongoing | Phase::AwaitingSource | Phase::Prepare(_) => {
+                    Step::Wait
+                }
             };
         }
         if let Err(code) = self.check(producer) {
             return refuse(code);
         }
         let started = match (self.phase, end) {
-            (Phase::Asking | Phase::Prepare(_), _) => return Step::Wait,
+            (Phase::AwaitingSource | Phase::Prepare(_), _) => return Step::Wait,
             (Phase::Ongoing, _) => self.started,
             // The producer cannot know whether one of its writes has begun a transaction.
             (Phase::Empty | Phase::Complete(_), TransactionEnd::Abort) => now,

@@ -151,7 +151,7 @@ const OUR_FIELDS: [(&str, &str); 29] = [
     ("TransactionLogValue", "PreviousProducerEpoch"),
     ("TransactionLogValue", "Issuer"),
     ("TransactionLogValue", "ForwardingMirror"),
-    ("TransactionLogValue", "IsAsking"),
+    ("TransactionLogValue", "IsAwaitingSource"),
     ("TransactionLogValue", "FirstOffsets"),
     ("AddPartitionsToTxnResponse", "ForwardingMirror"),
 ];
