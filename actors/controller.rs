@@ -38,7 +38,7 @@ use raft::consensus::{
 };
 use tokio::sync::Notify;
 
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
 use crate::host::reachability::warn_while_unreachable;
@@ -85,9 +85,10 @@ impl ControllerHandle {
     /// Handles a request that only the quorum leader may handle.
     ///
     /// # Errors
-    /// [`Refusal::NotController`] when this node does not lead or lost its leadership meanwhile.
+    /// [`ActorRefusal::NotController`] when this node does not lead or lost its leadership
+    /// meanwhile.
     pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {
-        let not_controller = || Error::from(Refusal::NotController);
+        let not_controller = || Error::from(ActorRefusal::NotController);
         let leader = self.leader.load_full().ok_or_else(not_controller)?;
         leader.submit(request, COMMIT_TIMEOUT).await
     }

@@ -22,7 +22,7 @@ pub enum Error {
     ControllerSilent,
     /// An actor refused a request.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] ActorRefusal),
     /// An error in Kafka's terms: received from another broker or the controller, or meant for a
     /// client.
     #[error("{message}")]
@@ -47,7 +47,7 @@ pub enum Error {
 
 /// Why an actor refused a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ActorRefusal {
     /// This replica does not lead, or not in the epoch the caller expects.
     #[error("this replica does not lead the partition")]
     NotLeader,
@@ -176,44 +176,46 @@ pub enum Refusal {
     UnknownRequest(String),
 }
 
-impl Refusal {
+impl ActorRefusal {
     /// The code a client gets.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Refusal::NotLeader => ErrorCode::NotLeaderOrFollower,
-            Refusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
-            Refusal::IncompleteLeader(_) | Refusal::OutsideOfLeadersLog { .. } => {
+            ActorRefusal::NotLeader => ErrorCode::NotLeaderOrFollower,
+            ActorRefusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
+            ActorRefusal::IncompleteLeader(_) | ActorRefusal::OutsideOfLeadersLog { .. } => {
                 ErrorCode::OffsetOutOfRange
             }
-            Refusal::TooFewInSync { .. }
-            | Refusal::ForwardingFailed { is_in_doubt: false, .. }
-            | Refusal::EarlierBatchUnverified
-            | Refusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
-            Refusal::OutdatedBatch => ErrorCode::OutOfOrderSequenceNumber,
-            Refusal::TooFewInSyncAfterAppend
-            | Refusal::ForwardingFailed { is_in_doubt: true, .. } => {
+            ActorRefusal::TooFewInSync { .. }
+            | ActorRefusal::ForwardingFailed { is_in_doubt: false, .. }
+            | ActorRefusal::EarlierBatchUnverified
+            | ActorRefusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
+            ActorRefusal::OutdatedBatch => ErrorCode::OutOfOrderSequenceNumber,
+            ActorRefusal::TooFewInSyncAfterAppend
+            | ActorRefusal::ForwardingFailed { is_in_doubt: true, .. } => {
                 ErrorCode::NotEnoughReplicasAfterAppend
             }
-            Refusal::MirrorTopic { .. }
-            | Refusal::NotForwarded { .. }
-            | Refusal::Backfilled { .. }
-            | Refusal::NothingDeleted { .. }
-            | Refusal::NotMirroring { .. }
-            | Refusal::LogUnderRepair => ErrorCode::PolicyViolation,
-            Refusal::NotDeletedEverywhere => ErrorCode::RequestTimedOut,
-            Refusal::NoLogDirectory | Refusal::DiskFull { .. } => ErrorCode::KafkaStorageError,
-            Refusal::NotCoordinator => ErrorCode::NotCoordinator,
-            Refusal::CoordinatorLoading => ErrorCode::CoordinatorLoadInProgress,
-            Refusal::CoordinatorSilent(_) => ErrorCode::CoordinatorNotAvailable,
-            Refusal::NotController => ErrorCode::NotController,
-            Refusal::RegistrationTooEarly => ErrorCode::BrokerNotAvailable,
-            Refusal::TooManyRequests => ErrorCode::ThrottlingQuotaExceeded,
-            Refusal::OtherCluster => ErrorCode::InconsistentClusterId,
-            Refusal::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
-            Refusal::NoPredecessor | Refusal::NoSuchVoter(_) => ErrorCode::VoterNotFound,
-            Refusal::VoterChangePending(_) => ErrorCode::RequestTimedOut,
-            Refusal::BadRequest(_) => ErrorCode::InvalidRequest,
-            Refusal::UnknownRequest(_) => ErrorCode::UnsupportedVersion,
+            ActorRefusal::MirrorTopic { .. }
+            | ActorRefusal::NotForwarded { .. }
+            | ActorRefusal::Backfilled { .. }
+            | ActorRefusal::NothingDeleted { .. }
+            | ActorRefusal::NotMirroring { .. }
+            | ActorRefusal::LogUnderRepair => ErrorCode::PolicyViolation,
+            ActorRefusal::NotDeletedEverywhere => ErrorCode::RequestTimedOut,
+            ActorRefusal::NoLogDirectory | ActorRefusal::DiskFull { .. } => {
+                ErrorCode::KafkaStorageError
+            }
+            ActorRefusal::NotCoordinator => ErrorCode::NotCoordinator,
+            ActorRefusal::CoordinatorLoading => ErrorCode::CoordinatorLoadInProgress,
+            ActorRefusal::CoordinatorSilent(_) => ErrorCode::CoordinatorNotAvailable,
+            ActorRefusal::NotController => ErrorCode::NotController,
+            ActorRefusal::RegistrationTooEarly => ErrorCode::BrokerNotAvailable,
+            ActorRefusal::TooManyRequests => ErrorCode::ThrottlingQuotaExceeded,
+            ActorRefusal::OtherCluster => ErrorCode::InconsistentClusterId,
+            ActorRefusal::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
+            ActorRefusal::NoPredecessor | ActorRefusal::NoSuchVoter(_) => ErrorCode::VoterNotFound,
+            ActorRefusal::VoterChangePending(_) => ErrorCode::RequestTimedOut,
+            ActorRefusal::BadRequest(_) => ErrorCode::InvalidRequest,
+            ActorRefusal::UnknownRequest(_) => ErrorCode::UnsupportedVersion,
         }
     }
 }
@@ -231,7 +233,7 @@ impl Error {
 
     /// Whether an append was refused for lack of disk space.
     pub(crate) fn is_disk_full(&self) -> bool {
-        matches!(self, Error::Refused(Refusal::DiskFull { .. }))
+        matches!(self, Error::Refused(ActorRefusal::DiskFull { .. }))
             || matches!(self, Error::Log(error) if **error == storage::Error::DiskFull)
     }
 

@@ -40,7 +40,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::MirrorPermits;
 use crate::limits::log_limit::LogLimits;
 use crate::limits::memory::NodeMemory;
@@ -499,7 +499,7 @@ impl Host {
     /// # Errors
     /// It is not open.
     pub fn log_dir(&self) -> Result<Arc<LogDir>, Error> {
-        self.log_dir.load_full().ok_or_else(|| Refusal::NoLogDirectory.into())
+        self.log_dir.load_full().ok_or_else(|| ActorRefusal::NoLogDirectory.into())
     }
 
     /// Sets or clears the log directory.

@@ -24,7 +24,7 @@ use raft::{
 };
 
 use super::requests::Decidable;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::controller_client::{codec_error, mirror_sizes};
 
 /// What a decision needs besides image and request.
@@ -67,7 +67,7 @@ impl IncomingRequest {
         };
         let key =
             ApiKey::from_i16(forward.api_key).filter(|key| *key != ApiKey::Forward).ok_or_else(
-                || Refusal::UnknownRequest("this request cannot be forwarded".to_owned()),
+                || ActorRefusal::UnknownRequest("this request cannot be forwarded".to_owned()),
             )?;
         let mut reader = Reader::new(std::mem::take(&mut forward.body)).with_legal_budget();
         let request =
@@ -142,7 +142,7 @@ fn decide_request(
 ) -> Result<Decision<Response>, Error> {
     let Some(request) = Decidable::of(whole) else {
         let why = format!("{:?} is not a request for the controller", whole.api_key());
-        return Err(Refusal::UnknownRequest(why).into());
+        return Err(ActorRefusal::UnknownRequest(why).into());
     };
     let authority = if forward.for_mirror { Authority::Mirror } else { Authority::Client };
     Ok(match request {

@@ -21,7 +21,7 @@ use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::sessions::Sessions;
 use super::survivors::Survivors;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::directory::random_cluster_id;
 use crate::host::peers::Plane;
@@ -106,13 +106,13 @@ impl ControllerLeaderHandle {
     /// Decides on a request and returns the response after the commit.
     ///
     /// # Errors
-    /// [`Refusal::NotController`] if the leadership is lost, or no response within `timeout`.
+    /// [`ActorRefusal::NotController`] if the leadership is lost, or no response within `timeout`.
     pub async fn submit(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
         let request = Box::new(request);
         let message = |reply| ControllerLeaderMsg::Request { request, reply };
         match mailbox::call(&self.actor, Some(timeout), message).await {
             Ok(result) => result,
-            Err(NoReply::Gone) => Err(Refusal::NotController.into()),
+            Err(NoReply::Gone) => Err(ActorRefusal::NotController.into()),
             Err(NoReply::Late) => Err(Error::ControllerSilent),
         }
     }
@@ -239,7 +239,7 @@ impl Worker for ControllerLeaderState {
 impl ControllerLeaderState {
     fn on_request(&mut self, request: Request, reply: Reply) -> ActorResult {
         if !may_wait(&request, self.waiting.len()) {
-            respond(reply, Err(Refusal::TooManyRequests.into()));
+            respond(reply, Err(ActorRefusal::TooManyRequests.into()));
             return Ok(());
         }
         let incoming = match IncomingRequest::open(request) {
@@ -258,7 +258,7 @@ impl ControllerLeaderState {
             self.sessions.on_return(NodeId(registration.broker_id), Instant::now());
             let mut unfenced = self.working.image().cluster.unfenced();
             if unfenced.any(|broker| self.sessions.is_silent(broker.id)) {
-                let error_code = Refusal::RegistrationTooEarly.code().code();
+                let error_code = ActorRefusal::RegistrationTooEarly.code().code();
                 let refusal = BrokerRegistrationResponse { error_code, ..Default::default() };
                 respond(reply, Ok(refusal.into()));
                 return Ok(());
@@ -291,7 +291,7 @@ impl ControllerLeaderState {
                     && !consensus::fits_one_entry(&decision.records) =>
             {
                 let why = "The request changes more than one log entry can hold: split it.";
-                respond(reply, Err(Refusal::BadRequest(why.to_owned()).into()));
+                respond(reply, Err(ActorRefusal::BadRequest(why.to_owned()).into()));
                 Ok(())
             }
             Ok(Decision { records, response }) => {
@@ -424,7 +424,7 @@ impl ControllerLeaderState {
                 // The working image holds records that may never be applied: start over.
                 for waiting in self.waiting.drain(..) {
                     if let Some((_, reply)) = waiting.response {
-                        respond(reply, Err(Refusal::NotController.into()));
+                        respond(reply, Err(ActorRefusal::NotController.into()));
                     }
                 }
                 Err(format!("the controller lost a proposal: {error}").into())

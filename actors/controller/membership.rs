@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::bootstrap::ids;
 use super::voter_changes::VoterChanges;
 use super::{observer, voters};
-use crate::error::Refusal;
+use crate::error::ActorRefusal;
 use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
 use crate::host::{Host, QuorumRole};
@@ -205,7 +205,9 @@ impl Membership {
         let link = self.host.peers.link(leader, Plane::Control);
         match link.call(request.into(), JOIN_TIMEOUT).await.map_err(|error| error.to_string())? {
             response if response.error_code() == 0 => Ok(true),
-            response if response.error_code() == Refusal::NoPredecessor.code().code() => Ok(false),
+            response if response.error_code() == ActorRefusal::NoPredecessor.code().code() => {
+                Ok(false)
+            }
             Response::JoinQuorum(refusal) => Err(refusal.error_message.unwrap_or_default()),
             other => Err(crate::host::peers::unexpected(&other).to_string()),
         }

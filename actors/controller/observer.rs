@@ -11,7 +11,7 @@ use raft::consensus::Observer;
 
 use super::metadata_publisher::ImageSource;
 use super::voters;
-use crate::error::Refusal;
+use crate::error::ActorRefusal;
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
@@ -72,7 +72,7 @@ async fn fetch_from(
         let timeout = wait + timing.raft_election_max.max(RESPONSE_TIMEOUT_MIN);
         let response = match link.call(Request::from(request), timeout).await {
             Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
-            Ok(refusal) if refusal.error_code() == Refusal::OtherCluster.code().code() => {
+            Ok(refusal) if refusal.error_code() == ActorRefusal::OtherCluster.code().code() => {
                 // The rebuild may have happened since this leader was found.
                 let state = voters::hello(host, leader).await;
                 let instance_id = state.map_or(found.instance_id, |state| state.instance_id);

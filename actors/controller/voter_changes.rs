@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::voters::{hello, raft_id};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 
@@ -66,7 +66,7 @@ impl VoterChanges {
                     "Node {node_id} is a voter already, with directory id {directory_id}. If that \
                      directory is lost, remove it first."
                 );
-                return Err(Refusal::DuplicateVoter(why).into());
+                return Err(ActorRefusal::DuplicateVoter(why).into());
             }
             admit(host, &own, member).await
         })
@@ -84,7 +84,7 @@ impl VoterChanges {
             let address = HostPort::new(&request.host, request.port);
             let member = valid_member(request.node_id, request.directory_id, address)?;
             match voter_on(&own, member.node_id) {
-                None if !request.may_add => return Err(Refusal::NoPredecessor.into()),
+                None if !request.may_add => return Err(ActorRefusal::NoPredecessor.into()),
                 None => {}
                 Some((id, _)) => check_gone(host, id, &member).await?,
             }
@@ -115,7 +115,7 @@ impl VoterChanges {
                 tokio::time::timeout(host.config.timing.raft_election_max, moved)
                     .await
                     .unwrap_or_default();
-                return Err(Refusal::NotController.into());
+                return Err(ActorRefusal::NotController.into());
             }
             own.set_voters(remaining).await?;
             tracing::info!(voter = %node, "removed a voter");
@@ -139,14 +139,14 @@ impl VoterChanges {
         let changed = async {
             let _turn = self.turn.acquire().await.expect("the semaphore is never closed");
             let own = self.host.consensus().filter(|own| own.leadership().borrow().ready);
-            let own = own.ok_or(Refusal::NotController)?;
+            let own = own.ok_or(ActorRefusal::NotController)?;
             own.settle_members().await?;
             change(own).await
         };
         tokio::time::timeout(timeout, Box::pin(changed)).await.unwrap_or_else(|_elapsed| {
             let why = "The change of the voters did not end in time, and may still take effect: \
                        check with 'kafka-metadata-quorum describe --status'.";
-            Err(Refusal::VoterChangePending(why.to_owned()).into())
+            Err(ActorRefusal::VoterChangePending(why.to_owned()).into())
         })
     }
 }
@@ -155,9 +155,9 @@ impl From<consensus::Error> for Error {
     fn from(error: consensus::Error) -> Error {
         // Any other error means that this node does not lead, or has stopped.
         if let consensus::Error::Membership { .. } = error {
-            return Refusal::VoterChangePending(error.to_string()).into();
+            return ActorRefusal::VoterChangePending(error.to_string()).into();
         }
-        Refusal::NotController.into()
+        ActorRefusal::NotController.into()
     }
 }
 
@@ -188,7 +188,7 @@ async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(),
     let (target, mut pauses) = (own.metrics().last, retry_pauses());
     while own.metrics().matched.get(&id).is_none_or(|matched| *matched < target) {
         if !own.leadership().borrow().am_leader {
-            return Err(Refusal::NotController.into());
+            return Err(ActorRefusal::NotController.into());
         }
         sleep(pauses()).await;
     }
@@ -271,7 +271,7 @@ async fn contact(
         };
         if Instant::now() >= end {
             let why = format!("Controller {node} at {address} cannot be added: {obstacle}.");
-            return Err(Refusal::VoterChangePending(why).into());
+            return Err(ActorRefusal::VoterChangePending(why).into());
         }
         sleep(pauses()).await;
     }
@@ -287,7 +287,7 @@ async fn check_gone(host: &Host, id: RaftId, successor: &QuorumMember) -> Result
         && hello(host, node).await.is_ok_and(|state| raft_id(state.raft_id) == id)
     {
         let why = format!("Voter {node} still runs at {address}: stop it, or use another id.");
-        return Err(Refusal::DuplicateVoter(why).into());
+        return Err(ActorRefusal::DuplicateVoter(why).into());
     }
     Ok(())
 }
@@ -314,7 +314,7 @@ fn removable(
         }
         Some((id, _)) => return Ok(id),
     };
-    Err(Refusal::NoSuchVoter(why).into())
+    Err(ActorRefusal::NoSuchVoter(why).into())
 }
 
 /// Those of `voters` that are up. Without a majority of them, the quorum could neither make the
@@ -353,9 +353,9 @@ fn voter_on(own: &Consensus, node: NodeId) -> Option<(RaftId, QuorumMember)> {
 
 fn check_cluster_id(own: &Consensus, given: Option<&str>) -> Result<(), Error> {
     let image = own.image();
-    let actual = image.cluster.id().ok_or(Refusal::NotController)?;
+    let actual = image.cluster.id().ok_or(ActorRefusal::NotController)?;
     if given.is_some_and(|given| given != actual) {
-        return Err(Refusal::OtherCluster.into());
+        return Err(ActorRefusal::OtherCluster.into());
     }
     Ok(())
 }
@@ -384,5 +384,5 @@ fn valid_member(node: i32, directory: uuid::Uuid, at: HostPort) -> Result<Quorum
 }
 
 fn invalid(why: String) -> Error {
-    Refusal::BadRequest(why).into()
+    ActorRefusal::BadRequest(why).into()
 }

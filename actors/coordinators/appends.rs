@@ -13,7 +13,7 @@ use protocol::ids::{Sequence, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use tokio::sync::watch;
 
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 
 /// Record bytes in a batch before the next one is started.
 const BATCH_RECORD_BYTES_MAX: usize = 512 * 1024;
@@ -71,7 +71,7 @@ impl Outcome {
             Err(error) => error,
         };
         let wrote_nothing = match error {
-            Error::Refused(Refusal::TooFewInSync { .. }) => true,
+            Error::Refused(ActorRefusal::TooFewInSync { .. }) => true,
             Error::Log(error) => {
                 error.is_refused_batch() || matches!(**error, storage::Error::Producer(_))
             }

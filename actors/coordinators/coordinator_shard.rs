@@ -26,7 +26,7 @@ use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use super::timers::Timers;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendRequest};
@@ -260,7 +260,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
 
     fn on_request(&mut self, command: M::Command, permit: Grant, reply: ShardReply<M>) {
         let Phase::Serving(serving) = &mut self.phase else {
-            return respond(reply, Err(Refusal::CoordinatorLoading.into()));
+            return respond(reply, Err(ActorRefusal::CoordinatorLoading.into()));
         };
         self.last_request += 1;
         let request = RequestId(self.last_request);
@@ -415,7 +415,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             }
         }
         for waiting in std::mem::take(&mut self.waiting).into_values() {
-            respond(waiting.reply, Err(Refusal::NotCoordinator.into()));
+            respond(waiting.reply, Err(ActorRefusal::NotCoordinator.into()));
         }
     }
 

@@ -16,7 +16,7 @@ use super::coordinator_shard::CoordinatorShardMsg;
 use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::limits::sizes::SHARD_REQUESTS_MAX;
 use crate::runtime::mailbox;
 
@@ -56,9 +56,9 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     /// Calls the coordinator. After a timeout the request may still take effect.
     ///
     /// # Errors
-    /// [`Refusal::CoordinatorLoading`] while the log is being read, [`Refusal::NotCoordinator`] if
-    /// the leadership ended before the response, [`Refusal::CoordinatorSilent`] if there was none
-    /// within `timeout`.
+    /// [`ActorRefusal::CoordinatorLoading`] while the log is being read,
+    /// [`ActorRefusal::NotCoordinator`] if the leadership ended before the response,
+    /// [`ActorRefusal::CoordinatorSilent`] if there was none within `timeout`.
     pub async fn call(
         &self,
         command: M::Command,
@@ -76,7 +76,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     ) -> Result<M::Response, Error> {
         let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
-            let gone = || Error::from(Refusal::NotCoordinator);
+            let gone = || Error::from(ActorRefusal::NotCoordinator);
             let owner = sender.as_ref().map_or(Owner::Process, |sender| sender.owner().clone());
             let mut permit = self.requests.account(owner).grant();
             permit.grow(1).await;
@@ -85,7 +85,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         };
         match tokio::time::timeout(timeout, calling).await {
             Ok(result) => result,
-            Err(_elapsed) => Err(Refusal::CoordinatorSilent(timeout).into()),
+            Err(_elapsed) => Err(ActorRefusal::CoordinatorSilent(timeout).into()),
         }
     }
 

@@ -17,7 +17,7 @@ use raft::{MetadataImage, PartitionImage};
 use super::handle::{CoordinatorShardHandle, ShardHandle};
 use super::shard_machine::ShardMachine;
 use super::{ShardId, ShardKind};
-use crate::error::Refusal;
+use crate::error::ActorRefusal;
 use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
 use crate::runtime::batcher::Batcher;
@@ -101,42 +101,42 @@ pub(super) fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<Parti
 pub(crate) fn group_shard(
     shards: &Shards,
     group_id: &str,
-) -> Result<CoordinatorShardHandle<GroupMachine>, Refusal> {
+) -> Result<CoordinatorShardHandle<GroupMachine>, ActorRefusal> {
     let partition = group_partition(&shards.host.image(), group_id);
-    shard(shards, partition.ok_or(Refusal::NotCoordinator)?)
+    shard(shards, partition.ok_or(ActorRefusal::NotCoordinator)?)
 }
 
 /// This node's coordinators of one kind: one for each partition of their topic that it leads.
 ///
 /// # Errors
-/// [`Refusal::CoordinatorLoading`] while one of them is starting.
+/// [`ActorRefusal::CoordinatorLoading`] while one of them is starting.
 pub(crate) fn all_shards<M: ShardMachine>(
     shards: &Shards,
-) -> Result<Vec<CoordinatorShardHandle<M>>, Refusal> {
+) -> Result<Vec<CoordinatorShardHandle<M>>, ActorRefusal> {
     let image = shards.host.image();
     let topic = image.topics.by_name(M::KIND.topic());
     let partitions = topic.into_iter().flat_map(|topic| topic.partitions.keys());
     let found = partitions.map(|partition| shard(shards, *partition));
-    found.filter(|found| !matches!(found, Err(Refusal::NotCoordinator))).collect()
+    found.filter(|found| !matches!(found, Err(ActorRefusal::NotCoordinator))).collect()
 }
 
 /// This node's coordinator for one partition of an internal topic.
 ///
 /// # Errors
-/// [`Refusal::NotCoordinator`] if the partition has another leader, or none;
-/// [`Refusal::CoordinatorLoading`] while the shard is starting.
+/// [`ActorRefusal::NotCoordinator`] if the partition has another leader, or none;
+/// [`ActorRefusal::CoordinatorLoading`] while the shard is starting.
 pub(crate) fn shard<M: ShardMachine>(
     shards: &Shards,
     partition: PartitionIndex,
-) -> Result<CoordinatorShardHandle<M>, Refusal> {
+) -> Result<CoordinatorShardHandle<M>, ActorRefusal> {
     let id = ShardId { kind: M::KIND, partition };
     if let Some(shard) = shards.running.get(&id).and_then(ShardHandle::of) {
         return Ok(shard);
     }
     if leader(&shards.host.image(), id) == Some(shards.host.node_id()) {
-        Err(Refusal::CoordinatorLoading)
+        Err(ActorRefusal::CoordinatorLoading)
     } else {
-        Err(Refusal::NotCoordinator)
+        Err(ActorRefusal::NotCoordinator)
     }
 }
 
@@ -144,12 +144,12 @@ pub(crate) fn shard<M: ShardMachine>(
 /// have leaders.
 ///
 /// # Errors
-/// `Refusal::CoordinatorSilent` if that takes longer.
+/// `ActorRefusal::CoordinatorSilent` if that takes longer.
 pub async fn ensure_topic(
     host: &Arc<Host>,
     kind: ShardKind,
     timeout: Duration,
-) -> Result<(), Refusal> {
+) -> Result<(), ActorRefusal> {
     let ready = |image: &MetadataImage| {
         image.topics.by_name(kind.topic()).is_some_and(|topic| {
             topic.partitions.values().all(|partition| partition.leader.is_some())
@@ -164,7 +164,7 @@ pub async fn ensure_topic(
     };
     match tokio::time::timeout(timeout, make).await {
         Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Refusal::CoordinatorSilent(timeout)),
+        Ok(false) | Err(_) => Err(ActorRefusal::CoordinatorSilent(timeout)),
     }
 }
 

@@ -12,7 +12,7 @@ use protocol::messages::forward_request::{SizeSetting, TopicConfigs};
 use protocol::messages::{ForwardRequest, ForwardResponse};
 use tokio::time::Instant;
 
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::peers::{Plane, typed};
 
@@ -107,7 +107,7 @@ pub async fn forward(
     if body.len() > FORWARD_BYTES_MAX {
         let size = body.len();
         let why = format!("The request has {size} bytes, above {FORWARD_BYTES_MAX}: split it.");
-        return Err(Refusal::BadRequest(why).into());
+        return Err(ActorRefusal::BadRequest(why).into());
     }
     let forward = ForwardRequest {
         principal: forwarding.principal,
@@ -149,5 +149,5 @@ pub(crate) fn mirror_sizes(config: &config::BrokerConfig) -> Vec<SizeSetting> {
 
 /// The error for a message that cannot be encoded or decoded.
 pub(crate) fn codec_error(error: protocol::Error) -> Error {
-    Refusal::BadRequest(error.to_string()).into()
+    ActorRefusal::BadRequest(error.to_string()).into()
 }

@@ -64,7 +64,7 @@ macro_rules! from_lower_layers {
 from_lower_layers!(
     protocol::Error,
     crate::error::Error,
-    crate::error::Refusal,
+    crate::error::ActorRefusal,
     raft::Error,
     raft::ReplayError,
     mirror::patterns::Error,

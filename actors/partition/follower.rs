@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::leader::send;
 use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::runtime::mailbox::respond;
 
@@ -47,7 +47,7 @@ impl PartitionState {
         match &self.role {
             Role::Follower { leader_epoch } if *leader_epoch == fetched_under => Ok(()),
             Role::Follower { .. } | Role::Leader(_) | Role::Idle => {
-                Err(Refusal::NotFollower(fetched_under).into())
+                Err(ActorRefusal::NotFollower(fetched_under).into())
             }
         }
     }
@@ -200,7 +200,7 @@ impl PartitionState {
         let Divergence { leader_epoch, common, committed } = divergence;
         let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
         let partition = image.topics.partition(id).filter(|it| it.leader_epoch == leader_epoch);
-        let partition = partition.ok_or(Refusal::NotFollower(leader_epoch))?;
+        let partition = partition.ok_or(ActorRefusal::NotFollower(leader_epoch))?;
         if partition.truncation_cause(me) == Some(TruncationCause::Mirror) {
             return Ok(Follows::Leader);
         }
@@ -221,7 +221,7 @@ impl PartitionState {
         }
         // A report that is on its way may still have this replica elected, for these records.
         if takes_over || reported.is_some_and(|(_, at)| now < at + 2 * LEADER_REPORT_TIMEOUT) {
-            return Err(Refusal::IncompleteLeader(to).into());
+            return Err(ActorRefusal::IncompleteLeader(to).into());
         }
         Ok(Follows::IncompleteLeader)
     }
@@ -239,7 +239,7 @@ impl PartitionState {
         if !may_start_over(log_start, log_end, leader_log_start) {
             // Records within the leader's log are compared with it by epoch, and truncated where
             // the two diverge. This response never drops them.
-            let refusal = Refusal::OutsideOfLeadersLog { log_end, leader_log_start };
+            let refusal = ActorRefusal::OutsideOfLeadersLog { log_end, leader_log_start };
             return respond(reply, Err(refusal.into()));
         }
         match self.host.log_dir() {

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use super::leader::{AppendReply, send};
 use super::mirror::services::{ForwardedBatch, SourcePartition};
 use super::{Acks, AppendRequest, AppendResult, PartitionMsg, PartitionState, Role};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::runtime::mailbox::respond;
 
 /// The state machine, and the mirror whose connections carry its batches.
@@ -70,7 +70,7 @@ impl PartitionState {
     pub(super) fn end_forwarding(&mut self) {
         let Some(runner) = self.forwarding.take() else { return };
         for request in runner.machine.end(&mut self.producer_order, self.host.clock.now()) {
-            respond(request.reply, Err(Refusal::NotLeader.into()));
+            respond(request.reply, Err(ActorRefusal::NotLeader.into()));
         }
     }
 
@@ -227,11 +227,11 @@ impl PartitionState {
     fn forwarding_error(&self, failure: Failure) -> Error {
         match failure {
             Failure::Refused(refusal) => Error::with_message(refusal.code, refusal.message),
-            Failure::EarlierBatchMissing => Refusal::EarlierBatchRefused.into(),
-            Failure::OutdatedBatch => Refusal::OutdatedBatch.into(),
+            Failure::EarlierBatchMissing => ActorRefusal::EarlierBatchRefused.into(),
+            Failure::OutdatedBatch => ActorRefusal::OutdatedBatch.into(),
             Failure::TooFewInSync(isr) => self.too_few_in_sync(isr),
             Failure::Retry { reason, is_in_doubt } => {
-                Refusal::ForwardingFailed { reason, is_in_doubt }.into()
+                ActorRefusal::ForwardingFailed { reason, is_in_doubt }.into()
             }
         }
     }

@@ -8,18 +8,18 @@ use protocol::ids::{NodeId, TopicIdPartition};
 use raft::MetadataImage;
 
 use super::{PartitionState, ReplicaAppend};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 
 /// How much of a full disk's reserve a follower may use to get back into the ISR.
 const BACKLOG_BYTES_MAX: i64 = 8 << 20;
 
 /// The refusal that a partition's new records get, if the image shows that it lacks space.
-pub(crate) fn refusal(image: &MetadataImage, id: TopicIdPartition) -> Option<Refusal> {
+pub(crate) fn refusal(image: &MetadataImage, id: TopicIdPartition) -> Option<ActorRefusal> {
     if !image.lacks_space(id) {
         return None;
     }
     let brokers = image.full_replicas(image.topics.partition(id)?).collect();
-    Some(Refusal::DiskFull { brokers })
+    Some(ActorRefusal::DiskFull { brokers })
 }
 
 /// Whether a follower copies nothing, because its disk is full and enough others have space.
@@ -79,7 +79,7 @@ impl PartitionState {
     fn check_own_space(&self) -> Result<(), Error> {
         if self.has_full_disk() {
             let brokers = BTreeSet::from([self.host.node_id()]);
-            return Err(Refusal::DiskFull { brokers }.into());
+            return Err(ActorRefusal::DiskFull { brokers }.into());
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use super::{
     Acks, AppendRequest, AppendResult, FollowerFetch, FollowerPosition, PartitionMsg,
     PartitionState, Role, SourceBounds,
 };
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::runtime::mailbox::respond;
 use deletions::PendingDeletions;
@@ -162,7 +162,7 @@ impl LeaderState {
             .refused_at
             .is_some_and(|refused_at| now.0.saturating_sub(refused_at.0) < SEQUENCE_SETTLES_MS);
         if is_recent && is_gap(&error) {
-            return Refusal::NotLeader.into();
+            return ActorRefusal::NotLeader.into();
         }
         error
     }
@@ -213,7 +213,7 @@ fn keep_order<T>(
     if checked.is_err() {
         order.on_refused(batch, now);
     } else if !order.admit_local(batch, now) {
-        return Err(Refusal::EarlierBatchRefused.into());
+        return Err(ActorRefusal::EarlierBatchRefused.into());
     }
     checked
 }
@@ -266,10 +266,10 @@ impl PartitionState {
     /// Checks whether this write may go to the log, and returns the epoch to append it in.
     fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
         let Role::Leader(leader) = &self.role else {
-            return Err(Refusal::NotLeader.into());
+            return Err(ActorRefusal::NotLeader.into());
         };
         if append.expected_epoch.is_some_and(|expected| expected != leader.epoch) {
-            return Err(Refusal::NotLeader.into());
+            return Err(ActorRefusal::NotLeader.into());
         }
         // Markers are refused too: only the source ends its transactions. The aborts of a stop get
         // through, because the runner that appends them is not in its place meanwhile.
@@ -281,7 +281,7 @@ impl PartitionState {
         // Its retry gets the final error, from this topic's rules or from its coordinator.
         if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
             let reason = RetryReason::NoLongerForwarded;
-            return Err(Refusal::ForwardingFailed { reason, is_in_doubt: false }.into());
+            return Err(ActorRefusal::ForwardingFailed { reason, is_in_doubt: false }.into());
         }
         if append.origin == Origin::Client {
             self.check_space()?;
@@ -292,7 +292,7 @@ impl PartitionState {
     /// Checks that enough replicas are in sync for such a write.
     pub(super) fn check_acks(&self, acks: Acks) -> Result<(), Error> {
         let Role::Leader(leader) = &self.role else {
-            return Err(Refusal::NotLeader.into());
+            return Err(ActorRefusal::NotLeader.into());
         };
         let isr = leader.isr_size();
         if acks != Acks::Leader && !isr.is_sufficient() {
@@ -303,7 +303,8 @@ impl PartitionState {
 
     pub(super) fn too_few_in_sync(&self, isr: IsrSize) -> Error {
         let partition = format!("{}-{}", self.shared.topic, self.shared.partition);
-        Refusal::TooFewInSync { partition, in_sync: isr.in_sync, required: isr.required }.into()
+        ActorRefusal::TooFewInSync { partition, in_sync: isr.in_sync, required: isr.required }
+            .into()
     }
 
     /// The stop that made the partition writable, if nothing has been appended since.
@@ -375,7 +376,7 @@ impl PartitionState {
             Role::Leader(leader) if leader.covers(leader_epoch) => leader,
             Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
                 if let Some(reply) = reply {
-                    respond(reply, Err(Refusal::NotLeader.into()));
+                    respond(reply, Err(ActorRefusal::NotLeader.into()));
                 }
                 return;
             }
@@ -402,11 +403,11 @@ impl PartitionState {
         let leader_epoch = match &self.role {
             Role::Leader(leader) if leader.covers(fetched_for) => leader.epoch,
             Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
-                return respond(reply, Err(Refusal::NotLeader.into()));
+                return respond(reply, Err(ActorRefusal::NotLeader.into()));
             }
         };
         let Some(mirror) = &mut self.mirror else {
-            return respond(reply, Err(Refusal::NotLeader.into()));
+            return respond(reply, Err(ActorRefusal::NotLeader.into()));
         };
         mirror.on_source_start(source.log_start);
         let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
@@ -430,7 +431,7 @@ impl PartitionState {
         {
             let event = FetchEvent::Outdated.into();
             self.on_mirror(MirrorInput::Event { leader_epoch, event });
-            return respond(reply, Err(Refusal::LogUnderRepair.into()));
+            return respond(reply, Err(ActorRefusal::LogUnderRepair.into()));
         }
         let myself = self.myself.clone();
         let (shared, bytes) = (Arc::clone(&self.shared), batches.len() as u64);
@@ -602,7 +603,7 @@ mod tests {
         });
         let is_moved = |leader: &LeaderState, at: i64, error: &storage::Error| {
             let returned = leader.error_for_client(error.clone().into(), TimestampMs(at));
-            matches!(returned, Error::Refused(Refusal::NotLeader))
+            matches!(returned, Error::Refused(ActorRefusal::NotLeader))
         };
         assert!(is_moved(&leader, 10_100, &gap));
         assert!(!is_moved(&leader, 12_000, &gap), "no earlier write explains it");

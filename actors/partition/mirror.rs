@@ -46,7 +46,7 @@ use self::demands::Demands;
 use self::log_start::SourceStart;
 use self::services::{MirrorServices, SourcePartition};
 use super::{PartitionMsg, PartitionShared, PartitionState};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::runtime::clock::millis;
 use crate::runtime::mailbox::respond;
@@ -254,13 +254,13 @@ impl MirrorRunner {
     /// Whether clients may write.
     ///
     /// # Errors
-    /// [`Refusal::MirrorTopic`] while they may not. While the state is still unknown,
-    /// [`Refusal::NotLeader`], which makes clients retry.
+    /// [`ActorRefusal::MirrorTopic`] while they may not. While the state is still unknown,
+    /// [`ActorRefusal::NotLeader`], which makes clients retry.
     pub fn check_writable(&self) -> Result<(), Error> {
         match self.machine.write_access() {
             WriteAccess::Allowed => Ok(()),
-            WriteAccess::Unknown => Err(Refusal::NotLeader.into()),
-            WriteAccess::ReadOnly(state) => Err(Refusal::MirrorTopic {
+            WriteAccess::Unknown => Err(ActorRefusal::NotLeader.into()),
+            WriteAccess::ReadOnly(state) => Err(ActorRefusal::MirrorTopic {
                 topic: self.shared.topic.to_string(),
                 state: state.name(),
                 mirror: self.mirror.to_string(),
@@ -274,7 +274,7 @@ impl MirrorRunner {
     pub fn check_takes_records(&self) -> Result<(), Error> {
         if self.backfill_phase.is_some_and(BackfillPhase::is_read_only) {
             let (topic, mirror) = (self.shared.topic.to_string(), self.mirror.to_string());
-            return Err(Refusal::Backfilled { topic, mirror }.into());
+            return Err(ActorRefusal::Backfilled { topic, mirror }.into());
         }
         self.check_writable()
     }
@@ -282,14 +282,14 @@ impl MirrorRunner {
     /// Whether batches of the source may be appended.
     ///
     /// # Errors
-    /// [`Refusal::NotMirroring`] or [`Refusal::LogUnderRepair`].
+    /// [`ActorRefusal::NotMirroring`] or [`ActorRefusal::LogUnderRepair`].
     pub fn check_mirroring(&self) -> Result<(), Error> {
         match self.machine.state() {
             MirroringState::Mirroring if self.machine.is_repairing() => {
-                Err(Refusal::LogUnderRepair.into())
+                Err(ActorRefusal::LogUnderRepair.into())
             }
             MirroringState::Mirroring => Ok(()),
-            state => Err(Refusal::NotMirroring { state: state.name() }.into()),
+            state => Err(ActorRefusal::NotMirroring { state: state.name() }.into()),
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use protocol::ids::Offset;
 use ractor::RpcReplyPort;
 
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendResult};
 use crate::runtime::mailbox::respond;
@@ -63,7 +63,7 @@ impl PendingAcks {
         }
         for entry in std::mem::take(&mut self.entries) {
             if entry.committed_at <= high_watermark || entry.acks == Acks::AllFailFast {
-                respond(entry.reply, Err(Refusal::TooFewInSyncAfterAppend.into()));
+                respond(entry.reply, Err(ActorRefusal::TooFewInSyncAfterAppend.into()));
             } else {
                 self.entries.push_back(entry);
             }
@@ -139,7 +139,7 @@ mod tests {
         let mut coordinator = push(&mut pending, 2, Acks::AllFailFast);
         pending.complete_up_to(Offset(1), false);
         let refused = coordinator.try_recv().unwrap().unwrap_err();
-        assert!(matches!(refused, Error::Refused(Refusal::TooFewInSyncAfterAppend)));
+        assert!(matches!(refused, Error::Refused(ActorRefusal::TooFewInSyncAfterAppend)));
         assert_eq!(offset(&mut client), None);
         pending.complete_up_to(Offset(3), true);
         assert_eq!(offset(&mut client), Some(1));
@@ -149,7 +149,7 @@ mod tests {
     fn pending_writes_fail_when_the_leadership_ends() {
         let mut pending = PendingAcks::default();
         let mut receiver = push(&mut pending, 1, Acks::All);
-        pending.fail_all(&Refusal::NotLeader.into());
+        pending.fail_all(&ActorRefusal::NotLeader.into());
         assert!(receiver.try_recv().unwrap().is_err());
         assert!(pending.is_empty());
     }

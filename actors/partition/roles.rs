@@ -13,7 +13,7 @@ use storage::{Serving, ServingRole};
 use super::leader::LeaderState;
 use super::min_isr::MinIsr;
 use super::{PartitionMsg, PartitionState, Role};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 
 /// The pause after the controller has failed to raise an outdated leader epoch.
 const BUMP_RETRY: Duration = Duration::from_secs(10);
@@ -197,8 +197,8 @@ impl PartitionState {
     /// Ends a leadership: fails pending writes, so that clients look for the new leader.
     fn step_down(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.pending.fail_all(&Refusal::NotLeader.into());
-            leader.deletions.fail_all(&Refusal::NotLeader.into());
+            leader.pending.fail_all(&ActorRefusal::NotLeader.into());
+            leader.deletions.fail_all(&ActorRefusal::NotLeader.into());
         }
         self.end_forwarding();
         self.on_mirror_lost();

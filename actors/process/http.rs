@@ -29,7 +29,7 @@ use crate::process::cluster;
 use crate::runtime::clock::Clock;
 use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
 use access::Caller;
-pub use api::Refusal;
+pub use api::ErrorResponse;
 
 /// Connections per port at a time; further ones wait.
 const CONNECTIONS_MAX: usize = 384;

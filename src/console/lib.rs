@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::process::chaos::Chaos;
-use actors::process::http::{BuildConsole, ConsoleRoutes, Refusal};
+use actors::process::http::{BuildConsole, ConsoleRoutes, ErrorResponse};
 use actors::runtime::clock::Clock;
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -94,7 +94,7 @@ struct Shared {
     switchovers: Switchovers,
 }
 
-type Reply<T> = Result<Json<T>, Refusal>;
+type Reply<T> = Result<Json<T>, ErrorResponse>;
 
 /// The console of one cluster. Nothing is built before the first request.
 pub fn new(siblings: Option<Siblings>) -> BuildConsole {

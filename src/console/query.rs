@@ -1,6 +1,6 @@
 //! The parameters that several routes share: names, filters and paging.
 
-use actors::process::http::Refusal;
+use actors::process::http::ErrorResponse;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use chaos::{Error, ErrorKind};
@@ -15,9 +15,9 @@ const LIMIT_MAX: usize = 1_000;
 pub struct Parameters<T>(pub T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Parameters<T> {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ErrorResponse> {
         match Query::try_from_uri(&parts.uri) {
             Ok(Query(parameters)) => Ok(Parameters(parameters)),
             Err(error) => Err(ErrorKind::Invalid.because(error.body_text()).into()),

@@ -7,7 +7,7 @@ use protocol::batch::{ProduceRules, validate_produced};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::frame::{FrameDecoder, PREFIX_BYTES, read_response, request_frame, response_frame};
-use protocol::items::Refusal;
+use protocol::items::ItemError;
 use protocol::messages::ProduceRequest;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
@@ -44,7 +44,7 @@ fn encode(request: &Request, version: i16) -> Bytes {
 /// Does what authorization does to a user who has rights to only some of the items.
 fn refuse(request: &Request, version: i16) {
     let code = ErrorCode::TopicAuthorizationFailed.code();
-    let refusal = Refusal { code, message: "denied", version, by_item: true };
+    let refusal = ItemError { code, message: "denied", version, by_item: true };
     let mut response = request.refused(refusal);
     let part = request.select(version, &|item| item.partition.unwrap_or(0) % 2 == 0);
     if let Some(part) = part {

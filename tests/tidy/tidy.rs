@@ -603,7 +603,9 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
     }
     let text = without_tests(text);
     let named = numbered(&text).filter(|(_, line)| line.contains("ErrorCode"));
-    named.map(|(number, _)| fault(path, number, "add a Refusal that says what happened")).collect()
+    named
+        .map(|(number, _)| fault(path, number, "add a ActorRefusal that says what happened"))
+        .collect()
 }
 
 /// Public items here need no caller outside of tests: disks and stores in memory that tests break,

@@ -37,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Why a topic of a forwarding mirror is not sent to the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-enum Refusal {
+enum ForwardingRefusal {
     #[error(
         "This cluster forwards the request to a mirror's source, which has other brokers. Leave \
          out the replica assignment, or send the request to the source."
@@ -50,11 +50,11 @@ enum Refusal {
     DeletedHere,
 }
 
-impl Refusal {
+impl ForwardingRefusal {
     fn code(self) -> ErrorCode {
         match self {
-            Refusal::Assignment => ErrorCode::InvalidReplicaAssignment,
-            Refusal::DeletedHere => ErrorCode::PolicyViolation,
+            ForwardingRefusal::Assignment => ErrorCode::InvalidReplicaAssignment,
+            ForwardingRefusal::DeletedHere => ErrorCode::PolicyViolation,
         }
     }
 }
@@ -63,7 +63,7 @@ impl Refusal {
 type PartitionCounts = BTreeMap<String, i32>;
 
 /// The topics of a request that are not for the controller, by their mirror or their refusal.
-type Routes = BTreeMap<Result<MirrorName, Refusal>, PartitionCounts>;
+type Routes = BTreeMap<Result<MirrorName, ForwardingRefusal>, PartitionCounts>;
 
 /// Creates topics here or at a source. The results list only explicit settings.
 pub(crate) async fn create_topics(
@@ -112,11 +112,11 @@ fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes 
         }
         let Some(mirror) = reserved.mirror_of(name) else { continue };
         let route = if image.mirrors.listing(mirror, name) == Some(Listing::Excluded) {
-            Err(Refusal::DeletedHere)
+            Err(ForwardingRefusal::DeletedHere)
         } else if topic.assignments.is_empty() {
             Ok(mirror.clone())
         } else {
-            Err(Refusal::Assignment)
+            Err(ForwardingRefusal::Assignment)
         };
         routes.entry(route).or_default().insert(name.clone(), 1);
     }
@@ -134,7 +134,7 @@ fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) ->
         {
             let route = match requested.assignments {
                 None => Ok(member.mirror.clone()),
-                Some(_) => Err(Refusal::Assignment),
+                Some(_) => Err(ForwardingRefusal::Assignment),
             };
             routes.entry(route).or_default().insert(requested.name.clone(), requested.count);
         }

@@ -13,7 +13,7 @@ use protocol::messages::{ForwardRequest, ForwardResponse};
 
 use super::authorize;
 use crate::api::cluster::{describe_quorum, quorum};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::controller_client::codec_error;
 use crate::request::broker::Broker;
@@ -56,7 +56,7 @@ async fn serve_as(
     forward: ForwardRequest,
 ) -> Result<Response, Error> {
     if !leads(&context.broker.host) {
-        return Err(Refusal::NotController.into());
+        return Err(ActorRefusal::NotController.into());
     }
     let invalid = || Error::from_code(ErrorCode::InvalidRequest);
     let address = forward.client_host.parse().map_err(|_| invalid())?;

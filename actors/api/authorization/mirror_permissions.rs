@@ -64,7 +64,7 @@ const OPENS_SOURCE: &str =
     "With 'mirror.writes', clients write to added topics at the source, under the mirror's login.";
 
 /// Why a command is not passed on.
-struct Refusal {
+struct CommandRefusal {
     code: i16,
     message: String,
 }
@@ -151,7 +151,10 @@ pub(crate) fn lease_drain(access: &Access<'_>, request: LeaseMirrorDrainRequest)
 
 /// Checks the topics and patterns of a start. The controller checks each topic that the patterns
 /// match now, by its name.
-fn check_start(access: &Access<'_>, request: &StartMirroringRequest) -> Result<(), Refusal> {
+fn check_start(
+    access: &Access<'_>,
+    request: &StartMirroringRequest,
+) -> Result<(), CommandRefusal> {
     let image = access.image();
     let mirror = &request.mirror_name;
     let before = image.configs.settings(ResourceKind::Mirror, mirror);
@@ -166,7 +169,7 @@ fn check_start(access: &Access<'_>, request: &StartMirroringRequest) -> Result<(
 }
 
 /// Checks the topics that the patterns of a stop match, and its redirect.
-fn check_stop(access: &Access<'_>, request: &StopMirroringRequest) -> Result<(), Refusal> {
+fn check_stop(access: &Access<'_>, request: &StopMirroringRequest) -> Result<(), CommandRefusal> {
     let mirror = &request.mirror_name;
     check_stop_patterns(access, mirror, &request.patterns, TopicImage::is_opened_by_stop)?;
     check_redirect(access, mirror, request.redirect_clients)
@@ -187,7 +190,7 @@ pub(crate) fn nothing(_: &Access<'_>, request: impl Into<Request>) -> Divided {
     (Some(request.into()), None)
 }
 
-fn all_or_nothing(request: Request, checked: Result<(), Refusal>) -> Divided {
+fn all_or_nothing(request: Request, checked: Result<(), CommandRefusal>) -> Divided {
     match checked {
         Ok(()) => (Some(request), None),
         Err(why) => (None, Some(request.refused_whole(why.code, &why.message))),
@@ -202,7 +205,9 @@ pub(crate) fn alter_configs(
     let responses = refuse_repeated(&mut request.resources);
     let mut refused = IncrementalAlterConfigsResponse { responses, ..Default::default() };
     request.resources.retain_mut(|resource| {
-        let Err(Refusal { code, message }) = check_resource(access, resource) else { return true };
+        let Err(CommandRefusal { code, message }) = check_resource(access, resource) else {
+            return true;
+        };
         refused.responses.push(AlterConfigsResourceResponse {
             error_code: code,
             error_message: Some(message),
@@ -220,7 +225,7 @@ pub(crate) fn alter_configs(
 fn check_resource(
     access: &Access<'_>,
     resource: &mut AlterConfigsResource,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandRefusal> {
     if resource.resource_type != ResourceKind::Mirror.code() {
         return Ok(());
     }
@@ -229,7 +234,7 @@ fn check_resource(
     // Not left to the controller, where the mirror may exist by then.
     let after = &image
         .settings_after(resource)
-        .map_err(|error| Refusal { code: error.code(), message: error.to_string() })?;
+        .map_err(|error| CommandRefusal { code: error.code(), message: error.to_string() })?;
     let named = resource.configs.iter().map(|entry| entry.name.as_str()).collect();
     let change = Change { access, mirror, before, after, named };
     change.check()?;
@@ -263,7 +268,7 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), CommandRefusal> {
         if let Some(reason) = self.reason_for_cluster_permission() {
             check_admin(self.access, &reason)?;
         }
@@ -382,15 +387,20 @@ impl Change<'_> {
 }
 
 /// Whoever starts a topic may own its source, and so decides which records it gets.
-fn check_writes(access: &Access<'_>, request: &StartMirroringRequest) -> Result<(), Refusal> {
+fn check_writes(
+    access: &Access<'_>,
+    request: &StartMirroringRequest,
+) -> Result<(), CommandRefusal> {
     if access.allows_on_cluster(Operation::Alter) {
         return Ok(());
     }
     request.topics.iter().try_for_each(|topic| {
         let name = &topic.topic_name;
-        access.check(Operation::Write, ResourceType::Topic, name).map_err(|denial| Refusal {
-            code: denial.code().code(),
-            message: format!("{denial} The mirror would write to {:?}.", Shortened(name)),
+        access.check(Operation::Write, ResourceType::Topic, name).map_err(|denial| {
+            CommandRefusal {
+                code: denial.code().code(),
+                message: format!("{denial} The mirror would write to {:?}.", Shortened(name)),
+            }
         })
     })
 }
@@ -415,15 +425,19 @@ fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool 
 }
 
 /// Checks ALTER on the cluster, which is needed for this reason.
-fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), Refusal> {
-    access.check_cluster(Operation::Alter).map_err(|denial| Refusal {
+fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), CommandRefusal> {
+    access.check_cluster(Operation::Alter).map_err(|denial| CommandRefusal {
         code: denial.code().code(),
         message: format!("{denial} {reason}"),
     })
 }
 
 /// A redirect moves the clients of all topics of the mirror, whichever the command names.
-fn check_redirect(access: &Access<'_>, mirror: &str, redirects: bool) -> Result<(), Refusal> {
+fn check_redirect(
+    access: &Access<'_>,
+    mirror: &str,
+    redirects: bool,
+) -> Result<(), CommandRefusal> {
     if !redirects {
         return Ok(());
     }
@@ -442,7 +456,7 @@ fn check_stop_patterns(
     mirror: &str,
     patterns: &[String],
     is_affected: impl Fn(&TopicImage) -> bool,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandRefusal> {
     // The controller refuses patterns that are too long or invalid.
     if patterns.iter().map(String::len).sum::<usize>() > STRING_BYTES_MAX {
         return Ok(());
@@ -455,7 +469,7 @@ fn check_stop_patterns(
                 access.check(Operation::AlterConfigs, ResourceType::Topic, &topic.name)
         {
             let message = format!("{denial} A pattern would stop '{}'.", topic.name);
-            return Err(Refusal { code: denial.code().code(), message });
+            return Err(CommandRefusal { code: denial.code().code(), message });
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use protocol::messages::{
 use super::describe_quorum;
 use crate::controller::decide::IncomingRequest;
 use crate::controller::requests::ForController;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::host::controller_client::codec_error;
 use crate::request::context::RequestContext;
 
@@ -69,7 +69,7 @@ async fn change_voters(
     };
     // The forwarding node sends it again, to the next leader.
     if response.error_code() == ErrorCode::NotController.code() {
-        return Err(Refusal::NotController.into());
+        return Err(ActorRefusal::NotController.into());
     }
     let mut body = BytesMut::new();
     response.encode(version, &mut body).map_err(codec_error)?;

@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout_at};
 use super::serving_replica::is_current;
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendRequest, AppendResult, OriginalBatch, PartitionHandle};
 use crate::request::access::Denial;
@@ -372,8 +372,10 @@ async fn failed(
     producer_id: ProducerId,
     error: Error,
 ) -> PartitionProduceResponse {
-    if matches!(error, Error::Refused(Refusal::MirrorTopic { .. } | Refusal::NotForwarded { .. }))
-    {
+    if matches!(
+        error,
+        Error::Refused(ActorRefusal::MirrorTopic { .. } | ActorRefusal::NotForwarded { .. })
+    ) {
         return error_response(id.partition, &early.error(context, id, producer_id, error).await);
     }
     let code = error.code();

@@ -17,7 +17,7 @@ use storage::epochs::EpochStart;
 
 use super::history_check::HistoryCheck;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse};
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::mirrors::batches::{self, Halt};
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{self, CallError};
@@ -502,7 +502,9 @@ impl Remedy {
     /// `failures` is how many appends failed in a row before this one.
     fn of(error: &Error, failures: u32) -> Remedy {
         match error {
-            Error::Refused(Refusal::NotMirroring { .. } | Refusal::LogUnderRepair) => Remedy::Wait,
+            Error::Refused(ActorRefusal::NotMirroring { .. } | ActorRefusal::LogUnderRepair) => {
+                Remedy::Wait
+            }
             Error::Refused(_)
             | Error::Kafka { .. }
             | Error::NoReply { .. }
@@ -538,9 +540,9 @@ mod tests {
 
     #[test]
     fn a_partition_that_left_mirroring_is_not_fetched_until_it_is_back() {
-        let left = Refusal::NotMirroring { state: "STOPPING" };
+        let left = ActorRefusal::NotMirroring { state: "STOPPING" };
         assert_eq!(Remedy::of(&left.into(), 0), Remedy::Wait);
-        assert_eq!(Remedy::of(&Refusal::NotLeader.into(), 0), Remedy::TryAgain);
+        assert_eq!(Remedy::of(&ActorRefusal::NotLeader.into(), 0), Remedy::TryAgain);
     }
 
     #[test]

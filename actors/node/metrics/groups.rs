@@ -17,7 +17,7 @@ use super::families::{Definition, Families};
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::{ShardKind, locate};
-use crate::error::Refusal;
+use crate::error::ActorRefusal;
 use crate::request::broker::Broker;
 
 /// The time for all coordinators to respond.
@@ -97,7 +97,7 @@ async fn add_shard(
 ) -> bool {
     let shard = match locate::shard::<GroupMachine>(&broker.shards, partition) {
         Ok(shard) => shard,
-        Err(refusal) => return matches!(refusal, Refusal::NotCoordinator),
+        Err(refusal) => return matches!(refusal, ActorRefusal::NotCoordinator),
     };
     let end = Instant::now() + STEP_TIMEOUT;
     let list = GroupCommand::ListGroups(Arc::default());

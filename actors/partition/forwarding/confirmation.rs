@@ -9,7 +9,7 @@ use protocol::ids::Offset;
 use storage::{ReadUpTo, ReadView};
 
 use super::WaitingRequest;
-use crate::error::Refusal;
+use crate::error::ActorRefusal;
 use crate::host::Host;
 use crate::partition::reads::read_cached_first;
 use crate::partition::{AppendResult, PartitionState};
@@ -29,7 +29,7 @@ pub(super) fn spawn(
         let is_copied = has_batch_at(&host, &view, sent, result.first_offset).await == Some(true)
             && view.truncations() == truncations_before;
         let not_found =
-            Refusal::ForwardingFailed { reason: RetryReason::NotFound, is_in_doubt: true };
+            ActorRefusal::ForwardingFailed { reason: RetryReason::NotFound, is_in_doubt: true };
         respond(request.reply, if is_copied { Ok(result) } else { Err(not_found.into()) });
         // The append permit covers the batch's memory, so the task has to hold it until now.
         drop(request.append);

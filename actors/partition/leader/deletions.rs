@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::super::{Deletion, PartitionMsg, PartitionState, Role};
 use super::send;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::runtime::mailbox::respond;
 
 /// Deletions that wait for the followers. Callers that stop waiting close their end.
@@ -36,7 +36,7 @@ impl PendingDeletions {
     pub fn fail_overdue(&mut self) {
         let now = Instant::now();
         for (deletion, _) in self.entries.extract_if(.., |(_, expires)| *expires <= now) {
-            respond(deletion.reply, Err(Refusal::NotDeletedEverywhere.into()));
+            respond(deletion.reply, Err(ActorRefusal::NotDeletedEverywhere.into()));
         }
     }
 
@@ -74,14 +74,14 @@ impl PartitionState {
 
     fn check_deletion(&self) -> Result<LeaderEpoch, Error> {
         let Role::Leader(leader) = &self.role else {
-            return Err(Refusal::NotLeader.into());
+            return Err(ActorRefusal::NotLeader.into());
         };
         if let Some(mirror) = &self.mirror {
             mirror.check_writable()?;
         }
         let topic = &self.shared.topic;
         if !self.host.settings().topic(topic).cleanup_policy.delete {
-            return Err(Refusal::NothingDeleted { topic: topic.to_string() }.into());
+            return Err(ActorRefusal::NothingDeleted { topic: topic.to_string() }.into());
         }
         Ok(leader.epoch())
     }
@@ -103,7 +103,7 @@ impl PartitionState {
             }
             (Role::Leader(_), Err(error)) => respond(deletion.reply, Err(error)),
             (Role::Leader(_) | Role::Follower { .. } | Role::Idle, _) => {
-                respond(deletion.reply, Err(Refusal::NotLeader.into()));
+                respond(deletion.reply, Err(ActorRefusal::NotLeader.into()));
             }
         }
     }

@@ -11,7 +11,7 @@ use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use storage::producers::{self, ProducerEntry};
 
 use super::keep_order;
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::partition::{PartitionState, Role};
 
 /// How many producers are remembered. Only those whose verification failed stay for long.
@@ -55,7 +55,7 @@ impl FirstBatches {
                     && first.sequence < sequence =>
             {
                 if now.0.saturating_sub(first.seen_at.0) < IN_FLIGHT_MS {
-                    return Err(Refusal::EarlierBatchUnverified.into());
+                    return Err(ActorRefusal::EarlierBatchUnverified.into());
                 }
                 let gap = producers::Error::OutOfOrderSequence {
                     producer_id,
@@ -90,14 +90,14 @@ impl PartitionState {
         batch: &BatchHeader,
     ) -> Result<(), Error> {
         let Role::Leader(leader) = &mut self.role else {
-            return Err(Refusal::NotLeader.into());
+            return Err(ActorRefusal::NotLeader.into());
         };
         if let Some(mirror) = &self.mirror {
             let writable = match mirror.check_takes_records() {
-                Err(Error::Refused(Refusal::MirrorTopic { topic, .. }))
+                Err(Error::Refused(ActorRefusal::MirrorTopic { topic, .. }))
                     if self.forwarding.is_some() =>
                 {
-                    Err(Refusal::NotForwarded { topic }.into())
+                    Err(ActorRefusal::NotForwarded { topic }.into())
                 }
                 checked => checked,
             };

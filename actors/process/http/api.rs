@@ -31,7 +31,7 @@ struct Document;
 
 /// An [`Error`] as a response.
 #[derive(Debug)]
-pub struct Refusal(pub Error);
+pub struct ErrorResponse(pub Error);
 
 type Check = fn(&BrokerConfig, &HeaderMap) -> Result<(), Error>;
 
@@ -46,7 +46,8 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
     let guard = |check: Check| {
         from_fn_with_state((check, Arc::clone(config), Arc::clone(&audit)), check_access)
     };
-    let unknown = || Refusal(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
+    let unknown =
+        || ErrorResponse(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
     let of_console = console.as_ref().map(|console| console.document);
     let of_chaos = Router::new()
         .route("/chaos", get(status).post(execute))
@@ -78,7 +79,7 @@ async fn check_access(
             audit.run(&config, caller.address, request, next).await
         }
         Err(error) => {
-            let response = Refusal(error).into_response();
+            let response = ErrorResponse(error).into_response();
             audit.refused(&config, caller.address, &request, response.status());
             response
         }
@@ -93,10 +94,10 @@ async fn check_access(
 async fn execute(
     chaos: State<Chaos>,
     command: Result<Json<Command>, JsonRejection>,
-) -> Result<Json<Report>, Refusal> {
+) -> Result<Json<Report>, ErrorResponse> {
     // The extractor demands a JSON content type, which no HTML form can send.
     let Json(command) = command.map_err(|error| invalid(error.body_text()))?;
-    chaos.execute(command).await.map(Json).map_err(Refusal)
+    chaos.execute(command).await.map(Json).map_err(ErrorResponse)
 }
 
 /// Lists the nodes of this process, the faults in effect, and the rules with their hit counts.
@@ -128,9 +129,9 @@ async fn tree(chaos: State<Chaos>) -> Json<Vec<ActorInfo>> {
 async fn resolve(
     chaos: State<Chaos>,
     query: Result<Query<NodeQuery>, QueryRejection>,
-) -> Result<Json<Vec<i32>>, Refusal> {
+) -> Result<Json<Vec<i32>>, ErrorResponse> {
     let query = query.map_err(|error| invalid(error.body_text()))?;
-    let nodes = chaos.resolve(&query.node).await.map_err(Refusal)?;
+    let nodes = chaos.resolve(&query.node).await.map_err(ErrorResponse)?;
     Ok(Json(nodes.iter().map(|node| node.0).collect()))
 }
 
@@ -147,17 +148,17 @@ fn document(of_console: Option<fn() -> openapi::OpenApi>) -> Json<openapi::OpenA
     Json(document)
 }
 
-fn invalid(why: String) -> Refusal {
-    Refusal(ErrorKind::Invalid.because(why))
+fn invalid(why: String) -> ErrorResponse {
+    ErrorResponse(ErrorKind::Invalid.because(why))
 }
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Refusal {
-        Refusal(error)
+impl From<Error> for ErrorResponse {
+    fn from(error: Error) -> ErrorResponse {
+        ErrorResponse(error)
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let status = match self.0.kind {
             ErrorKind::Invalid => StatusCode::BAD_REQUEST,

@@ -43,7 +43,7 @@ use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records};
-pub use self::plan::refusal::{OffsetConflict, Permission, Refusal, StayingTopics};
+pub use self::plan::refusal::{BackfillRefusal, OffsetConflict, Permission, StayingTopics};
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};

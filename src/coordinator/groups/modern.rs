@@ -89,7 +89,7 @@ pub(super) type MemberOf<P> = Member<<P as Protocol>::Profile, <P as Protocol>::
 
 /// Why a request is refused, with a message for the APIs that carry one.
 #[derive(Debug)]
-pub(super) struct Refusal(pub ErrorCode, pub String);
+pub(super) struct GroupRefusal(pub ErrorCode, pub String);
 
 /// What a member must do within its rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

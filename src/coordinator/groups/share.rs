@@ -23,7 +23,7 @@ use super::modern::member::{JOIN_EPOCH, Partition, Partitions, by_topic, sorted}
 use super::modern::records::{EncodedValue, Key, check_size};
 use super::modern::sessions::{Sender, invalid_if};
 use super::modern::topics::{Topics, existing, follows_a_mirror, hash};
-use super::modern::{GroupKind, MemberOf, ModernGroup, Protocol, Refusal};
+use super::modern::{GroupKind, GroupRefusal, MemberOf, ModernGroup, Protocol};
 use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
 use crate::machine::{Effects, RequestId, UnreadableRecord};
 use state::TopicState;
@@ -135,7 +135,7 @@ impl Groups {
         cx: &mut Context<'_>,
         request: &ShareGroupHeartbeatRequest,
         client: ClientIdentity,
-    ) -> Result<GroupResponse, Refusal> {
+    ) -> Result<GroupResponse, GroupRefusal> {
         let group_id = &request.group_id;
         let id = &request.member_id;
         let epoch = request.member_epoch;
@@ -184,7 +184,7 @@ fn updated_profile(
     known: Option<&Profile>,
     request: &ShareGroupHeartbeatRequest,
     client: ClientIdentity,
-) -> Result<Profile, Refusal> {
+) -> Result<Profile, GroupRefusal> {
     let known_topics = known.map(|profile| &profile.subscribed_topic_names);
     let topics = request.subscribed_topic_names.as_ref().or(known_topics);
     let profile = Profile {
@@ -206,7 +206,7 @@ impl ShareGroup {
         cx: &mut Context<'_>,
         sender: Sender<'_>,
         profile: Profile,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, GroupRefusal> {
         let id = sender.id;
         // No member owns a partition exclusively, so none revokes one or waits for one.
         let owned = Partitions::new();

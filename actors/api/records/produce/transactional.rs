@@ -13,7 +13,7 @@ use protocol::transaction::TransactionGuard;
 use crate::api::transactions::verification::{
     Transaction, TransactionProtocol, Unverified, Verification,
 };
-use crate::error::{Error, Refusal};
+use crate::error::{ActorRefusal, Error};
 use crate::partition::PartitionHandle;
 use crate::request::context::RequestContext;
 
@@ -81,7 +81,7 @@ async fn begin(
     transaction: &Transaction<'_>,
     TransactionalBatch { partition, batch, original }: &TransactionalBatch,
 ) -> Result<Verification, Error> {
-    let view = partition.shared().view().ok_or(Refusal::NotLeader)?;
+    let view = partition.shared().view().ok_or(ActorRefusal::NotLeader)?;
     let host = &context.broker.host;
     if original.is_some() {
         if host.forwarded_ids.mirror_of(&host.image(), transaction.transactional_id).is_none() {

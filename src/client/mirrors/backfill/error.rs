@@ -5,7 +5,7 @@ use std::num::TryFromIntError;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
-use super::plan::refusal::{Refusal, StayingTopics};
+use super::plan::refusal::{BackfillRefusal, StayingTopics};
 use super::records::activity::Activity;
 use crate::mirrors::export::sink::SinkError;
 use crate::mirrors::outcome::OperationError;
@@ -47,7 +47,7 @@ pub enum Error {
     NoLeader(TopicPartition),
     /// The operator has to act first. A report lists the reasons in its ending.
     #[error("refused")]
-    Refused(Vec<Refusal>),
+    Refused(Vec<BackfillRefusal>),
 
     // Opening the topics.
     #[error(transparent)]

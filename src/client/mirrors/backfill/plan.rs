@@ -12,7 +12,7 @@ use std::time::Duration;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
-use self::refusal::{Permission, Refusal, StayingTopics};
+use self::refusal::{BackfillRefusal, Permission, StayingTopics};
 use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
 use super::Backfill;
@@ -39,7 +39,7 @@ pub struct Plan {
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    missing_permissions: Vec<Refusal>,
+    missing_permissions: Vec<BackfillRefusal>,
     staying_topics: Option<StayingTopics>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
@@ -47,10 +47,10 @@ pub struct Plan {
 
 impl Plan {
     /// The reasons why the plan may not be executed.
-    pub fn refusals(&self) -> Vec<Refusal> {
+    pub fn refusals(&self) -> Vec<BackfillRefusal> {
         let mut refusals = self.missing_permissions.clone();
-        refusals.extend(self.staying_topics.clone().map(Refusal::TopicsStayBehind));
-        refusals.extend(self.open_transaction.clone().map(Refusal::OpenTransaction));
+        refusals.extend(self.staying_topics.clone().map(BackfillRefusal::TopicsStayBehind));
+        refusals.extend(self.open_transaction.clone().map(BackfillRefusal::OpenTransaction));
         refusals
     }
 
@@ -142,13 +142,13 @@ impl Backfill<'_> {
     }
 
     /// Checks the permissions whose lack would otherwise show only in the middle of the run.
-    async fn missing_permissions(&self) -> Result<Vec<Refusal>> {
+    async fn missing_permissions(&self) -> Result<Vec<BackfillRefusal>> {
         let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
         let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
         let mut refusals = Vec::new();
         let mut refuse = |permission, names: Vec<String>| {
             if !names.is_empty() {
-                refusals.push(Refusal::MissingPermission { permission, names });
+                refusals.push(BackfillRefusal::MissingPermission { permission, names });
             }
         };
         refuse(

@@ -7,7 +7,7 @@ use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
 use super::groups::Group;
-use super::plan::refusal::{OffsetConflict, Refusal};
+use super::plan::refusal::{BackfillRefusal, OffsetConflict};
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
 
@@ -56,14 +56,18 @@ impl Report {
     }
 
     /// Why the run was refused; empty if it was not.
-    pub fn refusals(&self) -> &[Refusal] {
+    pub fn refusals(&self) -> &[BackfillRefusal] {
         if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
     }
 
     /// The groups that have committed on both clusters, if the run had no preference.
     pub fn offset_conflicts(&self) -> &[OffsetConflict] {
         let found = self.refusals().iter().find_map(|refusal| {
-            if let Refusal::OffsetConflicts(conflicts) = refusal { Some(conflicts) } else { None }
+            if let BackfillRefusal::OffsetConflicts(conflicts) = refusal {
+                Some(conflicts)
+            } else {
+                None
+            }
         });
         found.map_or(&[], Vec::as_slice)
     }
@@ -76,7 +80,7 @@ pub enum Ending {
     Complete,
     /// The run has succeeded, but only a run with a drain completes the backfill.
     Undrained,
-    Refused(Vec<Refusal>),
+    Refused(Vec<BackfillRefusal>),
     Failed(Error),
 }
 

@@ -3,7 +3,9 @@
 use serde::Serialize;
 
 use super::new_topics::{Creation, NewTopics};
-use crate::mirrors::backfill::{self, PartitionReport, Refusal, Report, Shift, StayingTopics};
+use crate::mirrors::backfill::{
+    self, BackfillRefusal, PartitionReport, Report, Shift, StayingTopics,
+};
 use crate::standby::applications::SCHEMAS_TOPIC;
 
 /// Why a failback does not go on until the operator has acted.
@@ -56,9 +58,9 @@ impl Blocker {
     }
 
     /// Returns `None` for conflicting offsets, because the options choose between them.
-    pub(super) fn of_refusal(refusal: &Refusal) -> Option<Blocker> {
+    pub(super) fn of_refusal(refusal: &BackfillRefusal) -> Option<Blocker> {
         Some(match refusal.clone() {
-            Refusal::MissingPermission { permission, names } => {
+            BackfillRefusal::MissingPermission { permission, names } => {
                 let permission = match permission {
                     backfill::Permission::WriteTopics => Permission::WriteTopics,
                     backfill::Permission::AlterTopics => Permission::AddPartitions,
@@ -66,16 +68,16 @@ impl Blocker {
                 };
                 Blocker::MissingPermission { permission, names }
             }
-            Refusal::TopicsStayBehind(StayingTopics::Unmirrored(topics)) => {
+            BackfillRefusal::TopicsStayBehind(StayingTopics::Unmirrored(topics)) => {
                 Blocker::UnmirroredTopicsChanged { topics }
             }
-            Refusal::TopicsStayBehind(StayingTopics::Unselected(topics)) => {
+            BackfillRefusal::TopicsStayBehind(StayingTopics::Unselected(topics)) => {
                 Blocker::UnselectedTopicsChanged { topics }
             }
-            Refusal::OpenTransaction(id) => {
+            BackfillRefusal::OpenTransaction(id) => {
                 Blocker::OpenTransaction { topic: id.topic.to_string(), partition: id.partition.0 }
             }
-            Refusal::OffsetConflicts(_) => return None,
+            BackfillRefusal::OffsetConflicts(_) => return None,
         })
     }
 }
@@ -184,8 +186,8 @@ mod tests {
     #[test]
     fn changed_topic_that_stays_behind_blocks_but_conflicting_offsets_do_not() {
         let topics = vec!["output".to_owned()];
-        let staying = Refusal::TopicsStayBehind(StayingTopics::Unselected(topics.clone()));
-        let ending = Ending::Refused(vec![staying, Refusal::OffsetConflicts(Vec::new())]);
+        let staying = BackfillRefusal::TopicsStayBehind(StayingTopics::Unselected(topics.clone()));
+        let ending = Ending::Refused(vec![staying, BackfillRefusal::OffsetConflicts(Vec::new())]);
         let preview = Report { ending, ..preview("orders", 1, 0) };
         assert_eq!(blockers(&preview, true), [Blocker::UnselectedTopicsChanged { topics }]);
     }

@@ -27,7 +27,7 @@ use crate::groups::group::Member as ClassicMember;
 use crate::groups::join::Join;
 use crate::groups::modern::journal::PendingReply;
 use crate::groups::modern::member::{MemberState, Partitions, by_topic, of_topic, sorted};
-use crate::groups::modern::{Duty, Refusal, records};
+use crate::groups::modern::{Duty, GroupRefusal, records};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, Groups, membership};
 use crate::machine::RequestId;
@@ -37,8 +37,8 @@ use crate::record_form;
 /// limit for the entries of a request does not cover them.
 const EMBEDDED_ENTRIES_MAX: usize = 1_000_000;
 
-impl From<Refusal> for ErrorCode {
-    fn from(refusal: Refusal) -> ErrorCode {
+impl From<GroupRefusal> for ErrorCode {
+    fn from(refusal: GroupRefusal) -> ErrorCode {
         refusal.0
     }
 }

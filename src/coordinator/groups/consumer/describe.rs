@@ -7,7 +7,7 @@ use protocol::messages::consumer_group_describe_response::{
 
 use super::member::Member;
 use crate::groups::modern::member::{Partitions, by_topic};
-use crate::groups::modern::{GroupKind, Refusal};
+use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine};
 
 /// The types of members (KIP-1099).
@@ -22,7 +22,8 @@ impl GroupMachine {
     ) -> DescribedGroup {
         let (groups, cx) = self.split(now);
         let Some(group) = groups.consumer.get(&group_id) else {
-            let Refusal(code, message) = groups.not_found(&cx, GroupKind::Consumer, &group_id);
+            let GroupRefusal(code, message) =
+                groups.not_found(&cx, GroupKind::Consumer, &group_id);
             return DescribedGroup {
                 error_code: code.code(),
                 error_message: Some(message),

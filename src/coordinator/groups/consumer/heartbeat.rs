@@ -22,7 +22,7 @@ use crate::groups::modern::member::{
 use crate::groups::modern::records::check_size;
 use crate::groups::modern::sessions::{Sender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
-use crate::groups::modern::{GroupKind, Refusal};
+use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups};
 use crate::machine::{Effects, RequestId};
 
@@ -39,7 +39,7 @@ impl ConsumerHeartbeat {
     }
 
     /// Checks what does not depend on the group.
-    fn validate(&self, limits: &ConsumerLimits) -> Result<(), Refusal> {
+    fn validate(&self, limits: &ConsumerLimits) -> Result<(), GroupRefusal> {
         let request = &self.request;
         let is_join = request.member_epoch == JOIN_EPOCH;
         let has_subscription =
@@ -64,7 +64,7 @@ impl ConsumerHeartbeat {
                 let message = format!(
                     "ServerAssignor {wish} is not supported. Supported assignors: {names}."
                 );
-                Err(Refusal(ErrorCode::UnsupportedAssignor, message))
+                Err(GroupRefusal(ErrorCode::UnsupportedAssignor, message))
             }
             Some(_) | None => Ok(()),
         }
@@ -119,7 +119,7 @@ impl ConsumerHeartbeat {
     }
 }
 
-impl Refusal {
+impl GroupRefusal {
     pub(in crate::groups) fn into_heartbeat_response(self) -> GroupResponse {
         GroupResponse::ConsumerHeartbeat(ConsumerGroupHeartbeatResponse {
             error_code: self.0.code(),
@@ -168,7 +168,7 @@ impl Groups {
         &mut self,
         cx: &mut Context<'_>,
         heartbeat: ConsumerHeartbeat,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupRefusal> {
         let request = &heartbeat.request;
         if request.member_epoch == JOIN_EPOCH && !self.consumer.contains_key(&request.group_id) {
             self.create_consumer_group(cx, &heartbeat)?;
@@ -206,7 +206,7 @@ impl ConsumerGroup {
         &self,
         cx: &Context<'_>,
         heartbeat: &ConsumerHeartbeat,
-    ) -> Result<Profile, Refusal> {
+    ) -> Result<Profile, GroupRefusal> {
         let request = &heartbeat.request;
         let known = self.predecessor(&request.member_id, request.instance_id.as_deref());
         let profile = heartbeat.profile(known);
@@ -222,7 +222,7 @@ impl ConsumerGroup {
         &mut self,
         cx: &mut Context<'_>,
         heartbeat: ConsumerHeartbeat,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupRefusal> {
         let (request, owned) = (&heartbeat.request, heartbeat.owned());
         let id = request.member_id.as_str();
         let profile = self.admit(cx, &heartbeat)?;

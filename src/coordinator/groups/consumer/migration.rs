@@ -14,7 +14,7 @@ use super::member::Member;
 use crate::groups::group::{Group, GroupState, Member as ClassicMember, Waiting};
 use crate::groups::modern::member::{MemberState, Partitions, Progress};
 use crate::groups::modern::records::{self, Key};
-use crate::groups::modern::{GroupKind, Refusal};
+use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{ConsumerHeartbeat, Context, Groups};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 
@@ -27,7 +27,7 @@ impl Groups {
         &mut self,
         cx: &mut Context<'_>,
         join: &ConsumerHeartbeat,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRefusal> {
         let group_id = join.request.group_id.as_str();
         if self.modern(group_id).is_some() {
             return Err(self.not_found(cx, GroupKind::Consumer, group_id));
@@ -37,7 +37,7 @@ impl Groups {
                 upgraded(cx, classic).map_err(|reason| {
                     let step = format!("classic group {group_id} to consumer group");
                     let message = format!("Cannot upgrade {step} because {reason}");
-                    Refusal(ErrorCode::GroupIdNotFound, message)
+                    GroupRefusal(ErrorCode::GroupIdNotFound, message)
                 })?
             }
             Some(_) | None => ConsumerGroup::new(group_id),

@@ -11,13 +11,13 @@ use protocol::messages::{
 
 use super::group::{ConsumerGroup, Resolution};
 use crate::groups::RegexMatches;
-use crate::groups::modern::Refusal;
+use crate::groups::modern::GroupRefusal;
 use crate::groups::modern::member::{Held, MemberState, Progress, by_topic, of_topic};
 use crate::groups::modern::records::{EncodedValue, Key, VALUE_BYTES_MAX, target_value, value};
 use crate::machine::UnreadableRecord;
 
 /// The topics of a regular expression have the same limit as those of a subscription by name.
-pub(super) fn check_matches(matches: &RegexMatches) -> Result<(), Refusal> {
+pub(super) fn check_matches(matches: &RegexMatches) -> Result<(), GroupRefusal> {
     let count = matches.topics.len();
     let size: usize = matches.topics.iter().map(|name| name.len() + 2).sum();
     if size > VALUE_BYTES_MAX {
@@ -25,7 +25,7 @@ pub(super) fn check_matches(matches: &RegexMatches) -> Result<(), Refusal> {
             "SubscribedTopicRegex matches {count} topics, whose names need {size} bytes; the \
              limit is {VALUE_BYTES_MAX}. Use one that matches fewer."
         );
-        return Err(Refusal(ErrorCode::InvalidRequest, message));
+        return Err(GroupRefusal(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use protocol::messages::{
 };
 
 use super::records::{self, Key};
-use super::{GroupKind, Refusal};
+use super::{GroupKind, GroupRefusal};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, GroupResponse, GroupTimer, Groups, Pending};
 use crate::machine::{RequestId, Token, client_code};
@@ -48,7 +48,7 @@ impl PendingReply {
             (PendingReply::Sync(response), Ok(())) => GroupResponse::SyncGroup(response),
             (PendingReply::Leave(response), Ok(())) => GroupResponse::LeaveGroup(response),
             (PendingReply::Heartbeat(_), Err(code)) => {
-                Refusal(code, code.message().to_owned()).into_heartbeat_response()
+                GroupRefusal(code, code.message().to_owned()).into_heartbeat_response()
             }
             (PendingReply::Join { api_version, .. }, Err(code)) => {
                 join_refusal(api_version, "", code)
@@ -129,11 +129,11 @@ impl Groups {
         cx: &mut Context<'_>,
         group_id: &str,
         to: RequestId,
-        result: Result<GroupResponse, Refusal>,
+        result: Result<GroupResponse, GroupRefusal>,
     ) {
         match result {
             Ok(response) => self.store(cx, group_id, Some((to, PendingReply::Other(response)))),
-            Err(Refusal(code, message)) => {
+            Err(GroupRefusal(code, message)) => {
                 cx.reply(to, GroupResponse::Refused(code, message));
                 self.store(cx, group_id, None);
             }

@@ -8,7 +8,7 @@ use protocol::error_code::ErrorCode;
 use super::member::JOIN_EPOCH;
 use super::records::Key;
 use super::sessions::Sender;
-use super::{ModernGroup, Protocol, Refusal};
+use super::{GroupRefusal, ModernGroup, Protocol};
 use crate::groups::{Context, Groups};
 
 /// The types of group in which the coordinator assigns the work.
@@ -129,13 +129,13 @@ impl Groups {
         cx: &Context<'_>,
         kind: GroupKind,
         group_id: &str,
-    ) -> Refusal {
+    ) -> GroupRefusal {
         let message = if self.contains(group_id) || cx.offsets.has_group(group_id) {
             format!("Group {group_id} is not a {} group.", kind.name())
         } else {
             format!("Group {group_id} not found.")
         };
-        Refusal(ErrorCode::GroupIdNotFound, message)
+        GroupRefusal(ErrorCode::GroupIdNotFound, message)
     }
 
     /// Refuses a heartbeat for a group that does not exist.
@@ -149,12 +149,12 @@ impl Groups {
         kind: GroupKind,
         Sender { group_id, id, epoch, .. }: Sender<'_>,
         has_moved: bool,
-    ) -> Refusal {
+    ) -> GroupRefusal {
         let may_be_evicted = epoch != JOIN_EPOCH && self.has_evicted;
         let was_member_at_source = epoch > JOIN_EPOCH && has_moved;
         if may_be_evicted || was_member_at_source {
             let message = format!("Member {id} must join group {group_id} in this cluster.");
-            return Refusal(ErrorCode::UnknownMemberId, message);
+            return GroupRefusal(ErrorCode::UnknownMemberId, message);
         }
         self.not_found(cx, kind, group_id)
     }

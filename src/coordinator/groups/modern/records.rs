@@ -16,7 +16,7 @@ use protocol::messages::{
 };
 
 use super::member::{Partitions, by_topic, of_topic};
-use super::{GroupKind, ModernGroup, Protocol, Refusal};
+use super::{GroupKind, GroupRefusal, ModernGroup, Protocol};
 use crate::groups::group::{Group, GroupState};
 use crate::groups::{Groups, records as classic};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
@@ -131,12 +131,12 @@ pub(in crate::groups) fn target_value(target: &Partitions) -> Bytes {
     value(&TargetValue { topic_partitions: topics.collect() })
 }
 
-pub(in crate::groups) fn check_size(fields: &impl Message) -> Result<(), Refusal> {
+pub(in crate::groups) fn check_size(fields: &impl Message) -> Result<(), GroupRefusal> {
     let size = value(fields).len();
     if size > VALUE_BYTES_MAX {
         let message =
             format!("The subscription has {size} bytes; the limit is {VALUE_BYTES_MAX}.");
-        return Err(Refusal(ErrorCode::InvalidRequest, message));
+        return Err(GroupRefusal(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 
 use super::member::{AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, MemberState, Progress};
-use super::{Duty, GroupKind, MemberOf, ModernGroup, Protocol, Refusal};
+use super::{Duty, GroupKind, GroupRefusal, MemberOf, ModernGroup, Protocol};
 use crate::groups::commands::Committer;
 use crate::groups::{Context, GroupTimer};
 
@@ -24,7 +24,7 @@ pub(in crate::groups) struct Sender<'a> {
 
 impl Sender<'_> {
     /// Checks the fields that the heartbeats of all kinds of group have.
-    pub(in crate::groups) fn validate(self) -> Result<(), Refusal> {
+    pub(in crate::groups) fn validate(self) -> Result<(), GroupRefusal> {
         let is_blank = |text: &str| text.trim().is_empty();
         invalid_if(is_blank(self.id), "MemberId can't be empty.")?;
         invalid_if(is_blank(self.group_id), "GroupId can't be empty.")?;
@@ -39,8 +39,12 @@ impl Sender<'_> {
 }
 
 /// Refuses a request with INVALID_REQUEST if the condition holds.
-pub(in crate::groups) fn invalid_if(condition: bool, message: &str) -> Result<(), Refusal> {
-    if condition { Err(Refusal(ErrorCode::InvalidRequest, message.to_owned())) } else { Ok(()) }
+pub(in crate::groups) fn invalid_if(condition: bool, message: &str) -> Result<(), GroupRefusal> {
+    if condition {
+        Err(GroupRefusal(ErrorCode::InvalidRequest, message.to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
 impl<P: Protocol> ModernGroup<P> {
@@ -60,7 +64,7 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         cx: &Context<'_>,
         is_new: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRefusal> {
         let max = match P::KIND {
             GroupKind::Consumer => cx.config.consumer.group_size_max,
             GroupKind::Share => cx.config.share_group_size_max,
@@ -70,7 +74,7 @@ impl<P: Protocol> ModernGroup<P> {
             let kind = P::KIND.name();
             let message =
                 format!("The {kind} group has reached its maximum capacity of {max} members.");
-            return Err(Refusal(ErrorCode::GroupMaxSizeReached, message));
+            return Err(GroupRefusal(ErrorCode::GroupMaxSizeReached, message));
         }
         Ok(())
     }
@@ -82,7 +86,7 @@ impl<P: Protocol> ModernGroup<P> {
         cx: &mut Context<'_>,
         Sender { id, instance_id, epoch, .. }: Sender<'_>,
         owned: Option<&BTreeSet<P::Item>>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRefusal> {
         if epoch == JOIN_EPOCH {
             return self.take_over(cx, id, instance_id);
         }
@@ -101,7 +105,7 @@ impl<P: Protocol> ModernGroup<P> {
             if epoch > known.epoch { "greater" } else { "smaller" },
             known.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
+        Err(GroupRefusal(ErrorCode::FencedMemberEpoch, message))
     }
 
     /// Lets a joining static member replace the previous member with the same instance id. Fails
@@ -111,7 +115,7 @@ impl<P: Protocol> ModernGroup<P> {
         cx: &mut Context<'_>,
         id: &str,
         instance_id: Option<&str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRefusal> {
         let Some(old_id) = self.static_member(instance_id).cloned() else { return Ok(()) };
         let old = &self.members()[&old_id];
         let has_left = old.progress.epoch == AWAY_EPOCH;
@@ -121,7 +125,7 @@ impl<P: Protocol> ModernGroup<P> {
             self.replace_member(cx, &old_id, id);
         } else if old_id != id {
             let message = format!("Member {old_id} has this instance id, and has not left.");
-            return Err(Refusal(ErrorCode::UnreleasedInstanceId, message));
+            return Err(GroupRefusal(ErrorCode::UnreleasedInstanceId, message));
         }
         Ok(())
     }
@@ -172,7 +176,7 @@ impl<P: Protocol> ModernGroup<P> {
         &mut self,
         cx: &mut Context<'_>,
         Sender { id, instance_id, epoch, .. }: Sender<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupRefusal> {
         let member = self.member(id, instance_id)?;
         if epoch == LEAVE_EPOCH {
             self.remove_member(cx, id);
@@ -197,20 +201,20 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         id: &str,
         instance_id: Option<&str>,
-    ) -> Result<&MemberOf<P>, Refusal> {
+    ) -> Result<&MemberOf<P>, GroupRefusal> {
         if let Some(instance_id) = instance_id {
             let Some(known) = self.static_members.get(instance_id) else {
                 let message = format!("Instance id {instance_id} is unknown.");
-                return Err(Refusal(ErrorCode::UnknownMemberId, message));
+                return Err(GroupRefusal(ErrorCode::UnknownMemberId, message));
             };
             if known != id {
                 let message = format!("Member {known} has the instance id {instance_id} now.");
-                return Err(Refusal(ErrorCode::FencedInstanceId, message));
+                return Err(GroupRefusal(ErrorCode::FencedInstanceId, message));
             }
         }
         self.members.get(id).ok_or_else(|| {
             let message = format!("Member {id} is not a member of group {}.", self.id);
-            Refusal(ErrorCode::UnknownMemberId, message)
+            GroupRefusal(ErrorCode::UnknownMemberId, message)
         })
     }
 

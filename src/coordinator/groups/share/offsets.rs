@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::ShareGroup;
 use super::state::PartitionStart;
-use crate::groups::modern::Refusal;
+use crate::groups::modern::GroupRefusal;
 use crate::groups::{Context, GroupResponse};
 
 impl ShareGroup {
@@ -19,7 +19,7 @@ impl ShareGroup {
         &mut self,
         cx: &Context<'_>,
         request: AlterShareGroupOffsetsRequest,
-    ) -> Result<GroupResponse, Refusal> {
+    ) -> Result<GroupResponse, GroupRefusal> {
         self.check_empty()?;
         self.raise_epoch();
         let mut topics = Vec::new();
@@ -55,7 +55,7 @@ impl ShareGroup {
         &mut self,
         cx: &Context<'_>,
         topics: &BTreeSet<Uuid>,
-    ) -> Result<GroupResponse, Refusal> {
+    ) -> Result<GroupResponse, GroupRefusal> {
         self.check_empty()?;
         let request = self.begin_deletion(cx, |id| topics.contains(&id));
         Ok(GroupResponse::DeleteShareState(request.unwrap_or_default()))
@@ -72,11 +72,11 @@ impl ShareGroup {
         GroupResponse::SharePartitions(Vec::from_iter(request_topics))
     }
 
-    fn check_empty(&self) -> Result<(), Refusal> {
+    fn check_empty(&self) -> Result<(), GroupRefusal> {
         if self.is_empty() {
             return Ok(());
         }
-        Err(Refusal(
+        Err(GroupRefusal(
             ErrorCode::NonEmptyGroup,
             "The group has members: stop them first.".to_owned(),
         ))

@@ -18,7 +18,7 @@ use super::topology::{self, Layout, inputs};
 use super::{Endpoints, Role, Streams, StreamsGroup, Task, assignor};
 use crate::groups::modern::records::value;
 use crate::groups::modern::topics::{existing, hash_bytes};
-use crate::groups::modern::{GroupKind, MemberOf, Refusal};
+use crate::groups::modern::{GroupKind, GroupRefusal, MemberOf};
 use crate::groups::{Context, GroupMachine, GroupResponse};
 
 impl GroupMachine {
@@ -29,7 +29,7 @@ impl GroupMachine {
     ) -> GroupResponse {
         let (groups, cx) = self.split(now);
         let Some(group) = groups.streams.get(group_id) else {
-            let Refusal(code, message) = groups.not_found(&cx, GroupKind::Streams, group_id);
+            let GroupRefusal(code, message) = groups.not_found(&cx, GroupKind::Streams, group_id);
             return GroupResponse::Refused(code, message);
         };
         let members = group.members().iter().map(|(id, member)| group.describe_member(id, member));

@@ -17,7 +17,7 @@ use crate::groups::modern::member::{JOIN_EPOCH, Partitions, SAME_TIMEOUT};
 use crate::groups::modern::records::{Key, check_size};
 use crate::groups::modern::sessions::{Sender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
-use crate::groups::modern::{GroupKind, Refusal};
+use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups, StreamsHeartbeat};
 use crate::machine::{Effects, RequestId};
 
@@ -40,7 +40,7 @@ impl StreamsHeartbeat {
     }
 
     /// Runs the checks of the request that do not depend on the group's state.
-    fn validate(&self) -> Result<(), Refusal> {
+    fn validate(&self) -> Result<(), GroupRefusal> {
         self.sender().validate()?;
         let request = &self.request;
         let is_join = request.member_epoch == JOIN_EPOCH;
@@ -98,7 +98,7 @@ impl StreamsHeartbeat {
     }
 
     /// The tasks that the sender reports as its own. A warm-up task counts as a standby.
-    fn owned(&self, topology: &Topology) -> Result<Option<Tasks>, Refusal> {
+    fn owned(&self, topology: &Topology) -> Result<Option<Tasks>, GroupRefusal> {
         let Request { active_tasks, standby_tasks, warmup_tasks, .. } = &self.request;
         let mut tasks = Tasks::new();
         for (role, list) in [
@@ -110,7 +110,7 @@ impl StreamsHeartbeat {
                 let id = &entry.subtopology_id;
                 if topology::find(topology, id).is_none() {
                     let message = format!("The topology has no subtopology {id}.");
-                    return Err(Refusal(ErrorCode::InvalidRequest, message));
+                    return Err(GroupRefusal(ErrorCode::InvalidRequest, message));
                 }
                 tasks.extend(entry.partitions.iter().map(|index| role.task(id, *index)));
             }
@@ -138,7 +138,7 @@ impl Groups {
         &mut self,
         cx: &mut Context<'_>,
         heartbeat: &mut StreamsHeartbeat,
-    ) -> Result<GroupResponse, Refusal> {
+    ) -> Result<GroupResponse, GroupRefusal> {
         heartbeat.validate()?;
         let topology = heartbeat.request.topology.take().map(topology::accept).transpose()?;
         let sender = heartbeat.sender();
@@ -172,7 +172,7 @@ impl Groups {
 
     /// Compares a joining member's topology with the group's, and creates the group if necessary.
     /// A new group replaces an empty classic group with the same id, and keeps its offsets.
-    fn join_with(&mut self, group_id: &str, topology: Topology) -> Result<(), Refusal> {
+    fn join_with(&mut self, group_id: &str, topology: Topology) -> Result<(), GroupRefusal> {
         if self.modern(group_id).is_none() && !self.has_members(group_id) {
             self.insert(StreamsGroup::new(group_id));
         }
@@ -185,7 +185,7 @@ impl Groups {
         } else if topology.epoch >= known.epoch && topology != *known {
             let message = "Topology updates are not supported yet. Use a new application.id, or \
                            delete the group, which also deletes its offsets.";
-            return Err(Refusal(ErrorCode::InvalidRequest, message.to_owned()));
+            return Err(GroupRefusal(ErrorCode::InvalidRequest, message.to_owned()));
         }
         Ok(())
     }
@@ -197,7 +197,7 @@ impl StreamsGroup {
         cx: &mut Context<'_>,
         heartbeat: &StreamsHeartbeat,
         profile: Profile,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, GroupRefusal> {
         let request = &heartbeat.request;
         let id = &request.member_id;
         let owned = heartbeat.owned(&self.protocol.topology)?;

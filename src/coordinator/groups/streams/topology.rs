@@ -12,7 +12,7 @@ use protocol::messages::streams_group_topology_value::{
 };
 
 use super::{Role, StatusCode, TaskSpec};
-use crate::groups::modern::Refusal;
+use crate::groups::modern::GroupRefusal;
 use crate::groups::modern::records::check_size;
 use crate::groups::modern::topics::Topics;
 
@@ -119,15 +119,15 @@ pub(super) fn find<'a>(topology: &'a Topology, id: &str) -> Option<&'a Subtopolo
 
 /// Validates the topology of a joining member, and converts it to the stored form, in which the
 /// subtopologies are sorted by id.
-pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
-    let invalid = |message| Refusal(ErrorCode::StreamsInvalidTopology, message);
+pub(super) fn accept(sent: sent::Topology) -> Result<Topology, GroupRefusal> {
+    let invalid = |message| GroupRefusal(ErrorCode::StreamsInvalidTopology, message);
     let mut all = BTreeMap::new();
     for subtopology in sent.subtopologies.into_iter().map(to_stored) {
         let id = &subtopology.subtopology_id;
         if !subtopology.source_topic_regex.is_empty() {
             let message = "Source topics cannot be given by a regular expression: name them, or \
                            use group.protocol=classic.";
-            return Err(Refusal(ErrorCode::InvalidRequest, message.to_owned()));
+            return Err(GroupRefusal(ErrorCode::InvalidRequest, message.to_owned()));
         }
         if all.len() == SUBTOPOLOGIES_MAX || id.len() > ID_BYTES_MAX {
             let limit = format!("{SUBTOPOLOGIES_MAX} subtopologies with ids of {ID_BYTES_MAX}");

@@ -36,7 +36,7 @@ enum Fault {
     LostResponse,
     SlowResponse(Duration),
     /// The broker seems to have too few replicas.
-    Refusal,
+    ActorRefusal,
 }
 
 /// The faults that a test has planned for writes, and what the proxy has seen of them.
@@ -59,7 +59,7 @@ impl Writes {
             self.next_number += 1;
             if self.refused_numbers.contains(&number) {
                 self.has_refused_in_pipeline |= !behind.is_empty();
-                return Some(Fault::Refusal);
+                return Some(Fault::ActorRefusal);
             }
         }
         self.marker_delay.filter(|_| call.key == ApiKey::WriteTxnMarkers).map(Fault::SlowResponse)
@@ -234,7 +234,7 @@ impl Proxy {
             match self.faults.as_ref().and_then(|faults| faults.fault_for(&call, &calls)) {
                 None => {}
                 Some(Fault::SlowResponse(delay)) => response_delay += delay,
-                Some(Fault::Refusal) => {
+                Some(Fault::ActorRefusal) => {
                     client.write_all(&call.refusal()).await.ok()?;
                     continue;
                 }

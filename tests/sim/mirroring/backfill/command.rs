@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::backfill::{
-    Backfill, BacklogChoice, Cluster, Ending, Error, Options, Refusal, Report,
+    Backfill, BackfillRefusal, BacklogChoice, Cluster, Ending, Error, Options, Report,
 };
 use client::mirrors::export::sink::{Sink, SinkError};
 use protocol::ids::TimestampMs;
@@ -87,8 +87,11 @@ impl Command {
         panic!("the backfill did not succeed in {RUNS_MAX} runs");
     }
 
-    fn answer(&mut self, refusals: &[Refusal]) {
-        assert!(matches!(refusals, [Refusal::OffsetConflicts(_)]), "refused: {refusals:?}");
+    fn answer(&mut self, refusals: &[BackfillRefusal]) {
+        assert!(
+            matches!(refusals, [BackfillRefusal::OffsetConflicts(_)]),
+            "refused: {refusals:?}"
+        );
         self.options.preferred_offsets = Some(Cluster::Standby);
     }
 }

@@ -17,7 +17,7 @@ use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::options::Cluster;
-use crate::mirrors::backfill::plan::refusal::{OffsetConflict, Refusal};
+use crate::mirrors::backfill::plan::refusal::{BackfillRefusal, OffsetConflict};
 
 /// What a group's offsets here are compared with.
 struct Comparison {
@@ -32,7 +32,7 @@ impl Backfill<'_> {
     pub(crate) async fn compare_offsets(
         &mut self,
         groups: &mut [Group],
-    ) -> Result<Option<Refusal>> {
+    ) -> Result<Option<BackfillRefusal>> {
         let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_left_out()));
         let reads = groups.iter().map(|group| self.read_comparison(group));
         let comparisons = Box::pin(concurrently(reads)).await?;
@@ -51,7 +51,7 @@ impl Backfill<'_> {
                 self.forwards_transactions,
             ));
         }
-        Ok((!conflicts.is_empty()).then_some(Refusal::OffsetConflicts(conflicts)))
+        Ok((!conflicts.is_empty()).then_some(BackfillRefusal::OffsetConflicts(conflicts)))
     }
 
     /// Waits for the source's transactions that hold offsets of these groups. Moving a group waits

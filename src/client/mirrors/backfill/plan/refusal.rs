@@ -4,7 +4,7 @@ use protocol::ids::TopicPartition;
 
 /// Why a run is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum BackfillRefusal {
     /// The login at the source lacks a permission on these topics or groups.
     MissingPermission { permission: Permission, names: Vec<String> },
     /// Applications would resume at the source without what they wrote to these topics.
