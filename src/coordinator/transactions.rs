@@ -33,7 +33,7 @@ use crate::record_form::KEY_STRING_BYTES_MAX;
 pub use crate::producer::Producer;
 pub use command::{ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse};
 pub use listing::{TransactionFilter, unknown_states};
-use transaction::{Phase, Step, Transaction};
+use transaction::{Phase, RequestAction, Transaction};
 
 /// How long requests are held before they get CONCURRENT_TRANSACTIONS.
 const HOLD_MS: i32 = 500;
@@ -187,28 +187,31 @@ impl TransactionMachine {
             return false;
         }
         let step = match self.transactions.get(id) {
-            Some(open) if self.is_overtaken_by_mirror(open) => Step::Abort,
+            Some(open) if self.is_overtaken_by_mirror(open) => RequestAction::Abort,
             known => forwarding::decide(&*self.metadata, now, id, known, request),
         };
         match step {
-            Step::Reply(response) => self.reply(to, response),
-            Step::Write(mut next) => {
+            RequestAction::Reply(response) => self.reply(to, response),
+            RequestAction::Write(mut next) => {
                 next.mirror_truncations = self.truncations(&next);
                 self.write(id, next, Some(to));
             }
-            Step::Wait => return false,
-            Step::Abort => {
+            RequestAction::Wait => return false,
+            RequestAction::Abort => {
                 self.abort(now, id);
                 return false;
             }
-            Step::WriteFirst(next) => {
+            RequestAction::WriteFirst(next) => {
                 self.write(id, next, None);
                 return false;
             }
-            Step::Forward(mirror, step @ ForwardingStep::Init { timeout_ms, current }) => {
+            RequestAction::Forward(
+                mirror,
+                step @ ForwardingStep::Init { timeout_ms, current },
+            ) => {
                 self.call(id, mirror, step, Some(PendingInit { to, timeout_ms, current }));
             }
-            Step::Forward(mirror, step) => {
+            RequestAction::Forward(mirror, step) => {
                 self.call(id, mirror, step, None);
                 return false;
             }

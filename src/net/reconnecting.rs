@@ -72,7 +72,7 @@ struct Attempt {
 type Outcome = future::Shared<oneshot::Receiver<Result<(), ConnectFailure>>>;
 
 /// What a caller does next.
-enum Step {
+enum ConnectStep {
     Use(Connection),
     Pause(Instant),
     Await(Outcome),
@@ -124,12 +124,12 @@ impl Reconnecting {
         loop {
             let next = self.shared.next_step(until);
             let outcome = match next.map_err(|failure| self.shared.error(failure))? {
-                Step::Use(connection) => return Ok(connection),
-                Step::Pause(not_before) => {
+                ConnectStep::Use(connection) => return Ok(connection),
+                ConnectStep::Pause(not_before) => {
                     sleep_until(not_before).await;
                     continue;
                 }
-                Step::Await(outcome) => outcome,
+                ConnectStep::Await(outcome) => outcome,
             };
             match timeout_at(until, outcome).await.map(Result::ok) {
                 Ok(Some(Err(failure))) => return Err(self.shared.error(failure)),
@@ -168,7 +168,7 @@ impl Drop for Reconnecting {
 
 impl Shared {
     /// What a caller that waits until `until` does next. Begins an attempt if one is due.
-    fn next_step(self: &Arc<Self>, until: Instant) -> Result<Step, ConnectFailure> {
+    fn next_step(self: &Arc<Self>, until: Instant) -> Result<ConnectStep, ConnectFailure> {
         let address = (self.address)();
         let mut state = self.state.lock();
         if state.current.take_if(|open| open.has_expired()).is_some() {
@@ -178,7 +178,7 @@ impl Shared {
             // A client keeps a connection that works, as Kafka's clients do.
             let has_moved = address.as_ref().is_some_and(|address| address != open.peer());
             if !has_moved || self.options.link_to.is_none() {
-                return Ok(Step::Use(open));
+                return Ok(ConnectStep::Use(open));
             }
             open.close_because("the peer has moved");
             state.opened_at = None;
@@ -190,7 +190,7 @@ impl Shared {
         }
         match &state.attempt {
             Some(attempt) if attempt.address == address => {
-                return Ok(Step::Await(attempt.outcome.clone()));
+                return Ok(ConnectStep::Await(attempt.outcome.clone()));
             }
             // The peer has moved.
             Some(_) => state.cancel_attempt(),
@@ -213,7 +213,7 @@ impl Shared {
             return Err(state.failure.clone());
         }
         if state.not_before > now {
-            return Ok(Step::Pause(state.not_before));
+            return Ok(ConnectStep::Pause(state.not_before));
         }
         let (sender, outcome) = oneshot::channel();
         let outcome = outcome.shared();
@@ -221,7 +221,7 @@ impl Shared {
         let attempt = Arc::clone(self).attempt(state.attempts, address.clone(), sender);
         let task = tokio::spawn(attempt).abort_handle();
         state.attempt = Some(Attempt { address, outcome: outcome.clone(), task });
-        Ok(Step::Await(outcome))
+        Ok(ConnectStep::Await(outcome))
     }
 
     async fn attempt(

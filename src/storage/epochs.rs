@@ -319,19 +319,19 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum EpochAction {
         Append(i32),
         Lead(i32),
         TruncateEnd(i64),
         TruncateStart(i64),
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = EpochAction> {
         prop_oneof![
-            4 => (0..3i32).prop_map(Step::Append),
-            1 => (0..2i32).prop_map(Step::Lead),
-            1 => (0..40i64).prop_map(Step::TruncateEnd),
-            1 => (0..40i64).prop_map(Step::TruncateStart),
+            4 => (0..3i32).prop_map(EpochAction::Append),
+            1 => (0..2i32).prop_map(EpochAction::Lead),
+            1 => (0..40i64).prop_map(EpochAction::TruncateEnd),
+            1 => (0..40i64).prop_map(EpochAction::TruncateStart),
         ]
     }
 
@@ -346,22 +346,22 @@ mod tests {
             let (mut newest, mut log_start, mut log_end) = (0, 0i64, 0i64);
             for step in steps {
                 match step {
-                    Step::Append(bump) => {
+                    EpochAction::Append(bump) => {
                         newest += bump;
                         epochs.assign(LeaderEpoch(newest), Offset(log_end));
                         model.push((log_end, newest));
                         log_end += 1;
                     }
-                    Step::Lead(bump) => {
+                    EpochAction::Lead(bump) => {
                         newest += bump;
                         epochs.assign(LeaderEpoch(newest), Offset(log_end));
                     }
-                    Step::TruncateEnd(end) => {
+                    EpochAction::TruncateEnd(end) => {
                         log_end = end.clamp(log_start, log_end);
                         epochs.truncate_from_end(Offset(log_end));
                         model.retain(|(offset, _)| *offset < log_end);
                     }
-                    Step::TruncateStart(start) => {
+                    EpochAction::TruncateStart(start) => {
                         log_start = start.clamp(log_start, log_end);
                         epochs.truncate_from_start(Offset(log_start));
                         model.retain(|(offset, _)| *offset >= log_start);

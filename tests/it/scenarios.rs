@@ -10,18 +10,18 @@ use serde_json::{Value, from_value, json};
 
 const SCENARIOS: &str = include_str!("../interop/packages/scenarios.txt");
 
-struct Step<'a> {
+struct ScenarioStep<'a> {
     on: &'a str,
     call: &'a str,
     args: Vec<Value>,
     options: Value,
 }
 
-impl Step<'_> {
-    fn parse(text: &str) -> Step<'_> {
+impl ScenarioStep<'_> {
+    fn parse(text: &str) -> ScenarioStep<'_> {
         let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
         let (on, call) = name.rsplit_once('.').unwrap();
-        let mut step = Step { on, call, args: Vec::new(), options: json!({}) };
+        let mut step = ScenarioStep { on, call, args: Vec::new(), options: json!({}) };
         for value in serde_json::Deserializer::from_str(rest).into_iter::<Value>() {
             match value.unwrap() {
                 Value::Array(args) => step.args = args,
@@ -48,7 +48,7 @@ struct Runner {
 }
 
 impl Runner {
-    fn run(&mut self, step: &Step<'_>) -> Result<Value> {
+    fn run(&mut self, step: &ScenarioStep<'_>) -> Result<Value> {
         let pair = || self.pair.as_ref().unwrap();
         match (step.on, step.call) {
             ("new", "cluster") => self.cluster = Some(builder(&step.options).start()?),
@@ -89,7 +89,7 @@ fn builder(options: &Value) -> ClusterBuilder {
     })
 }
 
-fn call(cluster: &Cluster, step: &Step<'_>) -> Result<Value> {
+fn call(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
     let arg = |index: usize| text(&step.args[index]);
     Ok(match step.call {
         "bootstrap" => json!(cluster.bootstrap()),
@@ -107,7 +107,7 @@ fn call(cluster: &Cluster, step: &Step<'_>) -> Result<Value> {
     })
 }
 
-fn command(cluster: &Cluster, step: &Step<'_>) -> Result<Report> {
+fn command(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
     let arg = |index: usize| text(&step.args[index]);
     let option = |name: &str| step.options[name].as_str();
     let is_plain = step.options == json!({});
@@ -156,7 +156,7 @@ fn command(cluster: &Cluster, step: &Step<'_>) -> Result<Report> {
 }
 
 /// The library comes without the binary, and so has no method for this.
-fn run_tool(cluster: &Cluster, step: &Step<'_>) -> Result<String> {
+fn run_tool(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<String> {
     let mut input = tempfile::tempfile().unwrap();
     input.write_all(step.options["input"].as_str().unwrap_or_default().as_bytes()).unwrap();
     input.rewind().unwrap();
@@ -180,7 +180,7 @@ fn library_passes_the_scenarios_of_all_packages() {
     for line in joined.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let arrow = line.find(" => ").or_else(|| line.find(" !> "));
         let (step, expected) = arrow.map_or((line, " => *"), |index| line.split_at(index));
-        let outcome = match runner.run(&Step::parse(step)) {
+        let outcome = match runner.run(&ScenarioStep::parse(step)) {
             Ok(result) => format!(" => {result}"),
             Err(Error::Chaos(error)) => format!(" !> {}: {error}", text(&json!(error.kind))),
             Err(error) => format!(" !> {error}"),

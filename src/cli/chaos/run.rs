@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tools::interrupt::Interrupt;
 
-use self::plan::Step;
+use self::plan::PlannedFault;
 use self::random::{FaultKind, Generator};
 use self::workload::Workload;
 use super::action::millis;
@@ -89,7 +89,11 @@ pub async fn run(
     Ok(if violated { ExitCode::from(EXIT_VIOLATION) } else { code })
 }
 
-fn choose_steps(arguments: &Arguments, status: &Status, output: Output) -> Result<Vec<Step>> {
+fn choose_steps(
+    arguments: &Arguments,
+    status: &Status,
+    output: Output,
+) -> Result<Vec<PlannedFault>> {
     if let Some(path) = &arguments.plan {
         return plan::read(path).with_context(|| format!("--plan {}", path.display()));
     }
@@ -104,7 +108,7 @@ fn choose_steps(arguments: &Arguments, status: &Status, output: Output) -> Resul
 /// plan, that is an error.
 async fn apply(
     processes: &Processes,
-    steps: &[Step],
+    steps: &[PlannedFault],
     may_miss: bool,
     interrupt: &Interrupt,
     output: Output,
@@ -135,7 +139,7 @@ async fn apply(
     Ok(())
 }
 
-fn print_step(step: &Step, report: &Report, took: Duration, output: Output) {
+fn print_step(step: &PlannedFault, report: &Report, took: Duration, output: Output) {
     let line = format!("{:<42}", step.to_string());
     let hit = report.hit.join(", ");
     let result = match report.hit.len() {

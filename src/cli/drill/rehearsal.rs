@@ -34,7 +34,7 @@ use wording::timestamp::utc;
 
 use super::Arguments;
 use super::groups::{self, GroupOffsets};
-use super::report::{self, Report, Step, TopicResult, span};
+use super::report::{self, DrillStep, Report, TopicResult, span};
 
 /// The name of the temporary cluster's mirror, of our clients, and of the topic for test records.
 const NAME: &str = "heliograph-drill";
@@ -198,7 +198,7 @@ impl<'a> Rehearsal<'a> {
         let detail = result.unwrap_or_else(|error| format!("{error:#}"));
         let verdict = if passed { "ok" } else { "FAILED" };
         self.arguments.print(&format!("{name}: {verdict}. {detail}"));
-        self.report.steps.push(Step { name, passed, ms: millis(began.elapsed()), detail });
+        self.report.steps.push(DrillStep { name, passed, ms: millis(began.elapsed()), detail });
         passed
     }
 

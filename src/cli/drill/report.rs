@@ -23,7 +23,7 @@ pub struct Report {
     /// The time from stopping the mirror until every partition of the temporary cluster was
     /// writable.
     pub failover_ms: Option<u64>,
-    pub steps: Vec<Step>,
+    pub steps: Vec<DrillStep>,
     pub topics: Vec<TopicResult>,
     pub groups: Vec<GroupResult>,
     pub not_proven: Vec<String>,
@@ -32,7 +32,7 @@ pub struct Report {
 }
 
 #[derive(Serialize)]
-pub struct Step {
+pub struct DrillStep {
     pub name: &'static str,
     pub passed: bool,
     pub ms: u64,

@@ -24,7 +24,7 @@ use super::TransactionMetadata;
 use super::command::TransactionProtocol::{Classic, EpochPerTransaction};
 use super::command::{ProducerRequest, TransactionResponse};
 use super::transaction::{
-    Forwarding, Issuer, LAST_EPOCH, Phase, Step, Transaction, previous_epoch, refuse,
+    Forwarding, Issuer, LAST_EPOCH, Phase, RequestAction, Transaction, previous_epoch, refuse,
 };
 use crate::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
 use crate::producer::Producer;
@@ -37,7 +37,7 @@ pub(super) fn decide(
     id: &str,
     known: Option<&Transaction>,
     request: &ProducerRequest,
-) -> Step {
+) -> RequestAction {
     let begun = known.and_then(|known| known.forwarding.as_ref());
     let mirror = match begun {
         Some(forwarding) => Some(forwarding.mirror.clone()),
@@ -50,10 +50,10 @@ pub(super) fn decide(
             _,
             ProducerRequest::AddPartitions { protocol: Classic, .. }
             | ProducerRequest::End { protocol: Classic, .. },
-        ) => Step::Reply(TransactionResponse::OldProtocol),
+        ) => RequestAction::Reply(TransactionResponse::OldProtocol),
         (Some(mirror), Some(known), _) => known.decide_forwarded(metadata, now, mirror, request),
         (Some(mirror), None, &ProducerRequest::Init { timeout_ms, current, .. }) => {
-            Step::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+            RequestAction::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
         }
         (None, Some(known), _) => known.decide_local(metadata, now, request),
         (_, None, _) => Transaction::decide_unknown(now, request),
@@ -87,9 +87,9 @@ impl Transaction {
         metadata: &dyn TransactionMetadata,
         now: TimestampMs,
         request: &ProducerRequest,
-    ) -> Step {
+    ) -> RequestAction {
         let mut step = self.decide(now, request);
-        if let Step::Write(next) = &mut step
+        if let RequestAction::Write(next) = &mut step
             && matches!(next.issuer, Issuer::Source | Issuer::FormerSource)
         {
             // A drain has held this request until the stop, which has not finished yet.
@@ -107,9 +107,9 @@ impl Transaction {
         now: TimestampMs,
         mirror: String,
         request: &ProducerRequest,
-    ) -> Step {
+    ) -> RequestAction {
         match (self.phase, request) {
-            (Phase::AwaitingSource | Phase::Prepare(Abort), _) => Step::Wait,
+            (Phase::AwaitingSource | Phase::Prepare(Abort), _) => RequestAction::Wait,
             (Phase::Prepare(Commit), _) | (Phase::Ongoing, ProducerRequest::Init { .. }) => {
                 self.decide(now, request)
             }
@@ -118,7 +118,7 @@ impl Transaction {
             }
             (_, ProducerRequest::AddPartitions { .. }) => {
                 let step = self.decide(now, request);
-                let Step::Write(next) = step else { return step };
+                let RequestAction::Write(next) = step else { return step };
                 self.add_forwarded(metadata, Forwarding::by(mirror), next)
             }
             (_, &ProducerRequest::End { producer, end, .. }) if self.check(producer).is_ok() => {
@@ -129,13 +129,18 @@ impl Transaction {
         }
     }
 
-    fn init_forwarded(&self, mirror: String, timeout_ms: i32, current: Option<Producer>) -> Step {
+    fn init_forwarded(
+        &self,
+        mirror: String,
+        timeout_ms: i32,
+        current: Option<Producer>,
+    ) -> RequestAction {
         // An epoch that was counted here could be that of a live producer at the source.
         let is_from_source = self.issuer == Issuer::Source;
         if current.is_none() || is_from_source && current == Some(self.producer) {
-            Step::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
+            RequestAction::Forward(mirror, ForwardingStep::Init { timeout_ms, current })
         } else if is_from_source && current == self.predecessor {
-            Step::Reply(self.response())
+            RequestAction::Reply(self.response())
         } else {
             refuse(ErrorCode::ProducerFenced)
         }
@@ -146,25 +151,30 @@ impl Transaction {
         metadata: &dyn TransactionMetadata,
         forwarding: Forwarding,
         next: Transaction,
-    ) -> Step {
+    ) -> RequestAction {
         // In this order, a stop that arrives between the checks leads to a retry.
         let is_covered = forwarding.covers(metadata, &next.partitions);
         let is_held = self.phase.is_idle() && metadata.is_draining(&forwarding.mirror);
         if is_held || !metadata.is_mirror_running(&forwarding.mirror) {
-            Step::Wait
+            RequestAction::Wait
         } else if self.issuer != Issuer::Source {
             refuse(ErrorCode::InvalidProducerIdMapping)
         } else if is_covered {
-            Step::Write(Transaction { forwarding: Some(forwarding), ..next })
+            RequestAction::Write(Transaction { forwarding: Some(forwarding), ..next })
         } else {
             refuse(ErrorCode::PolicyViolation)
         }
     }
 
-    fn end_forwarded(&self, now: TimestampMs, mirror: String, end: TransactionEnd) -> Step {
+    fn end_forwarded(
+        &self,
+        now: TimestampMs,
+        mirror: String,
+        end: TransactionEnd,
+    ) -> RequestAction {
         match end {
             _ if self.issuer != Issuer::Source => refuse(ErrorCode::InvalidProducerIdMapping),
-            Abort => Step::WriteFirst(Transaction {
+            Abort => RequestAction::WriteFirst(Transaction {
                 forwarding: Some(Forwarding::by(mirror)),
                 ..self.fenced(now, EpochPerTransaction)
             }),
@@ -172,7 +182,7 @@ impl Transaction {
             Commit => {
                 let written = self.partitions.iter().filter(|at| !is_group_partition(at));
                 let step = ForwardingStep::Locate(self.producer, written.cloned().collect());
-                Step::Forward(mirror, step)
+                RequestAction::Forward(mirror, step)
             }
         }
     }

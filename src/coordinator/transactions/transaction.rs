@@ -106,7 +106,7 @@ pub(super) struct Transaction {
 
 /// What to do with a request.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum RequestAction {
     Reply(TransactionResponse),
     /// Write this state, and then reply with its producer.
     Write(Transaction),
@@ -120,12 +120,17 @@ pub(super) enum Step {
     Forward(String, ForwardingStep),
 }
 
-pub(super) fn refuse(code: ErrorCode) -> Step {
-    Step::Reply(TransactionResponse::Refused(code))
+pub(super) fn refuse(code: ErrorCode) -> RequestAction {
+    RequestAction::Reply(TransactionResponse::Refused(code))
 }
 
-fn with_fresh_id(fresh_id: Option<ProducerId>, next: impl Fn(ProducerId) -> Transaction) -> Step {
-    fresh_id.map_or(Step::Reply(TransactionResponse::NeedsProducerId), |id| Step::Write(next(id)))
+fn with_fresh_id(
+    fresh_id: Option<ProducerId>,
+    next: impl Fn(ProducerId) -> Transaction,
+) -> RequestAction {
+    fresh_id.map_or(RequestAction::Reply(TransactionResponse::NeedsProducerId), |id| {
+        RequestAction::Write(next(id))
+    })
 }
 
 fn first_epoch(id: ProducerId) -> Producer {
@@ -191,7 +196,7 @@ impl Transaction {
     }
 
     /// Decides on a request for an id without a state.
-    pub(super) fn decide_unknown(now: TimestampMs, request: &ProducerRequest) -> Step {
+    pub(super) fn decide_unknown(now: TimestampMs, request: &ProducerRequest) -> RequestAction {
         match *request {
             ProducerRequest::Init { timeout_ms, current, fresh_id, .. } => {
                 with_fresh_id(fresh_id, |id| Transaction {
@@ -205,7 +210,7 @@ impl Transaction {
         }
     }
 
-    pub(super) fn decide(&self, now: TimestampMs, request: &ProducerRequest) -> Step {
+    pub(super) fn decide(&self, now: TimestampMs, request: &ProducerRequest) -> RequestAction {
         match *request {
             ProducerRequest::Init { timeout_ms, current, first_id, fresh_id } => {
                 self.init(now, timeout_ms, current, first_id, fresh_id)
@@ -229,13 +234,13 @@ impl Transaction {
         current: Option<Producer>,
         first_id: ProducerId,
         fresh_id: Option<ProducerId>,
-    ) -> Step {
+    ) -> RequestAction {
         let is_repeated = current.is_some() && current == self.predecessor;
         let is_owner = current.is_none_or(|current| current == self.successor());
         match self.phase {
-            Phase::AwaitingSource => return Step::Wait,
-            Phase::Ongoing if is_owner => return Step::Abort,
-            Phase::Prepare(_) if is_owner || is_repeated => return Step::Wait,
+            Phase::AwaitingSource => return RequestAction::Wait,
+            Phase::Ongoing if is_owner => return RequestAction::Abort,
+            Phase::Prepare(_) if is_owner || is_repeated => return RequestAction::Wait,
             Phase::Empty | Phase::Complete(_) if is_owner || is_repeated => {}
             Phase::Empty | Phase::Ongoing | Phase::Prepare(_) | Phase::Complete(_) => {
                 return refuse(ErrorCode::ProducerFenced);
@@ -251,7 +256,7 @@ impl Transaction {
             let previous = Producer { epoch: LAST_EPOCH, ..producer };
             return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(previous)));
         }
-        Step::Write(empty(producer, self.previous))
+        RequestAction::Write(empty(producer, self.previous))
     }
 
     fn add(
@@ -260,12 +265,12 @@ impl Transaction {
         producer: Producer,
         partitions: &BTreeSet<TopicPartition>,
         protocol: TransactionProtocol,
-    ) -> Step {
+    ) -> RequestAction {
         if let Err(code) = self.check(producer) {
             return refuse(code);
         }
         let started = match self.phase {
-            Phase::AwaitingSource | Phase::Prepare(_) => return Step::Wait,
+            Phase::AwaitingSource | Phase::Prepare(_) => return RequestAction::Wait,
             Phase::Ongoing if partitions.is_subset(&self.partitions) => return self.done(),
             Phase::Ongoing => self.started,
             Phase::Empty | Phase::Complete(_) => now,
@@ -273,16 +278,21 @@ impl Transaction {
         let mut next =
             Transaction { phase: Phase::Ongoing, protocol, started, updated: now, ..self.clone() };
         next.partitions.extend(partitions.iter().cloned());
-        Step::Write(next)
+        RequestAction::Write(next)
     }
 
-    fn end_classic(&self, now: TimestampMs, producer: Producer, end: TransactionEnd) -> Step {
+    fn end_classic(
+        &self,
+        now: TimestampMs,
+        producer: Producer,
+        end: TransactionEnd,
+    ) -> RequestAction {
         if let Err(code) = self.check(producer) {
             return refuse(code);
         }
         match self.phase {
-            Phase::AwaitingSource => Step::Wait,
-            Phase::Ongoing => Step::Write(self.prepared(now, end, Classic)),
+            Phase::AwaitingSource => RequestAction::Wait,
+            Phase::Ongoing => RequestAction::Write(self.prepared(now, end, Classic)),
             Phase::Prepare(decided) | Phase::Complete(decided) if decided == end => self.done(),
             Phase::Empty | Phase::Prepare(_) | Phase::Complete(_) => {
                 refuse(ErrorCode::InvalidTxnState)
@@ -296,7 +306,7 @@ impl Transaction {
         producer: Producer,
         end: TransactionEnd,
         fresh_id: Option<ProducerId>,
-    ) -> Step {
+    ) -> RequestAction {
         if let Some(decided) = self.outcome_for(producer) {
             // The source may never have seen this transaction, and so may issue the next epoch.
             let is_ahead_of_source = self.issuer == Issuer::FormerSource
@@ -324,7 +334,7 @@ impl Transaction {
                     ..self.clone()
                 }),
                 Phase::Empty | Phase::Ongoing | Phase::AwaitingSource | Phase::Prepare(_) => {
-                    Step::Wait
+                    RequestAction::Wait
                 }
             };
         }
@@ -332,7 +342,7 @@ impl Transaction {
             return refuse(code);
         }
         let started = match (self.phase, end) {
-            (Phase::AwaitingSource | Phase::Prepare(_), _) => return Step::Wait,
+            (Phase::AwaitingSource | Phase::Prepare(_), _) => return RequestAction::Wait,
             (Phase::Ongoing, _) => self.started,
             // The producer cannot know whether one of its writes has begun a transaction.
             (Phase::Empty | Phase::Complete(_), TransactionEnd::Abort) => now,
@@ -351,7 +361,7 @@ impl Transaction {
             let issuer = Issuer::Here;
             return with_fresh_id(fresh_id, |id| Transaction { issuer, ..prepared(Some(id)) });
         }
-        Step::Write(prepared(None))
+        RequestAction::Write(prepared(None))
     }
 
     /// The outcome of the latest transaction, if its end raised the epoch of `producer`.
@@ -393,8 +403,8 @@ impl Transaction {
         }
     }
 
-    fn done(&self) -> Step {
-        Step::Reply(self.response())
+    fn done(&self) -> RequestAction {
+        RequestAction::Reply(self.response())
     }
 
     /// The response to the request that has led to this state.

@@ -712,20 +712,20 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum FileAction {
         Write(u64, Vec<u8>),
         SetLen(u64),
         Sync,
         Crash,
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = FileAction> {
         prop_oneof![
             4 => (0u64..40, proptest::collection::vec(any::<u8>(), 0..20))
-                .prop_map(|(position, bytes)| Step::Write(position, bytes)),
-            1 => (0u64..60).prop_map(Step::SetLen),
-            2 => Just(Step::Sync),
-            1 => Just(Step::Crash),
+                .prop_map(|(position, bytes)| FileAction::Write(position, bytes)),
+            1 => (0u64..60).prop_map(FileAction::SetLen),
+            2 => Just(FileAction::Sync),
+            1 => Just(FileAction::Crash),
         ]
     }
 
@@ -743,22 +743,22 @@ mod tests {
             let (mut live, mut durable) = (Vec::new(), Vec::new());
             for step in steps {
                 match step {
-                    Step::Write(position, bytes) => {
+                    FileAction::Write(position, bytes) => {
                         written(&file, position, &bytes).unwrap();
                         let position = usize::try_from(position).unwrap();
                         let end = position + bytes.len();
                         live.resize(live.len().max(end), 0);
                         live[position..end].copy_from_slice(&bytes);
                     }
-                    Step::SetLen(len) => {
+                    FileAction::SetLen(len) => {
                         file.set_len(len).unwrap();
                         live.resize(usize::try_from(len).unwrap(), 0);
                     }
-                    Step::Sync => {
+                    FileAction::Sync => {
                         file.sync_data().unwrap();
                         durable.clone_from(&live);
                     }
-                    Step::Crash => {
+                    FileAction::Crash => {
                         disk.crash();
                         file = disk.open(path).unwrap();
                         live.clone_from(&durable);

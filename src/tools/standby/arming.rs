@@ -6,7 +6,7 @@ use std::sync::Arc;
 use client::standby::settings::{StoredSettings, set_disarmed};
 
 use super::connection;
-use super::dialog::{self, Dialog, Halt, Step};
+use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 
 const HELP: &str = "\
@@ -47,7 +47,7 @@ pub async fn arm(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     Dialog::run(machine, arguments.dialog, async |dialog| allow(dialog, arguments).await).await
 }
 
-async fn suspend(dialog: &Dialog, arguments: &Arguments) -> Step {
+async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::failover_after_ms(&settings).is_none() {
@@ -65,7 +65,7 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> Step {
     Ok(())
 }
 
-async fn allow(dialog: &Dialog, arguments: &Arguments) -> Step {
+async fn allow(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::failover_after_ms(&settings).is_none() {

@@ -21,7 +21,7 @@ use wording::notes::Mode;
 use wording::text::some_of;
 
 use super::connection::{self, Connection, Kafka};
-use super::dialog::{self, Dialog, Halt, Step};
+use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
@@ -136,7 +136,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     Dialog::run(machine, options, async |dialog| create(dialog, arguments).await).await
 }
 
-async fn create(dialog: &Dialog, arguments: &Arguments) -> Step {
+async fn create(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let mut connection = arguments.connection.connect_to_cluster(dialog.machine()).await?;
     let from = connection.given_or_remembered_kafka(arguments.from.clone())?;
     let from =
@@ -176,7 +176,7 @@ async fn apply(
     arguments: &Arguments,
     connection: &Connection,
     plan: &Plan,
-) -> Step<Vec<String>> {
+) -> DialogResult<Vec<String>> {
     if plan.is_empty() {
         return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
     }
@@ -365,7 +365,7 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
 }
 
 /// Refuses a change that may open more topics, or Kafka itself, to everybody.
-fn refuse_exposure(plan: &Plan, is_forced: bool) -> Step {
+fn refuse_exposure(plan: &Plan, is_forced: bool) -> DialogResult {
     let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES, config::TRANSACTIONAL_IDS];
     let widens = !plan.new_topics.is_empty()
         || plan.differences.iter().any(|change| widening_keys.contains(&change.key.as_str()));
@@ -397,7 +397,11 @@ fn question(plan: &Plan, connection: &Connection) -> String {
 }
 
 /// Returns the topics that were started.
-fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Step<Vec<String>> {
+fn show_start(
+    dialog: &Dialog,
+    connection: &Connection,
+    applied: Applied,
+) -> DialogResult<Vec<String>> {
     let Applied { remark, outcome, is_undone } = applied;
     let mut failures = Vec::from_iter(outcome.as_ref().err().map(ToString::to_string));
     let outcome = outcome.unwrap_or_default();
@@ -420,7 +424,7 @@ fn show_start(dialog: &Dialog, connection: &Connection, applied: Applied) -> Ste
 
 /// Waits for the first copy of the `started` topics, and shows the status. If this run has started
 /// none, an earlier run may have been interrupted while it waited.
-async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> Step {
+async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> DialogResult {
     let Connection { admin, mirror, .. } = connection;
     let started = match started {
         [] => &create::copying_topics(admin, mirror).await?,

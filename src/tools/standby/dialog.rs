@@ -61,7 +61,7 @@ impl Halt {
 }
 
 /// The result of a step of a command.
-pub type Step<T = ()> = Result<T, Halt>;
+pub type DialogResult<T = ()> = Result<T, Halt>;
 
 /// The conversation of one command.
 pub struct Dialog {
@@ -75,7 +75,7 @@ impl Dialog {
     pub async fn run(
         machine: Arc<dyn Machine>,
         options: Options,
-        command: impl AsyncFnOnce(&Dialog) -> Step,
+        command: impl AsyncFnOnce(&Dialog) -> DialogResult,
     ) -> ExitCode {
         let dialog = Dialog { machine, options, json: RefCell::default() };
         let (result, code, message) = match Box::pin(command(&dialog)).await {
@@ -141,7 +141,7 @@ impl Dialog {
     }
 
     /// Returns once the operator has agreed, either now or with `--yes`.
-    pub async fn confirm(&self, question: &str) -> Step {
+    pub async fn confirm(&self, question: &str) -> DialogResult {
         if self.options.dry_run {
             return Err(Halt::DryRun);
         }

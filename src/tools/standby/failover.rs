@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wording::failover::{REFUSAL, REQUESTED_EARLIER, question};
 
 use super::connection::{self, Connection};
-use super::dialog::{self, Dialog, Halt, Step};
+use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 use super::report;
 use super::status::Status;
@@ -63,7 +63,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     Dialog::run(machine, arguments.dialog, async |dialog| fail_over(dialog, arguments).await).await
 }
 
-async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
+async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
     let standby = describe(connection).await?;
     if standby.has_stopped() {
@@ -87,7 +87,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> Step {
 }
 
 /// Describes a standby that has topics.
-pub(super) async fn describe(connection: &Connection) -> Step<Standby> {
+pub(super) async fn describe(connection: &Connection) -> DialogResult<Standby> {
     let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
     if standby.rows.is_empty() {
         let create = connection.command("create");
@@ -122,7 +122,7 @@ pub(super) async fn continue_stop(
     dialog: &Dialog,
     connection: &Connection,
     standby: &Standby,
-) -> Step<Stopped> {
+) -> DialogResult<Stopped> {
     dialog.say(REQUESTED_EARLIER);
     let is_stopped = standby.changed_by_stop().next().is_none();
     if is_stopped && !standby.port_leads_to_source() {
@@ -140,7 +140,11 @@ pub(super) async fn continue_stop(
     Box::pin(stop_all(dialog, connection, standby)).await
 }
 
-async fn stop_all(dialog: &Dialog, connection: &Connection, standby: &Standby) -> Step<Stopped> {
+async fn stop_all(
+    dialog: &Dialog,
+    connection: &Connection,
+    standby: &Standby,
+) -> DialogResult<Stopped> {
     let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
     let request = standby.stop_request();
     unless_blocked(dialog, connection, stop::run(&connection.admin, &request, options)).await
@@ -151,7 +155,7 @@ pub(super) async fn unless_blocked(
     dialog: &Dialog,
     connection: &Connection,
     stop: impl Future<Output = client::Result<Stopped>>,
-) -> Step<Stopped> {
+) -> DialogResult<Stopped> {
     let blocked = async {
         let mut since = Instant::now();
         while since.elapsed() < COORDINATOR_TIMEOUT {
@@ -193,7 +197,7 @@ pub(super) async fn conclude(
     connection: &Connection,
     standby: &Standby,
     stopped: &Stopped,
-) -> Step {
+) -> DialogResult {
     let failures = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
     let Some(report) = &stopped.report else { return Err(Halt::failed(&failures)) };
     report::save(dialog, connection, stopped);

@@ -9,7 +9,7 @@ use client::standby::failover::allows_switchover;
 use wording::switchover::{ABANDONED, FINISH_FAILBACK, FORWARDING, STOP_APPLICATIONS};
 
 use super::connection::{self, Connection};
-use super::dialog::{self, Dialog, Halt, Step};
+use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::failover;
 use super::machine::Machine;
 use super::status::{CHECK_TIMEOUT, Status};
@@ -57,7 +57,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
         .await
 }
 
-async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
+async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
     let standby = failover::describe(connection).await?;
     if standby.has_stopped() {
@@ -85,7 +85,11 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> Step {
     Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
 }
 
-async fn refuse_unless_ready(dialog: &Dialog, connection: &Connection, is_forced: bool) -> Step {
+async fn refuse_unless_ready(
+    dialog: &Dialog,
+    connection: &Connection,
+    is_forced: bool,
+) -> DialogResult {
     let status = Status::check(connection, CHECK_TIMEOUT).await?;
     if allows_switchover(status.verdict(), is_forced) {
         return Ok(());

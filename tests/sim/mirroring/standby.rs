@@ -10,11 +10,11 @@ use std::panic::catch_unwind;
 use mirror::problem::Item;
 use protocol::api::ApiKey;
 
-use self::round_trip::Step::{
+use self::round_trip::TripStep::{
     Create, CreateForOneTopic, Disaster, Failback, Failover, NewTopicOnStandby, RetentionOnKafka,
     Status, Switchover, WorkOnStandby,
 };
-use self::round_trip::{Access, RoundTrip, Step};
+use self::round_trip::{Access, RoundTrip, TripStep};
 use crate::harness::clients::transactional_producer::Output;
 use crate::harness::faults::kill_plan::{KillPlan, KillPoint, Kills, Moment};
 use crate::harness::mirroring::connection::{Connection, Producer};
@@ -29,7 +29,12 @@ const TWO_PARTITIONS: u64 = 3;
 const THREE_STANDBY_NODES: u64 = 8;
 
 /// Takes the `steps` without any kill, and then continues with the `story`.
-fn after(seed: u64, access: Access, steps: &[Step], story: impl AsyncFnOnce(&mut RoundTrip<'_>)) {
+fn after(
+    seed: u64,
+    access: Access,
+    steps: &[TripStep],
+    story: impl AsyncFnOnce(&mut RoundTrip<'_>),
+) {
     pair::run_without_mirror(seed, async |pair| {
         let mut trip = Box::pin(RoundTrip::begin(pair, access)).await;
         for step in steps {
@@ -40,7 +45,7 @@ fn after(seed: u64, access: Access, steps: &[Step], story: impl AsyncFnOnce(&mut
 }
 
 /// Kills every command again and again, on one pair of clusters.
-fn kill_at_each_api(seed: u64, access: Access, steps: &[Step]) {
+fn kill_at_each_api(seed: u64, access: Access, steps: &[TripStep]) {
     after(seed, access, &[], async |trip| {
         for step in steps {
             let earlier_runs = trip.laptops.len();
@@ -52,7 +57,7 @@ fn kill_at_each_api(seed: u64, access: Access, steps: &[Step]) {
 
 /// Finds the points of the last step's command in an undisturbed run. Then kills the command at
 /// each of them, on a new pair of clusters each time.
-fn kill_last_step_at_each_point(seed: u64, access: Access, steps: &[Step]) {
+fn kill_last_step_at_each_point(seed: u64, access: Access, steps: &[TripStep]) {
     let (command, earlier) = steps.split_last().unwrap();
     let run = |kills| {
         let mut plan = KillPlan::default();

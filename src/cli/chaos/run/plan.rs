@@ -13,7 +13,7 @@ use crate::chaos::action::{Action, millis};
 const PLAN_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug, PartialEq)]
-pub struct Step {
+pub struct PlannedFault {
     /// Since the start of the run.
     pub at_ms: u32,
     /// The command as it would follow `heliograph chaos`.
@@ -28,8 +28,8 @@ struct Line {
     action: Action,
 }
 
-impl Step {
-    pub fn new(at_ms: u32, text: String) -> Result<Step> {
+impl PlannedFault {
+    pub fn new(at_ms: u32, text: String) -> Result<PlannedFault> {
         // Patterns may be quoted as for a shell.
         let words = text.split_whitespace().map(|word| word.trim_matches(['\'', '"']));
         let line = Line::try_parse_from(words).map_err(|error| {
@@ -37,26 +37,26 @@ impl Step {
             let reason = message.split("\n\n").next().unwrap_or_default();
             anyhow!("{}", reason.trim_start_matches("error: ").trim_end())
         })?;
-        Ok(Step { at_ms, text, command: line.action.into_command() })
+        Ok(PlannedFault { at_ms, text, command: line.action.into_command() })
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>3}.{:03}s {}", self.at_ms / 1000, self.at_ms % 1000, self.text)
     }
 }
 
 /// Reads the whole plan, so that a mistake shows before anything is broken.
-pub fn read(path: &Path) -> Result<Vec<Step>> {
+pub fn read(path: &Path) -> Result<Vec<PlannedFault>> {
     let mut file = std::fs::File::open(path)?.take(PLAN_BYTES_MAX);
     let text = std::io::read_to_string(&mut file)?;
     ensure!(file.limit() > 0, "the file is too large");
     parse(&text)
 }
 
-fn parse(text: &str) -> Result<Vec<Step>> {
-    let mut steps: Vec<Step> = Vec::new();
+fn parse(text: &str) -> Result<Vec<PlannedFault>> {
+    let mut steps: Vec<PlannedFault> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let words: Vec<&str> =
             line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
@@ -67,7 +67,10 @@ fn parse(text: &str) -> Result<Vec<Step>> {
             steps.last().is_none_or(|last| last.at_ms <= at_ms),
             "line {number}: {time} is before the previous step; times count from the start"
         );
-        steps.push(Step::new(at_ms, command.join(" ")).with_context(|| format!("line {number}"))?);
+        steps.push(
+            PlannedFault::new(at_ms, command.join(" "))
+                .with_context(|| format!("line {number}"))?,
+        );
     }
     ensure!(!steps.is_empty(), "there are no steps");
     Ok(steps)

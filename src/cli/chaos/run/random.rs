@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use net::Jitter;
 
 use self::FaultKind::{Kill, Panic};
-use super::plan::Step;
+use super::plan::PlannedFault;
 
 const HOLD_MS_MIN: u32 = 100;
 
@@ -107,7 +107,7 @@ impl<'a> Generator<'a> {
     }
 
     /// A longer run begins with the steps of a shorter one.
-    pub fn steps(mut self, duration_ms: u32) -> Result<Vec<Step>> {
+    pub fn steps(mut self, duration_ms: u32) -> Result<Vec<PlannedFault>> {
         let (mut steps, mut deck) = (Vec::new(), Vec::new());
         let mut now = self.hold_ms / 10;
         ensure!(now < duration_ms, "--duration is too short for a single fault");
@@ -121,13 +121,15 @@ impl<'a> Generator<'a> {
                 match command {
                     "hold" => now += self.around(self.hold_ms),
                     "wait" => now += self.around(self.hold_ms / 2),
-                    _ if now < duration_ms => steps.push(Step::new(now, command.to_owned())?),
+                    _ if now < duration_ms => {
+                        steps.push(PlannedFault::new(now, command.to_owned())?)
+                    }
                     _ => {}
                 }
             }
             now += self.around(self.hold_ms / 3);
         }
-        steps.push(Step::new(duration_ms, "undo --all".to_owned())?);
+        steps.push(PlannedFault::new(duration_ms, "undo --all".to_owned())?);
         Ok(steps)
     }
 
@@ -197,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    fn minute(seed: u64, nodes: i32, kinds: &[FaultKind]) -> Vec<Step> {
+    fn minute(seed: u64, nodes: i32, kinds: &[FaultKind]) -> Vec<PlannedFault> {
         let node = |id| NodeInfo {
             id,
             state: NodeState::Running,
@@ -236,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_single_node_is_cut_only_from_its_clients() {
-        for Step { text, .. } in minute(1, 1, &[FaultKind::Cut]) {
+        for PlannedFault { text, .. } in minute(1, 1, &[FaultKind::Cut]) {
             assert!(text.starts_with("cut 1 clients") || text == "undo --all", "{text}");
         }
     }

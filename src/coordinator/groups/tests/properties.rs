@@ -29,7 +29,7 @@ use crate::groups::*;
 const GROUPS: [&str; 2] = ["g", "h"];
 
 #[derive(Clone, Debug)]
-enum Step {
+enum GroupAction {
     Join {
         group: usize,
         member: usize,
@@ -76,35 +76,35 @@ enum Step {
     Wait(i64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = GroupAction> {
     let group = 0..GROUPS.len();
     let member = 0..6_usize;
     prop_oneof![
         6 => (group.clone(), member.clone(), proptest::option::weighted(0.3, 0..2_u8), 0..10_i16,
               any::<bool>())
-            .prop_map(|(group, member, instance, version, other)| Step::Join {
+            .prop_map(|(group, member, instance, version, other)| GroupAction::Join {
                 group, member, instance, version, other
             }),
         4 => (group.clone(), member.clone(), 0..4_i32)
-            .prop_map(|(group, member, generation)| Step::Sync { group, member, generation }),
+            .prop_map(|(group, member, generation)| GroupAction::Sync { group, member, generation }),
         2 => (group.clone(), member.clone(), 0..4_i32)
-            .prop_map(|(group, member, generation)| Step::Heartbeat { group, member, generation }),
+            .prop_map(|(group, member, generation)| GroupAction::Heartbeat { group, member, generation }),
         1 => (group.clone(), member.clone())
-            .prop_map(|(group, member)| Step::Leave { group, member }),
-        1 => Just(Step::DeleteAll),
-        1 => group.clone().prop_map(|group| Step::DeleteGroup { group }),
-        1 => group.clone().prop_map(|group| Step::DeleteOffsets { group }),
+            .prop_map(|(group, member)| GroupAction::Leave { group, member }),
+        1 => Just(GroupAction::DeleteAll),
+        1 => group.clone().prop_map(|group| GroupAction::DeleteGroup { group }),
+        1 => group.clone().prop_map(|group| GroupAction::DeleteOffsets { group }),
         4 => (
             group, proptest::option::of(member), -1..4_i32, 0..3_i32, 0..99_i64, 1..3_u128
         ).prop_map(
-            |(group, member, generation, partition, offset, topic_id)| Step::Commit {
+            |(group, member, generation, partition, offset, topic_id)| GroupAction::Commit {
                 group, member, generation, partition, offset, topic_id
             }
         ),
-        1 => (1..3_u128).prop_map(|topic_id| Step::TopicDeleted { topic_id }),
-        6 => proptest::bool::weighted(0.8).prop_map(|succeeds| Step::Append { succeeds }),
-        3 => (0..8_usize).prop_map(Step::Timer),
-        1 => (0..20_000_i64).prop_map(Step::Wait),
+        1 => (1..3_u128).prop_map(|topic_id| GroupAction::TopicDeleted { topic_id }),
+        6 => proptest::bool::weighted(0.8).prop_map(|succeeds| GroupAction::Append { succeeds }),
+        3 => (0..8_usize).prop_map(GroupAction::Timer),
+        1 => (0..20_000_i64).prop_map(GroupAction::Wait),
     ]
 }
 
@@ -188,9 +188,9 @@ impl World {
         }
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: GroupAction) {
         match step {
-            Step::Join { group, member, instance, version, other } => {
+            GroupAction::Join { group, member, instance, version, other } => {
                 let member_id = self.member(member);
                 self.send(join(
                     GROUPS[group],
@@ -201,7 +201,7 @@ impl World {
                     u128::from(self.next_request),
                 ));
             }
-            Step::Sync { group, member, generation } => {
+            GroupAction::Sync { group, member, generation } => {
                 let member_id = self.member(member);
                 self.send(GroupCommand::SyncGroup(SyncGroupRequest {
                     group_id: GROUPS[group].into(),
@@ -210,7 +210,7 @@ impl World {
                     ..SyncGroupRequest::default()
                 }));
             }
-            Step::Heartbeat { group, member, generation } => {
+            GroupAction::Heartbeat { group, member, generation } => {
                 let member_id = self.member(member);
                 self.send(GroupCommand::Heartbeat(HeartbeatRequest {
                     group_id: GROUPS[group].into(),
@@ -219,7 +219,7 @@ impl World {
                     group_instance_id: None,
                 }));
             }
-            Step::Leave { group, member } => {
+            GroupAction::Leave { group, member } => {
                 let request = LeaveGroupRequest {
                     group_id: GROUPS[group].into(),
                     member_id: self.member(member),
@@ -227,19 +227,19 @@ impl World {
                 };
                 self.send(GroupCommand::LeaveGroup { request, api_version: 2 });
             }
-            Step::Commit { group, member, generation, partition, offset, topic_id } => {
+            GroupAction::Commit { group, member, generation, partition, offset, topic_id } => {
                 let member_id = member.map_or_else(String::new, |member| self.member(member));
                 let at = (partition, offset);
                 self.send(commit(GROUPS[group], member_id, generation, at, topic_id));
             }
-            Step::TopicDeleted { topic_id } => self.delete_topic(topic_id),
-            Step::DeleteAll => {
+            GroupAction::TopicDeleted { topic_id } => self.delete_topic(topic_id),
+            GroupAction::DeleteAll => {
                 self.send(GroupCommand::DeleteAll);
             }
-            Step::DeleteGroup { group } => {
+            GroupAction::DeleteGroup { group } => {
                 self.send(GroupCommand::DeleteGroup { group_id: GROUPS[group].into() });
             }
-            Step::DeleteOffsets { group } => {
+            GroupAction::DeleteOffsets { group } => {
                 let partition = OffsetDeleteRequestPartition { partition_index: 0 };
                 let topic =
                     OffsetDeleteRequestTopic { name: "t".into(), partitions: vec![partition] };
@@ -248,15 +248,15 @@ impl World {
                     topics: vec![topic],
                 }));
             }
-            Step::Append { succeeds } => self.append(succeeds),
-            Step::Timer(index) => {
+            GroupAction::Append { succeeds } => self.append(succeeds),
+            GroupAction::Timer(index) => {
                 if index < self.timers.len() {
                     let timer = self.timers.remove(index);
                     let effects = self.machine.on_timer(self.now, timer);
                     self.take(effects);
                 }
             }
-            Step::Wait(ms) => self.now = TimestampMs(self.now.0 + ms),
+            GroupAction::Wait(ms) => self.now = TimestampMs(self.now.0 + ms),
         }
     }
 
@@ -269,7 +269,7 @@ impl World {
     fn end_join_phase(&mut self) {
         self.now = TimestampMs(self.now.0 + 60_000);
         let join = self.timers.iter().position(|timer| matches!(timer, GroupTimer::Join { .. }));
-        self.step(Step::Timer(join.expect("the join phase ends by its timer")));
+        self.step(GroupAction::Timer(join.expect("the join phase ends by its timer")));
     }
 
     fn append(&mut self, succeeds: bool) {

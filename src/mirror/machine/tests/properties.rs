@@ -158,7 +158,7 @@ fn stop() -> impl Strategy<Value = StopEvent> {
 
 /// An event, or a coordinator's response that matches the row in flight.
 #[derive(Clone, Debug)]
-enum Step {
+enum MachineInput {
     Event(MirrorEvent),
     Read,
     Written,
@@ -169,43 +169,43 @@ enum Step {
     Fit(LeaderEpoch, LogFacts),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = MachineInput> {
     prop_oneof![
-        6 => leadership().prop_map(|event| Step::Event(event.into())),
-        4 => source().prop_map(|event| Step::Event(event.into())),
-        5 => logs().prop_map(|event| Step::Event(event.into())),
-        3 => fetch().prop_map(|event| Step::Event(event.into())),
-        6 => stop().prop_map(|event| Step::Event(event.into())),
-        1 => Just(Step::Event(MirrorEvent::StepFailed { reason: Problem::other("no answer") })),
-        2 => Just(Step::Event(MirrorEvent::TimerFired)),
-        4 => Just(Step::Read),
-        8 => Just(Step::Written),
-        1 => Just(Step::Fenced),
-        1 => Just(Step::WriteFailed),
-        1 => (0..40_000_i64).prop_map(Step::Wait),
-        25 => (epoch(), log()).prop_map(|(epoch, log)| Step::Fit(epoch, log)),
+        6 => leadership().prop_map(|event| MachineInput::Event(event.into())),
+        4 => source().prop_map(|event| MachineInput::Event(event.into())),
+        5 => logs().prop_map(|event| MachineInput::Event(event.into())),
+        3 => fetch().prop_map(|event| MachineInput::Event(event.into())),
+        6 => stop().prop_map(|event| MachineInput::Event(event.into())),
+        1 => Just(MachineInput::Event(MirrorEvent::StepFailed { reason: Problem::other("no answer") })),
+        2 => Just(MachineInput::Event(MirrorEvent::TimerFired)),
+        4 => Just(MachineInput::Read),
+        8 => Just(MachineInput::Written),
+        1 => Just(MachineInput::Fenced),
+        1 => Just(MachineInput::WriteFailed),
+        1 => (0..40_000_i64).prop_map(MachineInput::Wait),
+        25 => (epoch(), log()).prop_map(|(epoch, log)| MachineInput::Fit(epoch, log)),
     ]
 }
 
 fn event_of(
-    step: Step,
+    step: MachineInput,
     machine: &PartitionMirror,
     durable: &mut Option<StoredState>,
 ) -> MirrorEvent {
     let transition = machine.in_flight().map_or(0, |row| row.transition);
     match step {
-        Step::Event(event) => event,
-        Step::Read => StoreEvent::Read(durable.clone()).into(),
-        Step::Written => {
+        MachineInput::Event(event) => event,
+        MachineInput::Read => StoreEvent::Read(durable.clone()).into(),
+        MachineInput::Written => {
             if let Some(row) = machine.in_flight() {
                 *durable = Some(row.clone());
             }
             StoreEvent::Written { transition }.into()
         }
-        Step::Fenced => StoreEvent::Fenced { transition }.into(),
-        Step::WriteFailed => StoreEvent::WriteFailed { transition }.into(),
-        Step::Wait(_) => MirrorEvent::TimerFired,
-        Step::Fit(epoch, log) => fit(machine, durable, epoch, log),
+        MachineInput::Fenced => StoreEvent::Fenced { transition }.into(),
+        MachineInput::WriteFailed => StoreEvent::WriteFailed { transition }.into(),
+        MachineInput::Wait(_) => MirrorEvent::TimerFired,
+        MachineInput::Fit(epoch, log) => fit(machine, durable, epoch, log),
     }
 }
 
@@ -250,7 +250,7 @@ fn fit(
     match machine {
         PartitionMirror::Following => lead(epoch, log).into(),
         PartitionMirror::Loading { .. } => StoreEvent::Read(durable.clone()).into(),
-        PartitionMirror::Writing(_) => event_of(Step::Written, machine, durable),
+        PartitionMirror::Writing(_) => event_of(MachineInput::Written, machine, durable),
         PartitionMirror::Preparing { step, .. } => match step {
             PreparingStep::ReadingLog => LogEvent::Facts(log).into(),
             PreparingStep::QueryingSource { .. } => SourceEvent::Facts(facts).into(),
@@ -357,7 +357,7 @@ fn row() -> impl Strategy<Value = Option<StoredState>> {
     ))
 }
 
-fn run() -> impl Strategy<Value = (Option<StoredState>, Vec<Step>)> {
+fn run() -> impl Strategy<Value = (Option<StoredState>, Vec<MachineInput>)> {
     (row(), proptest::collection::vec(step(), 1..80))
 }
 
@@ -370,12 +370,12 @@ struct Played {
 }
 
 /// Plays a run and checks every step.
-fn play(mut durable: Option<StoredState>, steps: Vec<Step>) -> Played {
+fn play(mut durable: Option<StoredState>, steps: Vec<MachineInput>) -> Played {
     let mut machine = PartitionMirror::Following;
     let mut now = TimestampMs(100_000);
     let mut moves = BTreeSet::new();
     for step in steps {
-        if let Step::Wait(ms) = step {
+        if let MachineInput::Wait(ms) = step {
             now = TimestampMs(now.0 + ms);
         }
         let event = event_of(step, &machine, &mut durable);

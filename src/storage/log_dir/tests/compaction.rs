@@ -142,7 +142,7 @@ fn headers(lease: &Lease, mut from: Offset) -> Vec<BatchHeader> {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LogAction {
     Write(Vec<Change>),
     /// Continues or begins a transaction of a producer.
     WriteInTransaction(u8, Vec<Change>),
@@ -164,19 +164,19 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     proptest::collection::vec((0u8..6, proptest::option::weighted(0.8, any::<u8>())), 1..5)
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogAction> {
     prop_oneof![
-        8 => changes().prop_map(Step::Write),
-        3 => (0u8..2, changes()).prop_map(|(who, what)| Step::WriteInTransaction(who, what)),
-        3 => (0u8..2, any::<bool>()).prop_map(|(producer, commit)| Step::End(producer, commit)),
+        8 => changes().prop_map(LogAction::Write),
+        3 => (0u8..2, changes()).prop_map(|(who, what)| LogAction::WriteInTransaction(who, what)),
+        3 => (0u8..2, any::<bool>()).prop_map(|(producer, commit)| LogAction::End(producer, commit)),
         4 => (0i64..3, any::<bool>())
-            .prop_map(|(hours, few_keys)| Step::Compact { hours, few_keys }),
-        1 => Just(Step::Truncate),
-        4 => Just(Step::Commit),
-        1 => any::<u8>().prop_map(Step::DeleteTo),
-        1 => Just(Step::Kill),
-        1 => Just(Step::Stop),
-        1 => Just(Step::CutPower),
+            .prop_map(|(hours, few_keys)| LogAction::Compact { hours, few_keys }),
+        1 => Just(LogAction::Truncate),
+        4 => Just(LogAction::Commit),
+        1 => any::<u8>().prop_map(LogAction::DeleteTo),
+        1 => Just(LogAction::Kill),
+        1 => Just(LogAction::Stop),
+        1 => Just(LogAction::CutPower),
     ]
 }
 
@@ -235,9 +235,9 @@ impl Run {
         self.bench.produce(&self.lease, batch.build()).unwrap().first_offset.0
     }
 
-    fn run(&mut self, step: &Step) {
+    fn run(&mut self, step: &LogAction) {
         match step {
-            Step::Write(changes) => {
+            LogAction::Write(changes) => {
                 let at = self.write(7, false, changes);
                 self.written.push(Written::Changes {
                     at,
@@ -245,24 +245,24 @@ impl Run {
                     changes: changes.clone(),
                 });
             }
-            Step::WriteInTransaction(producer, changes) => {
+            LogAction::WriteInTransaction(producer, changes) => {
                 let at = self.write(i64::from(*producer), true, changes);
                 let (producer, changes) = (Some(*producer), changes.clone());
                 self.written.push(Written::Changes { at, producer, changes });
             }
-            Step::End(producer, commits) => {
+            LogAction::End(producer, commits) => {
                 let end = if *commits { TransactionEnd::Commit } else { TransactionEnd::Abort };
                 let appended = self.bench.append(&self.lease, marker((*producer).into(), end));
                 let (at, producer) = (appended.unwrap().first_offset.0, *producer);
                 self.written.push(Written::End { at, producer, commits: *commits });
             }
-            Step::Compact { hours, few_keys } => {
+            LogAction::Compact { hours, few_keys } => {
                 self.now += hours * HOUR + 1;
                 let key_bytes = if *few_keys { 100 } else { 1 << 20 };
                 let cleanup = CleanupConfig { key_bytes, ..CleanupConfig::default() };
                 compact_with(&self.bench, self.now, cleanup).unwrap();
             }
-            Step::Truncate => {
+            LogAction::Truncate => {
                 let to = self.written.iter().map(Written::at).find(|at| *at >= self.committed);
                 if let Some(to) = to {
                     let truncated = self.bench.truncate(&self.lease, to).unwrap();
@@ -276,19 +276,19 @@ impl Run {
                     self.is_truncation_open = true;
                 }
             }
-            Step::Commit => {
+            LogAction::Commit => {
                 self.committed = self.lease.view.log_end().0;
                 advance(&self.lease, self.committed);
             }
-            Step::DeleteTo(part) => {
+            LogAction::DeleteTo(part) => {
                 let start = self.lease.view.log_start().0;
                 let to = start + (self.committed - start) * i64::from(*part) / 255;
                 self.bench.set_log_start(&self.lease, to).unwrap();
             }
-            Step::Kill => self.again(Bench::kill),
-            Step::Stop => self.again(Bench::stop_and_start),
-            Step::CutPower if self.is_truncation_open => self.again(Bench::kill),
-            Step::CutPower => self.again(Bench::cut_power),
+            LogAction::Kill => self.again(Bench::kill),
+            LogAction::Stop => self.again(Bench::stop_and_start),
+            LogAction::CutPower if self.is_truncation_open => self.again(Bench::kill),
+            LogAction::CutPower => self.again(Bench::cut_power),
         }
     }
 
@@ -367,8 +367,8 @@ proptest! {
             run.run(step);
             run.check();
         }
-        run.run(&Step::Commit);
-        run.run(&Step::Compact { hours: 0, few_keys: false });
+        run.run(&LogAction::Commit);
+        run.run(&LogAction::Compact { hours: 0, few_keys: false });
         run.check();
     }
 }
@@ -377,13 +377,13 @@ proptest! {
 fn filled() -> Run {
     let mut run = Run::new();
     for value in 0..40 {
-        run.run(&Step::Write(vec![(value % 3, Some(value)), (3, None), (value, Some(1))]));
+        run.run(&LogAction::Write(vec![(value % 3, Some(value)), (3, None), (value, Some(1))]));
         if value == 30 {
-            run.run(&Step::WriteInTransaction(1, vec![(0, Some(99))]));
-            run.run(&Step::End(1, false));
+            run.run(&LogAction::WriteInTransaction(1, vec![(0, Some(99))]));
+            run.run(&LogAction::End(1, false));
         }
     }
-    run.run(&Step::Commit);
+    run.run(&LogAction::Commit);
     run
 }
 
@@ -413,7 +413,7 @@ fn a_crash_at_any_step_leaves_one_complete_set_of_segments() {
                 [".swap", ".cleaned", ".deleted"].iter().any(|suffix| name.ends_with(suffix))
             });
             assert_eq!(left, None, "after {nth} changes");
-            run.run(&Step::Compact { hours: 0, few_keys: false });
+            run.run(&LogAction::Compact { hours: 0, few_keys: false });
             run.check();
         }
         assert!(steps > 30, "a compaction has more than {steps} steps");
@@ -425,11 +425,11 @@ fn compaction_shrinks_the_log_and_merges_its_segments() {
     let mut run = Run::new();
     for round in 0..3 {
         for value in 0..60 {
-            run.run(&Step::Write(vec![(value % 3, Some(value)), (3, None)]));
+            run.run(&LogAction::Write(vec![(value % 3, Some(value)), (3, None)]));
         }
-        run.run(&Step::Commit);
+        run.run(&LogAction::Commit);
         let before = run.lease.view.size_in_bytes();
-        run.run(&Step::Compact { hours: 2, few_keys: false });
+        run.run(&LogAction::Compact { hours: 2, few_keys: false });
         run.check();
         let after = run.lease.view.size_in_bytes();
         assert!(after < before / 2, "{before} bytes became {after}");
@@ -475,10 +475,10 @@ fn a_full_disk_leaves_the_old_segments_and_an_open_log() {
         names.into_iter().filter(|name| name.ends_with(".log")).collect()
     };
     assert_eq!(segments(names(&run.bench)), segments(names_before));
-    run.run(&Step::Write(vec![(1, Some(1))]));
+    run.run(&LogAction::Write(vec![(1, Some(1))]));
     compact(&run.bench, 3_000);
     assert_eq!(run.lease.view.segments().len(), segments(names(&run.bench)).len());
-    run.run(&Step::Compact { hours: 1, few_keys: false });
+    run.run(&LogAction::Compact { hours: 1, few_keys: false });
     assert!(run.lease.view.size_in_bytes() < before, "it is tried again");
     run.check();
 }
@@ -536,7 +536,7 @@ fn bytes_of_kept_records_do_not_change() {
         parts.map(|one| (one.offset, (one.timestamp, one.key, one.value))).collect()
     };
     let before = records(&run);
-    run.run(&Step::Compact { hours: 0, few_keys: false });
+    run.run(&LogAction::Compact { hours: 0, few_keys: false });
     let after = records(&run);
     assert!(after.len() < before.len());
     assert!(after.iter().all(|(offset, record)| before.get(offset) == Some(record)));
@@ -592,7 +592,7 @@ fn a_damaged_offset_removes_no_newer_record() {
         compact(&run.bench, 2_000);
         assert_eq!(run.lease.view.size_in_bytes(), before, "offset {from} became {to}");
         file.write_at(at as u64, &offset).unwrap();
-        run.run(&Step::Compact { hours: 2, few_keys: false });
+        run.run(&LogAction::Compact { hours: 2, few_keys: false });
         assert!(run.lease.view.size_in_bytes() < before, "mended, it is compacted");
         run.check();
     }
@@ -617,7 +617,7 @@ fn epoch_end_offsets_survive_compaction_of_all_their_records() {
             run.bench.append(&run.lease, append).unwrap();
         }
     }
-    run.run(&Step::Commit);
+    run.run(&LogAction::Commit);
     let before = ends(&run);
     compact(&run.bench, 2_000);
     let batches = consume(&run.lease, 0);

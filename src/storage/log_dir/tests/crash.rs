@@ -14,7 +14,7 @@ use crate::log_dir::*;
 use crate::read_view::ReadUpTo;
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LogAction {
     /// The number of records in each batch.
     Produce(Vec<u8>),
     /// A batch copied from a leader, which may leave a gap and raise the epoch.
@@ -32,17 +32,17 @@ enum Step {
     Stop,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogAction> {
     prop_oneof![
-        6 => proptest::collection::vec(1u8..5, 1..4).prop_map(Step::Produce),
+        6 => proptest::collection::vec(1u8..5, 1..4).prop_map(LogAction::Produce),
         3 => (gap(), 1u8..5, 0u8..2)
-            .prop_map(|(gap, records, epoch_rise)| Step::Copy { gap, records, epoch_rise }),
-        1 => any::<u8>().prop_map(Step::Truncate),
-        1 => (0u8..10).prop_map(Step::Reset),
-        1 => any::<u8>().prop_map(Step::SetLogStart),
-        1 => Just(Step::Tick),
-        1 => Just(Step::Kill),
-        1 => Just(Step::Stop),
+            .prop_map(|(gap, records, epoch_rise)| LogAction::Copy { gap, records, epoch_rise }),
+        1 => any::<u8>().prop_map(LogAction::Truncate),
+        1 => (0u8..10).prop_map(LogAction::Reset),
+        1 => any::<u8>().prop_map(LogAction::SetLogStart),
+        1 => Just(LogAction::Tick),
+        1 => Just(LogAction::Kill),
+        1 => Just(LogAction::Stop),
     ]
 }
 
@@ -139,21 +139,21 @@ impl Run {
     }
 
     /// The batches that a step appends, with their offsets.
-    fn placed(&mut self, step: &Step) -> Vec<RecordBatchBytes> {
+    fn placed(&mut self, step: &LogAction) -> Vec<RecordBatchBytes> {
         let mut next = self.model.end;
         let counts: Vec<u8> = match step {
-            Step::Produce(counts) => counts.clone(),
-            Step::Copy { records, gap, epoch_rise } => {
+            LogAction::Produce(counts) => counts.clone(),
+            LogAction::Copy { records, gap, epoch_rise } => {
                 next += gap;
                 self.model.epoch += i32::from(*epoch_rise);
                 vec![*records]
             }
-            Step::Truncate(_)
-            | Step::Reset(_)
-            | Step::SetLogStart(_)
-            | Step::Tick
-            | Step::Kill
-            | Step::Stop => Vec::new(),
+            LogAction::Truncate(_)
+            | LogAction::Reset(_)
+            | LogAction::SetLogStart(_)
+            | LogAction::Tick
+            | LogAction::Kill
+            | LogAction::Stop => Vec::new(),
         };
         let epoch = self.model.epoch;
         counts
@@ -174,9 +174,9 @@ impl Run {
     }
 
     /// Runs one step; returns any error from the log.
-    fn run(&mut self, step: &Step, placed: &[RecordBatchBytes]) -> Result<(), Error> {
+    fn run(&mut self, step: &LogAction, placed: &[RecordBatchBytes]) -> Result<(), Error> {
         match step {
-            Step::Produce(_) => {
+            LogAction::Produce(_) => {
                 for batch in placed {
                     let append = Append {
                         leader_epoch: LeaderEpoch(self.model.epoch),
@@ -187,31 +187,31 @@ impl Run {
                     self.model.push(batch);
                 }
             }
-            Step::Copy { .. } => {
+            LogAction::Copy { .. } => {
                 for batch in placed {
                     self.bench.append(&self.lease, replica(batch.0.bytes.clone()))?;
                     self.model.push(batch);
                 }
             }
-            Step::Truncate(part) => {
+            LogAction::Truncate(part) => {
                 let to = self.part(*part);
                 let truncated = self.bench.truncate(&self.lease, to)?;
                 self.model.truncate(to, truncated.log_end);
             }
-            Step::Reset(beyond) => {
+            LogAction::Reset(beyond) => {
                 let start = self.model.end + i64::from(*beyond);
                 self.bench.reset(&self.lease, start)?;
                 let epoch = self.model.epoch;
                 self.model = Model { batches: Vec::new(), start, end: start, epoch };
             }
-            Step::SetLogStart(part) => {
+            LogAction::SetLogStart(part) => {
                 let to = self.part(*part);
                 let (incarnation, view) = (self.lease.incarnation, &self.lease.view);
                 view.advance_high_watermark(incarnation, Offset(self.model.end));
                 self.bench.set_log_start(&self.lease, to)?;
                 self.model.start = self.model.start.max(to);
             }
-            Step::Tick => {
+            LogAction::Tick => {
                 // Long enough for the checkpoints to be due, too short for producers to expire.
                 self.ticks += 1;
                 let now = self.ticks * 10_000;
@@ -219,12 +219,12 @@ impl Run {
                     self.bench.dir.tick(TimestampMs(now), CleanupConfig::default(), reply);
                 })?;
             }
-            Step::Kill => {
+            LogAction::Kill => {
                 self.bench.kill();
                 self.lease_again();
                 self.model.forget_gap(self.lease.view.log_end());
             }
-            Step::Stop => {
+            LogAction::Stop => {
                 self.bench.stop_and_start();
                 self.lease_again();
                 self.model.forget_gap(self.lease.view.log_end());
@@ -264,7 +264,7 @@ fn log_is_synced_after_flush_messages_records() {
     for (appends, kept) in [(2, 0), (3, 3), (5, 3), (6, 6)] {
         let mut run = Run::new(LogConfig { flush_messages: 3, ..small() });
         for _ in 0..appends {
-            let step = Step::Produce(vec![1]);
+            let step = LogAction::Produce(vec![1]);
             let placed = run.placed(&step);
             run.run(&step, &placed).unwrap();
         }
@@ -356,7 +356,7 @@ proptest! {
         // The log after the last acknowledged append: the crash may undo later truncations.
         let mut durable = Model::default();
         let mut pending = Vec::new();
-        for step in steps.iter().filter(|step| !matches!(step, Step::Kill | Step::Stop)) {
+        for step in steps.iter().filter(|step| !matches!(step, LogAction::Kill | LogAction::Stop)) {
             pending = run.placed(step);
             match run.run(step, &pending) {
                 Ok(()) if !pending.is_empty() => durable = run.model.clone(),
@@ -392,7 +392,7 @@ proptest! {
     ) {
         let mut run = Run::new(small());
         run.bench.disk.fail_write(nth);
-        for step in steps.iter().filter(|step| !matches!(step, Step::Kill | Step::Stop)) {
+        for step in steps.iter().filter(|step| !matches!(step, LogAction::Kill | LogAction::Stop)) {
             let before = run.model.clone();
             let placed = run.placed(step);
             if run.run(step, &placed).is_err() {
@@ -403,7 +403,7 @@ proptest! {
                 placed.iter().filter(|one| one.0.base >= whole.end).for_each(|one| {
                     whole.batches.push(one.0.clone());
                 });
-                let fits = if matches!(step, Step::Truncate(_) | Step::Reset(_)) {
+                let fits = if matches!(step, LogAction::Truncate(_) | LogAction::Reset(_)) {
                     before.from(start).starts_with(&found)
                 } else {
                     found.starts_with(&run.model.from(start))

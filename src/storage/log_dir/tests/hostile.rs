@@ -27,7 +27,7 @@ struct Batch {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LogAction {
     Append(Batch),
     /// To a fraction of the log, in 255ths.
     Truncate(u8),
@@ -54,17 +54,17 @@ fn number() -> impl Strategy<Value = i64> {
     prop_oneof![6 => 0i64..4, 2 => proptest::sample::select(&EDGES[..]), 1 => any::<i64>()]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogAction> {
     let origin = proptest::sample::select(vec![Origin::Replica, Origin::Mirror, Origin::Client]);
     let batch = (origin, any::<bool>(), number(), proptest::array::uniform9(number()))
         .prop_map(|(origin, marker, gap, header)| Batch { origin, marker, gap, header });
     prop_oneof![
-        12 => batch.prop_map(Step::Append),
-        1 => any::<u8>().prop_map(Step::Truncate),
-        1 => any::<u8>().prop_map(Step::SetLogStart),
-        1 => number().prop_map(Step::Tick),
-        1 => Just(Step::Kill),
-        1 => Just(Step::Stop),
+        12 => batch.prop_map(LogAction::Append),
+        1 => any::<u8>().prop_map(LogAction::Truncate),
+        1 => any::<u8>().prop_map(LogAction::SetLogStart),
+        1 => number().prop_map(LogAction::Tick),
+        1 => Just(LogAction::Kill),
+        1 => Just(LogAction::Stop),
     ]
 }
 
@@ -113,30 +113,30 @@ fn part(lease: &Lease, part: u8) -> Offset {
     Offset(start + i64::try_from(distance).unwrap())
 }
 
-fn run(bench: &mut Bench, lease: &mut Lease, step: &Step) {
+fn run(bench: &mut Bench, lease: &mut Lease, step: &LogAction) {
     match step {
-        Step::Append(batch) => {
+        LogAction::Append(batch) => {
             let batches = build(batch, lease.view.log_end());
             let leader_epoch = LeaderEpoch(100);
             let append = Append { origin: batch.origin, leader_epoch, ..client(batches) };
             // The log may accept or refuse it.
             let _taken = bench.append(lease, append);
         }
-        Step::Truncate(to) => {
+        LogAction::Truncate(to) => {
             bench.truncate(lease, part(lease, *to).0).unwrap();
         }
-        Step::SetLogStart(to) => {
+        LogAction::SetLogStart(to) => {
             let start = part(lease, *to);
             lease.view.advance_high_watermark(lease.incarnation, start);
             bench.set_log_start(lease, start.0).unwrap();
         }
-        Step::Tick(now) => {
+        LogAction::Tick(now) => {
             call(&bench.dir, |r| bench.dir.tick(TimestampMs(*now), CleanupConfig::default(), r))
                 .unwrap()
         }
-        Step::Kill | Step::Stop => {
+        LogAction::Kill | LogAction::Stop => {
             let before = read_all(lease);
-            if matches!(step, Step::Kill) {
+            if matches!(step, LogAction::Kill) {
                 bench.kill()
             } else {
                 bench.stop_and_start()
@@ -161,6 +161,6 @@ proptest! {
         for step in &steps {
             run(&mut bench, &mut lease, step);
         }
-        run(&mut bench, &mut lease, &Step::Kill);
+        run(&mut bench, &mut lease, &LogAction::Kill);
     }
 }

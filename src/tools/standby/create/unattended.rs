@@ -11,7 +11,7 @@ use wording::text::some_of;
 
 use super::{Arguments, apply, explain, request, show_plan};
 use crate::standby::connection::{Connection, Kafka};
-use crate::standby::dialog::{Dialog, Halt, Step};
+use crate::standby::dialog::{Dialog, DialogResult, Halt};
 use crate::standby::endpoint::Endpoint;
 
 /// Creates or changes the standby, unless this is the wrong time for that.
@@ -20,7 +20,7 @@ pub(super) async fn create(
     arguments: &Arguments,
     connection: &Connection,
     from: Endpoint,
-) -> Step {
+) -> DialogResult {
     let Connection { admin, mirror, .. } = connection;
     let mut stored = StoredSettings::default();
     if connection.listed.is_some() {
@@ -61,7 +61,7 @@ pub(super) async fn create(
 }
 
 /// Single stopped topics are no reason to skip, because no plan starts them again.
-fn skip_after_intervention(rows: &[PartitionRow]) -> Step {
+fn skip_after_intervention(rows: &[PartitionRow]) -> DialogResult {
     let stopped = rows.iter().filter(|row| row.has_left_source()).count();
     let has_stopped_patterns =
         rows.iter().any(|row| !row.mirror_status.stopped_patterns.is_empty());
@@ -93,7 +93,11 @@ fn skip_outage(error: &anyhow::Error) -> Halt {
 
 /// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left
 /// behind. Without them, the next failback would take those topics to Kafka.
-fn keep_exclusions(request: &mut Request, stored: &StoredSettings, topics: &[String]) -> Step {
+fn keep_exclusions(
+    request: &mut Request,
+    stored: &StoredSettings,
+    topics: &[String],
+) -> DialogResult {
     let Some(declared) = request.settings.get_mut(EXCLUDE) else { return Ok(()) };
     let mut exclusions = split_list(declared);
     for pattern in stored.list(EXCLUDE) {

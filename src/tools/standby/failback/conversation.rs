@@ -31,7 +31,7 @@ use super::halt::{EndedRun, start_failures};
 use super::{Arguments, changes, json, progress, tables};
 use crate::export;
 use crate::standby::connection::{Connection, Kafka};
-use crate::standby::dialog::{Dialog, Halt, Step};
+use crate::standby::dialog::{Dialog, DialogResult, Halt};
 use crate::standby::endpoint::Endpoint;
 use crate::standby::status::{CHECK_TIMEOUT, Status};
 use crate::waiting::with_progress;
@@ -67,14 +67,14 @@ impl Operator for Conversation<'_> {
         self.connection.machine.now()
     }
 
-    async fn connect_to_source(&self) -> Step<Admin> {
+    async fn connect_to_source(&self) -> DialogResult<Admin> {
         self.progress.borrow_mut().hide_spinner();
         let admin = Box::pin(self.kafka()).await?.admin.clone();
         self.progress.borrow_mut().enter(self.phase.get());
         Ok(admin.with_notices(|text| progress::say(&format!("Kafka: {text}"))))
     }
 
-    async fn confirm(&self, question: Question<'_>) -> Step {
+    async fn confirm(&self, question: Question<'_>) -> DialogResult {
         self.progress.borrow_mut().hide_spinner();
         match question {
             Question::Backfill { scope, plan } => Box::pin(self.confirm_plan(scope, plan)).await,
@@ -94,7 +94,7 @@ impl Operator for Conversation<'_> {
         }
     }
 
-    fn interruption(&self) -> Step<impl Future<Output = ()>> {
+    fn interruption(&self) -> DialogResult<impl Future<Output = ()>> {
         let interrupt = self.connection.machine.listen_for_interrupt()?;
         Ok(async move { interrupt.received().await })
     }
@@ -163,7 +163,7 @@ impl<'a> Conversation<'a> {
     }
 
     /// Says how the run has ended, and what to do next.
-    pub async fn end(&self, result: Result<Ending, Error<Halt>>) -> Step {
+    pub async fn end(&self, result: Result<Ending, Error<Halt>>) -> DialogResult {
         let Conversation { dialog, connection, options, ref discard_path, .. } = *self;
         let (kafka, phase) = (self.kafka.get(), self.phase.get());
         self.progress.borrow_mut().hide_spinner();
@@ -199,7 +199,7 @@ impl<'a> Conversation<'a> {
         Ok(self.kafka.get_or_init(|| kafka))
     }
 
-    async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> Step {
+    async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
         if self.arguments.dialog.dry_run {
@@ -214,7 +214,7 @@ impl<'a> Conversation<'a> {
         dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await
     }
 
-    async fn confirm_resume(&self, scope: &Scope) -> Step {
+    async fn confirm_resume(&self, scope: &Scope) -> DialogResult {
         let Conversation { dialog, connection, .. } = *self;
         if scope.backfill == BackfillState::Finished {
             dialog.say(
@@ -236,7 +236,7 @@ impl<'a> Conversation<'a> {
         dialog.confirm("Make the standby read-only, and start mirroring Kafka again?").await
     }
 
-    async fn confirm_discard(&self, previews: &[TopicPreview]) -> Step {
+    async fn confirm_discard(&self, previews: &[TopicPreview]) -> DialogResult {
         self.dialog.say("To follow Kafka again, the standby must discard some records:");
         let reasons = previews.iter().filter_map(wording::start::in_the_way);
         self.dialog.say_all(reasons.map(|reason| format!("- {reason}")));
@@ -347,7 +347,7 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    async fn show_ending(&self, ending: Ending) -> Step {
+    async fn show_ending(&self, ending: Ending) -> DialogResult {
         let Conversation { dialog, connection, .. } = *self;
         let next = "To complete the failback, run this command again without --until.";
         match ending {

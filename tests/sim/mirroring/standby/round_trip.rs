@@ -28,7 +28,7 @@ pub const BOOTSTRAP_PORT: &str = "9000";
 
 /// A command of the operator, or something that happens between two commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TripStep {
     Create,
     /// Selects only one topic, so that a later `Create` changes the standby.
     CreateForOneTopic,
@@ -97,24 +97,24 @@ impl RoundTrip<'_> {
     }
 
     /// Takes a step and checks its outcome. Returns where its command was or could be killed.
-    pub async fn take(&mut self, step: Step, kills: Kills) -> KillPlan {
+    pub async fn take(&mut self, step: TripStep, kills: Kills) -> KillPlan {
         *self.tool.faults.kill_plan() = KillPlan::new(kills);
         match step {
-            Step::Create => Box::pin(self.create(".*", &[SCHEMAS, TOPIC])).await,
-            Step::CreateForOneTopic => Box::pin(self.create("t.*", &[TOPIC])).await,
-            Step::Status => self.repeat("status", Verdict::Ready, async |_| {}).await,
-            Step::Disaster => {
+            TripStep::Create => Box::pin(self.create(".*", &[SCHEMAS, TOPIC])).await,
+            TripStep::CreateForOneTopic => Box::pin(self.create("t.*", &[TOPIC])).await,
+            TripStep::Status => self.repeat("status", Verdict::Ready, async |_| {}).await,
+            TripStep::Disaster => {
                 self.pair.standby.cluster.to_source.cut();
                 self.only_on_kafka.write_batch(&self.pair.source).await.unwrap();
             }
-            Step::Failover => Box::pin(self.fail_over()).await,
-            Step::Switchover => Box::pin(self.switch_over(kills)).await,
-            Step::WorkOnStandby => work(&mut self.on_standby, &self.pair.standby).await,
-            Step::NewTopicOnStandby => {
+            TripStep::Failover => Box::pin(self.fail_over()).await,
+            TripStep::Switchover => Box::pin(self.switch_over(kills)).await,
+            TripStep::WorkOnStandby => work(&mut self.on_standby, &self.pair.standby).await,
+            TripStep::NewTopicOnStandby => {
                 self.new_topic = Some(NewTopic::create(&self.pair.standby).await);
             }
-            Step::RetentionOnKafka => self.delete_records_on_kafka().await,
-            Step::Failback => Box::pin(self.fail_back()).await,
+            TripStep::RetentionOnKafka => self.delete_records_on_kafka().await,
+            TripStep::Failback => Box::pin(self.fail_back()).await,
         }
         std::mem::take(&mut *self.tool.faults.kill_plan())
     }

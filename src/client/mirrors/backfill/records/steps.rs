@@ -17,7 +17,7 @@ const FILLERS_MAX: i64 = 1_000;
 const READ_SLOT_THRESHOLD: i64 = 2_000;
 
 /// The next thing to do in a partition.
-pub enum Step<'a> {
+pub enum WriteStep<'a> {
     /// Store the checkpoint, which announces the writes that follow.
     SaveCheckpoint,
     /// Append this many fillers at the source.
@@ -73,7 +73,7 @@ impl Steps {
         &mut self,
         partition: &mut Partition,
         unconfirmed: Unconfirmed,
-    ) -> Result<Option<Step<'_>>> {
+    ) -> Result<Option<WriteStep<'_>>> {
         if unconfirmed != Unconfirmed::NONE {
             return self.next_behind(partition, unconfirmed).map(Some);
         }
@@ -87,16 +87,22 @@ impl Steps {
     }
 
     /// The next step while writes are in flight.
-    fn next_behind(&self, partition: &Partition, unconfirmed: Unconfirmed) -> Result<Step<'_>> {
+    fn next_behind(
+        &self,
+        partition: &Partition,
+        unconfirmed: Unconfirmed,
+    ) -> Result<WriteStep<'_>> {
         let checkpoint = &partition.checkpoint;
         let rest = &self.remaining(partition)[usize::try_from(unconfirmed.records)?..];
-        let Some(first) = rest.first() else { return Ok(Step::Confirm) };
+        let Some(first) = rest.first() else { return Ok(WriteStep::Confirm) };
         Ok(match checkpoint.fillers_between(unconfirmed, first.offset(), partition.fillers()) {
-            Ok(0) => {
-                Step::Write(records::next_batch(rest, checkpoint, partition.topic.batch_bytes_max))
-            }
-            Ok(count) if unconfirmed.fillers + count <= FILLERS_MAX => Step::Fill(count),
-            Ok(_) | Err(_) => Step::Confirm,
+            Ok(0) => WriteStep::Write(records::next_batch(
+                rest,
+                checkpoint,
+                partition.topic.batch_bytes_max,
+            )),
+            Ok(count) if unconfirmed.fillers + count <= FILLERS_MAX => WriteStep::Fill(count),
+            Ok(_) | Err(_) => WriteStep::Confirm,
         })
     }
 
@@ -106,7 +112,7 @@ impl Steps {
         &self.chunk[self.chunk.partition_point(|record| record.offset() < next_offset)..]
     }
 
-    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<Step<'_>> {
+    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<WriteStep<'_>> {
         if self.remaining(partition).is_empty() {
             return self.read_chunk(partition).await;
         }
@@ -115,45 +121,45 @@ impl Steps {
             return Ok(fill);
         }
         let bytes_max = partition.topic.batch_bytes_max;
-        Ok(Step::Write(records::next_batch(rest, &partition.checkpoint, bytes_max)))
+        Ok(WriteStep::Write(records::next_batch(rest, &partition.checkpoint, bytes_max)))
     }
 
-    async fn read_chunk(&mut self, partition: &mut Partition) -> Result<Step<'static>> {
+    async fn read_chunk(&mut self, partition: &mut Partition) -> Result<WriteStep<'static>> {
         // Free the previous chunk first, so that only one is in memory.
         self.chunk = Vec::new();
         let chunk = self.chunks.next().await?;
         partition.checkpoint.read = self.chunks.furthest();
         let Some(chunk) = chunk else {
             self.state = State::AfterRecords;
-            return Ok(Step::SkipTo(self.end));
+            return Ok(WriteStep::SkipTo(self.end));
         };
         for local in &chunk {
             partition.topic.check_acceptable(&local.record)?;
         }
         partition.checkpoint.plan(chunk.iter().map(LocalRecord::offset));
         self.chunk = chunk;
-        Ok(Step::SaveCheckpoint)
+        Ok(WriteStep::SaveCheckpoint)
     }
 
     /// Starts to pad the source's log up to the local end offset, so that an application that has
     /// stored that offset reads the source's next record. If nothing was written after the
     /// failover, the failover's own control records get no fillers.
-    fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<Step<'static>> {
+    fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<WriteStep<'static>> {
         let next = partition.checkpoint.next;
         let was_written = partition.failover.log_end_offset.is_none_or(|end| next > end);
         let target = if was_written { next } else { next.min(partition.mirrored_end) };
         if target > partition.checkpoint.source_end && partition.fillers_before(target) > 0 {
             self.state = State::FillingEnd { target };
-            return Some(Step::SaveCheckpoint);
+            return Some(WriteStep::SaveCheckpoint);
         }
         None
     }
 }
 
 /// The next batch of fillers, or `None` if the source needs no more below `offset`.
-fn fill_towards(partition: &mut Partition, offset: i64) -> Option<Step<'static>> {
+fn fill_towards(partition: &mut Partition, offset: i64) -> Option<WriteStep<'static>> {
     let count = partition.fillers_before(offset).min(FILLERS_MAX);
-    (count > 0).then_some(Step::Fill(count))
+    (count > 0).then_some(WriteStep::Fill(count))
 }
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.
@@ -162,13 +168,13 @@ pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Re
     let mut steps = Steps::open(partition, end, &slot).await?;
     while let Some(step) = steps.next(partition, Unconfirmed::NONE).await? {
         match step {
-            Step::SaveCheckpoint | Step::Confirm => {}
-            Step::Fill(count) => {
+            WriteStep::SaveCheckpoint | WriteStep::Confirm => {}
+            WriteStep::Fill(count) => {
                 partition.checkpoint.source_end += count;
                 partition.totals.fillers += count;
             }
-            Step::Write(batch) => partition.advance_past(BatchSize::of(batch)?, meter)?,
-            Step::SkipTo(offset) => partition.skip_to(offset, meter),
+            WriteStep::Write(batch) => partition.advance_past(BatchSize::of(batch)?, meter)?,
+            WriteStep::SkipTo(offset) => partition.skip_to(offset, meter),
         }
     }
     Ok(())

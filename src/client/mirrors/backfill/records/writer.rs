@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::meter::Meter;
-use super::steps::{Step, Steps};
+use super::steps::{Steps, WriteStep};
 use super::window::Window;
 use crate::admin::TIMEOUT;
 use crate::mirrors::backfill::checkpoint::store::Store;
@@ -90,11 +90,11 @@ impl Writer<'_> {
     async fn execute_steps(&mut self, steps: &mut Steps, window: &mut Window<'_>) -> Result<()> {
         while let Some(step) = steps.next(self.partition, window.unconfirmed()).await? {
             match step {
-                Step::SaveCheckpoint => self.store.save_one(self.partition).await?,
-                Step::Fill(count) => self.fill(count, window).await?,
-                Step::Write(batch) => self.write(batch, window).await?,
-                Step::Confirm => window.confirm_all(self.partition).await?,
-                Step::SkipTo(offset) => self.partition.skip_to(offset, self.meter),
+                WriteStep::SaveCheckpoint => self.store.save_one(self.partition).await?,
+                WriteStep::Fill(count) => self.fill(count, window).await?,
+                WriteStep::Write(batch) => self.write(batch, window).await?,
+                WriteStep::Confirm => window.confirm_all(self.partition).await?,
+                WriteStep::SkipTo(offset) => self.partition.skip_to(offset, self.meter),
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ const CLIENTS: usize = 4;
 const TOPICS: [&str; 2] = ["t", "u"];
 
 #[derive(Clone, Debug)]
-enum Step {
+enum MemberAction {
     Heartbeat {
         client: usize,
         is_response_lost: bool,
@@ -50,23 +50,23 @@ enum Step {
     Wait,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = MemberAction> {
     prop_oneof![
         12 => (0..CLIENTS, proptest::bool::weighted(0.2))
-            .prop_map(|(client, is_response_lost)| Step::Heartbeat { client, is_response_lost }),
-        2 => (0..CLIENTS).prop_map(Step::Repeat),
-        4 => (0..CLIENTS).prop_map(Step::Revoke),
+            .prop_map(|(client, is_response_lost)| MemberAction::Heartbeat { client, is_response_lost }),
+        2 => (0..CLIENTS).prop_map(MemberAction::Repeat),
+        4 => (0..CLIENTS).prop_map(MemberAction::Revoke),
         1 => (0..CLIENTS, 0..=2_usize)
-            .prop_map(|(client, topics)| Step::Subscribe { client, topics }),
-        1 => (0..CLIENTS).prop_map(Step::Leave),
-        1 => (0..CLIENTS).prop_map(Step::Crash),
+            .prop_map(|(client, topics)| MemberAction::Subscribe { client, topics }),
+        1 => (0..CLIENTS).prop_map(MemberAction::Leave),
+        1 => (0..CLIENTS).prop_map(MemberAction::Crash),
         1 => (0..2_usize, 0..6_i32)
-            .prop_map(|(topic, partitions)| Step::Topic { topic, partitions }),
-        10 => proptest::bool::weighted(0.75).prop_map(|succeeds| Step::Append { succeeds }),
+            .prop_map(|(topic, partitions)| MemberAction::Topic { topic, partitions }),
+        10 => proptest::bool::weighted(0.75).prop_map(|succeeds| MemberAction::Append { succeeds }),
         2 => (0..3_usize, any::<bool>())
-            .prop_map(|(appends, is_compacted)| Step::Move { appends, is_compacted }),
-        1 => Just(Step::DeleteGroup),
-        3 => Just(Step::Wait),
+            .prop_map(|(appends, is_compacted)| MemberAction::Move { appends, is_compacted }),
+        1 => Just(MemberAction::DeleteGroup),
+        3 => Just(MemberAction::Wait),
     ]
 }
 
@@ -213,14 +213,14 @@ impl World {
         self.take(effects);
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: MemberAction) {
         match step {
-            Step::Heartbeat { client, .. } if self.clients[client].request.is_some() => {}
-            Step::Heartbeat { client, is_response_lost } => {
+            MemberAction::Heartbeat { client, .. } if self.clients[client].request.is_some() => {}
+            MemberAction::Heartbeat { client, is_response_lost } => {
                 let heartbeat = self.heartbeat(client, self.clients[client].epoch);
                 self.send(heartbeat, Some((client, !is_response_lost)));
             }
-            Step::Repeat(client) => {
+            MemberAction::Repeat(client) => {
                 self.flush();
                 let heartbeat = self.heartbeat(client, self.clients[client].epoch);
                 let [first, second] = [false, true].map(|is_delivered| {
@@ -230,33 +230,33 @@ impl World {
                 });
                 assert_eq!(first, second);
             }
-            Step::Revoke(client) => {
+            MemberAction::Revoke(client) => {
                 self.clients[client].owned = self.clients[client].assigned.clone();
             }
-            Step::Subscribe { client, topics } => self.clients[client].topics = topics,
-            Step::Leave(client) => {
+            MemberAction::Subscribe { client, topics } => self.clients[client].topics = topics,
+            MemberAction::Leave(client) => {
                 let heartbeat = self.heartbeat(client, if client == 0 { -2 } else { -1 });
                 self.restart(client);
                 self.send(heartbeat, None);
             }
-            Step::Crash(client) => {
+            MemberAction::Crash(client) => {
                 let member_id = self.member_id(client);
                 self.restart(client);
                 self.fire(GroupTimer::Member { group_id: "g".into(), member_id });
             }
-            Step::Topic { topic, partitions } => {
+            MemberAction::Topic { topic, partitions } => {
                 let id = Uuid::from_u128(u128::try_from(topic).unwrap() + 1);
                 self.cluster.set_topic(TOPICS[topic], id, partitions);
                 self.machine.metadata = Box::new(self.cluster.clone());
             }
-            Step::Append { succeeds } => self.append(succeeds),
-            Step::Move { appends, is_compacted } => {
+            MemberAction::Append { succeeds } => self.append(succeeds),
+            MemberAction::Move { appends, is_compacted } => {
                 self.replace_coordinator(appends, is_compacted)
             }
-            Step::DeleteGroup => {
+            MemberAction::DeleteGroup => {
                 self.send(GroupCommand::DeleteGroup { group_id: "g".into() }, None)
             }
-            Step::Wait => self.now = TimestampMs(self.now.0 + 1_000),
+            MemberAction::Wait => self.now = TimestampMs(self.now.0 + 1_000),
         }
     }
 
@@ -270,9 +270,9 @@ impl World {
             }
         }
         for client in (0..CLIENTS).cycle().take(CLIENTS * 6) {
-            self.step(Step::Wait);
-            self.step(Step::Repeat(client));
-            self.step(Step::Revoke(client));
+            self.step(MemberAction::Wait);
+            self.step(MemberAction::Repeat(client));
+            self.step(MemberAction::Revoke(client));
         }
     }
 }

@@ -292,15 +292,15 @@ fn producer_reset_is_never_compacted_away() {
     run.bench.append(&run.lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
     run.sequences.clear();
     for value in 0..40 {
-        run.run(&Step::Write(vec![(1, Some(value))]));
+        run.run(&LogAction::Write(vec![(1, Some(value))]));
     }
-    run.run(&Step::Commit);
+    run.run(&LogAction::Commit);
     for _ in 0..3 {
-        run.run(&Step::Compact { hours: 2, few_keys: false });
+        run.run(&LogAction::Compact { hours: 2, few_keys: false });
         for value in 0..10 {
-            run.run(&Step::Write(vec![(1, Some(value))]));
+            run.run(&LogAction::Write(vec![(1, Some(value))]));
         }
-        run.run(&Step::Commit);
+        run.run(&LogAction::Commit);
     }
     let batches = super::tests::read_all(&run.lease);
     let is_reset = |batch: &RecordBatch| {
