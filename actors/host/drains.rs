@@ -113,8 +113,8 @@ impl Drains {
         mirror: &str,
     ) -> Option<BootstrapTarget> {
         image.bootstrap_port(mirror)?;
-        if image.mirrors.port_leads_here(mirror) {
-            Some(BootstrapTarget::Here)
+        if image.mirrors.port_leads_to_destination(mirror) {
+            Some(BootstrapTarget::Destination)
         } else if self.closed_until(mirror).is_some() {
             Some(BootstrapTarget::Nowhere)
         } else {

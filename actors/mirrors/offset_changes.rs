@@ -63,14 +63,20 @@ impl OffsetChanges {
         last.is_some_and(|(last, _)| *last != offset)
     }
 
-    /// Members kept a group at `here`, above the source's `offset`, which is yet to be noted.
-    /// After a start, or a reset at the source, the rewind stays due unless they keep consuming:
-    /// their sessions may simply not have expired yet.
-    pub(super) fn defer(&mut self, id: TopicIdPartition, group: &str, offset: i64, here: i64) {
+    /// Members kept a group at `at_destination`, above the source's `offset`, which is yet to be
+    /// noted. After a start, or a reset at the source, the rewind stays due unless they keep
+    /// consuming: their sessions may simply not have expired yet.
+    pub(super) fn defer(
+        &mut self,
+        id: TopicIdPartition,
+        group: &str,
+        offset: i64,
+        at_destination: i64,
+    ) {
         if let Some(known) = self.partitions.get_mut(&id)
             && (known.is_first || known.groups.get(group).is_some_and(|(last, _)| offset < *last))
         {
-            known.deferred.entry(group.to_owned()).or_insert(here);
+            known.deferred.entry(group.to_owned()).or_insert(at_destination);
         }
     }
 
@@ -79,10 +85,15 @@ impl OffsetChanges {
         self.partitions.get(&id).is_some_and(|known| !known.deferred.is_empty())
     }
 
-    /// Whether a deferred rewind applies to a group that is at the offset `here`.
-    pub(super) fn is_deferred(&self, id: TopicIdPartition, group: &str, here: i64) -> bool {
+    /// Whether a deferred rewind applies to a group that is at the offset `at_destination`.
+    pub(super) fn is_deferred(
+        &self,
+        id: TopicIdPartition,
+        group: &str,
+        at_destination: i64,
+    ) -> bool {
         let then = self.partitions.get(&id).and_then(|known| known.deferred.get(group));
-        then.is_some_and(|then| here <= *then)
+        then.is_some_and(|then| at_destination <= *then)
     }
 
     /// A group's offset was copied, or needs no copy.

@@ -99,13 +99,13 @@ fn taken(
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok();
     let (mut ordinary, mut mirrored) = (Vec::new(), Vec::new());
     for (name, listed) in &source.topics {
-        let Some(here) = image.topics.by_name(name) else { continue };
+        let Some(destination) = image.topics.by_name(name) else { continue };
         let is_meant = patterns.as_ref().is_some_and(|patterns| patterns.matches(name));
         // With the same id, the source's is a copy of the one here.
-        if !is_meant || listed.internal || here.id == listed.topic_id {
+        if !is_meant || listed.internal || destination.id == listed.topic_id {
             continue;
         }
-        match &here.mirror {
+        match &destination.mirror {
             None if image.mirrors.listing(mirror, name).is_none() => {
                 ordinary.push(name.to_string());
             }

@@ -51,11 +51,11 @@ pub enum Error {
     TopicIdInUse { topic_id: TopicId, used_by: TopicName },
     /// The name exists here under another id.
     #[error(
-        "Topic '{topic}' exists on this cluster with id {here}, but the source's has id \
+        "Topic '{topic}' exists on this cluster with id {destination_id}, but the source's has id \
          {source_id}. This cluster may have the only copy of its records, so keep the topic. \
          It cannot be failed back to the source's topic, or mirror that topic."
     )]
-    InconsistentTopicId { topic: String, here: TopicId, source_id: TopicId },
+    InconsistentTopicId { topic: String, destination_id: TopicId, source_id: TopicId },
     /// A name that no topic can have.
     #[error("{reason}")]
     InvalidTopic { reason: String },

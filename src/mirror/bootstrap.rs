@@ -6,7 +6,7 @@ pub enum BootstrapTarget {
     /// Connections are relayed to the source.
     Source = 1,
     /// They are served like those of this cluster's client listener.
-    Here = 2,
+    Destination = 2,
     /// They are refused, so that clients wait for the end of a drain.
     Nowhere = 3,
 }
@@ -19,14 +19,16 @@ impl BootstrapTarget {
 
     /// `None` for a mirror without a port.
     pub fn from_code(code: i8) -> Option<Self> {
-        [Self::Source, Self::Here, Self::Nowhere].into_iter().find(|target| target.code() == code)
+        [Self::Source, Self::Destination, Self::Nowhere]
+            .into_iter()
+            .find(|target| target.code() == code)
     }
 
     /// Its name in JSON and in logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Source => "source",
-            Self::Here => "here",
+            Self::Destination => "destination",
             Self::Nowhere => "nowhere",
         }
     }

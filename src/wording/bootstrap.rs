@@ -23,7 +23,7 @@ pub fn lines(description: &Description) -> Vec<String> {
     let line = |(mirror, port): (&String, &BootstrapPort)| {
         let state = match port.leads_to {
             BootstrapTarget::Source => "leads to the source",
-            BootstrapTarget::Here => "leads to this cluster",
+            BootstrapTarget::Destination => "leads to this cluster",
             BootstrapTarget::Nowhere => "refuses connections during a drain",
         };
         let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };
@@ -50,11 +50,11 @@ pub(crate) fn is_warning(note: &PortNote) -> bool {
 
 pub(crate) fn text(note: &PortNote) -> String {
     match note {
-        PortNote::LeadsHere => "Clients that connect to the mirror's bootstrap port are sent to \
-            this cluster."
+        PortNote::LeadsToDestination => "Clients that connect to the mirror's bootstrap port are \
+            sent to this cluster."
             .into(),
-        PortNote::WouldLeadHere => "Without --dry-run, clients that connect to the mirror's \
-            bootstrap port would be sent to this cluster."
+        PortNote::WouldLeadToDestination => "Without --dry-run, clients that connect to the \
+            mirror's bootstrap port would be sent to this cluster."
             .into(),
         PortNote::LeadsToSource => {
             "Clients that connect to the mirror's bootstrap port are sent to the source.".into()
@@ -67,7 +67,7 @@ pub(crate) fn text(note: &PortNote) -> String {
         PortNote::StillLeadsToSource { redirect_requested } => {
             not_redirected("the source", "--stop", *redirect_requested)
         }
-        PortNote::StillLeadsHere { redirect_requested } => {
+        PortNote::StillLeadsToDestination { redirect_requested } => {
             not_redirected("this cluster", "--start", *redirect_requested)
         }
         PortNote::SourceKeepsClients => LIVE_SOURCE.into(),

@@ -23,11 +23,11 @@ fn phrase(mismatch: &Mismatch, offset: i64) -> String {
         Mismatch::ControlRecord(location) => {
             format!("only {} it is a control record", place(*location))
         }
-        Mismatch::LeaderEpoch { source, here } => {
-            format!("leader epoch {source} at the source, {here} here")
+        Mismatch::LeaderEpoch { source, destination } => {
+            format!("leader epoch {source} at the source, {destination} here")
         }
-        Mismatch::Checksum { source, here } => format!(
-            "the same records in another batch (CRC {source:08x} at the source, {here:08x} here)"
+        Mismatch::Checksum { source, destination } => format!(
+            "the same records in another batch (CRC {source:08x} at the source, {destination:08x} here)"
         ),
         Mismatch::Fields(fields) => format!("another {}", fields.join(", ")),
         Mismatch::LongerBatch(location) => format!("the batch is longer {}", place(*location)),
@@ -42,7 +42,7 @@ fn phrase(mismatch: &Mismatch, offset: i64) -> String {
 fn place(location: Location) -> &'static str {
     match location {
         Location::Source => "at the source",
-        Location::Here => "here",
+        Location::Destination => "here",
     }
 }
 
@@ -63,9 +63,10 @@ mod tests {
         builder
     }
 
-    fn different(source: &BatchBuilder, here: &BatchBuilder) -> (i64, String) {
-        let found = Difference::of_batches(Some(&source.build_batch()), Some(&here.build_batch()))
-            .unwrap();
+    fn different(source: &BatchBuilder, destination: &BatchBuilder) -> (i64, String) {
+        let found =
+            Difference::of_batches(Some(&source.build_batch()), Some(&destination.build_batch()))
+                .unwrap();
         (found.offset, describe(&found))
     }
 

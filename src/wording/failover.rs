@@ -79,7 +79,8 @@ pub fn question(standby: &Standby, servers: &str) -> String {
 
 /// Where the applications go once the standby has taken over.
 pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
-    let leads_here = |port: &BootstrapPort| port.leads_to == BootstrapTarget::Here;
+    let leads_to_destination =
+        |port: &BootstrapPort| port.leads_to == BootstrapTarget::Destination;
     if standby.rows.iter().all(|row| row.forwarding.is_some()) {
         format!(
             "Applications that are already connected to the standby keep running. Point all \
@@ -90,7 +91,7 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str) -> String {
         .rows
         .iter()
         .flat_map(|row| &row.mirror_status.bootstrap)
-        .any(leads_here)
+        .any(leads_to_destination)
     {
         format!(
             "Clients that connect to the standby's bootstrap port are now sent to the standby, \

@@ -47,14 +47,14 @@ enum ForwardingRefusal {
         "A mirror that forwards writes has this name in its patterns, but the topic was deleted \
          on this cluster. Create it at the source, and add it with kafka-mirrors --start."
     )]
-    DeletedHere,
+    DeletedAtDestination,
 }
 
 impl ForwardingRefusal {
     fn code(self) -> ErrorCode {
         match self {
             ForwardingRefusal::Assignment => ErrorCode::InvalidReplicaAssignment,
-            ForwardingRefusal::DeletedHere => ErrorCode::PolicyViolation,
+            ForwardingRefusal::DeletedAtDestination => ErrorCode::PolicyViolation,
         }
     }
 }
@@ -112,7 +112,7 @@ fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Routes 
         }
         let Some(mirror) = reserved.mirror_of(name) else { continue };
         let route = if image.mirrors.listing(mirror, name) == Some(Listing::Excluded) {
-            Err(ForwardingRefusal::DeletedHere)
+            Err(ForwardingRefusal::DeletedAtDestination)
         } else if topic.assignments.is_empty() {
             Ok(mirror.clone())
         } else {

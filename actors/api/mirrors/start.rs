@@ -159,7 +159,7 @@ async fn try_start(
     let started: BTreeSet<String> = done.map(|topic| topic.name.clone()).collect();
     let turns_port = redirects && !started.is_empty() && all_succeeded(&results);
     admin::wait_until_seen(&context.broker.host, |image| {
-        !(turns_port && image.mirrors.port_leads_here(&mirror))
+        !(turns_port && image.mirrors.port_leads_to_destination(&mirror))
             && started.iter().all(|name| {
                 image.topics.by_name(name).is_some_and(|topic| topic.is_active_in(&mirror))
             })

@@ -40,7 +40,8 @@ pub async fn stop(
     let stopped = Vec::from_iter(succeeded(&response.topics));
     wait_for_desired(context, &stopped, MirrorDesired::Stopped).await;
     if redirects && !stopped.is_empty() && stopped.len() == response.topics.len() {
-        admin::wait_until_seen(host, |image| image.mirrors.port_leads_here(&mirror)).await;
+        admin::wait_until_seen(host, |image| image.mirrors.port_leads_to_destination(&mirror))
+            .await;
     }
     response
 }

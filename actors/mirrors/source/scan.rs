@@ -164,14 +164,14 @@ impl MetadataScan {
     pub fn with_local_ids(mut self, image: &MetadataImage) -> MetadataScan {
         for (name, topic) in &mut self.topics {
             let SourceTopic::Found { topic_id: found, .. } = topic else { continue };
-            let Some(here) = image.topics.id_of(name).filter(|_| !found.is_zero()) else {
+            let Some(destination) = image.topics.id_of(name).filter(|_| !found.is_zero()) else {
                 continue;
             };
-            let known = image.mirrors.source_topic_id(here);
+            let known = image.mirrors.source_topic_id(destination);
             if known.is_zero() {
-                self.first_ids.insert(here, std::mem::replace(found, TopicId::ZERO));
+                self.first_ids.insert(destination, std::mem::replace(found, TopicId::ZERO));
             } else if known == *found {
-                *found = here;
+                *found = destination;
             }
         }
         self

@@ -135,9 +135,9 @@ pub(super) async fn commit(
         // Consumers begin as soon as an awaited offset is stored, so it must be the final one.
         offsets.retain(|id, found| {
             let is_released = release.is_none_or(|release| release.offset(group, *id).is_some());
-            let here = located.offsets.get(&(*id, found.offset));
-            here.is_some_and(|here| {
-                !is_awaited(group, *id) || (is_released && here.offset >= found.offset)
+            let at_destination = located.offsets.get(&(*id, found.offset));
+            at_destination.is_some_and(|at_destination| {
+                !is_awaited(group, *id) || (is_released && at_destination.offset >= found.offset)
             })
         });
     }
@@ -172,12 +172,19 @@ fn note_results(
             let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 let is_refused = is_in_use && due[group].contains_key(id);
-                match known[group].get(id).filter(|here| is_refused && **here > found.offset) {
-                    Some(here) => changes.defer(*id, group, found.offset, *here),
+                match known[group]
+                    .get(id)
+                    .filter(|at_destination| is_refused && **at_destination > found.offset)
+                {
+                    Some(at_destination) => {
+                        changes.defer(*id, group, found.offset, *at_destination)
+                    }
                     None => changes.end_deferral(*id, group),
                 }
                 changes.note(*id, group, found.offset, now);
-                let is_ahead = known[group].get(id).is_some_and(|here| *here > found.offset);
+                let is_ahead = known[group]
+                    .get(id)
+                    .is_some_and(|at_destination| *at_destination > found.offset);
                 if is_ahead && !due[group].contains_key(id) {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
@@ -229,16 +236,16 @@ fn due_offsets(
         let known = known.get(group)?;
         let mut offsets = offsets.clone();
         offsets.retain(|id, found| match known.get(id) {
-            Some(here) if found.offset < *here => {
+            Some(at_destination) if found.offset < *at_destination => {
                 let has_moved =
                     origins.has_moved(group, *id) && image.forwards_writes(id.topic_id);
                 let may_rewind = match has_moved {
                     true => changes.has_changed(*id, group, found.offset),
                     false => changes.may_rewind(*id, group, found.offset),
                 };
-                may_rewind || changes.is_deferred(*id, group, *here)
+                may_rewind || changes.is_deferred(*id, group, *at_destination)
             }
-            here => here != Some(&found.offset),
+            at_destination => at_destination != Some(&found.offset),
         });
         Some((group.clone(), offsets))
     });
@@ -257,24 +264,26 @@ fn hold_back(
     let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (group, offsets) in due {
         offsets.retain(|id, found| {
-            let here = known[group].get(id).copied();
-            if here.is_some_and(|here| found.offset < here) {
+            let at_destination = known[group].get(id).copied();
+            if at_destination.is_some_and(|at_destination| found.offset < at_destination) {
                 return true;
             }
             if let Some(released) = release.offset(group, *id) {
                 found.clone_from(released);
-                return here.is_none_or(|here| here < found.offset);
+                return at_destination.is_none_or(|at_destination| at_destination < found.offset);
             }
             // Its consumers are waiting, and would begin with any offset that is stored.
             if is_awaited(group, *id) {
                 return true;
             }
             let start = release.log_starts.get(id).map_or(START, |start| start.0);
-            if here.is_none_or(|here| here <= start) && start < found.offset {
+            if at_destination.is_none_or(|at_destination| at_destination <= start)
+                && start < found.offset
+            {
                 at_log_start.entry(id.topic_id).or_default().insert(group.clone());
             }
             *found = SourceOffset { offset: START, metadata: String::new() };
-            here.is_none()
+            at_destination.is_none()
         });
     }
     at_log_start
@@ -404,15 +413,18 @@ fn commit_request(
 ) -> OffsetCommitRequest {
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (id, found) in offsets {
-        let Some(here) = located.get(&(*id, found.offset)) else { continue };
+        let Some(at_destination) = located.get(&(*id, found.offset)) else { continue };
         // A lagging copy is no reason to rewind.
-        if known.get(id).is_some_and(|known| (here.offset..=found.offset).contains(known)) {
+        if known
+            .get(id)
+            .is_some_and(|known| (at_destination.offset..=found.offset).contains(known))
+        {
             continue;
         }
         topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {
             partition_index: id.partition.0,
-            committed_offset: here.offset,
-            committed_leader_epoch: here.leader_epoch,
+            committed_offset: at_destination.offset,
+            committed_leader_epoch: at_destination.leader_epoch,
             committed_metadata: Some(found.metadata.clone()),
         });
     }
@@ -485,9 +497,10 @@ mod tests {
         let found = |offset| SourceOffset { offset, metadata: "m".to_owned() };
         let offsets = BTreeMap::from([(id(0), found(9)), (id(1), found(9)), (id(2), found(9))]);
         let known = BTreeMap::from([(id(0), 4), (id(1), 7)]);
-        let here = |offset| LocatedOffset { offset, leader_epoch: 2 };
+        let at_destination = |offset| LocatedOffset { offset, leader_epoch: 2 };
         // Partition 1 has only been copied up to what is committed, and 2 has no leader.
-        let located = BTreeMap::from([((id(0), 9), here(8)), ((id(1), 9), here(7))]);
+        let located =
+            BTreeMap::from([((id(0), 9), at_destination(8)), ((id(1), 9), at_destination(7))]);
         let request = commit_request("g", &offsets, &known, &located);
         let partitions = &request.topics[0].partitions;
         assert_eq!((request.topics.len(), partitions.len()), (1, 1));

@@ -178,8 +178,10 @@ pub fn differences(
     theirs: &ExplicitSettings,
     is_copy: bool,
 ) -> Vec<Item> {
-    let pairs = theirs.iter().filter_map(|(name, there)| Some((name, there, ours.get(name)?)));
-    let differing = pairs.filter(|(_, there, here)| differs(there, here));
+    let pairs =
+        theirs.iter().filter_map(|(name, at_source)| Some((name, at_source, ours.get(name)?)));
+    let differing =
+        pairs.filter(|(_, at_source, at_destination)| differs(at_source, at_destination));
     let items = differing.map(|(key, original, local)| {
         let (key, original, local) = (key.clone(), original.clone(), local.clone());
         match is_copy && key.starts_with("retention.") {

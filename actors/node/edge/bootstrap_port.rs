@@ -131,7 +131,7 @@ impl BootstrapPortArgs {
             first => usize::from(first) + image.bootstrap_port_offset(host.node_id(), advertised),
         };
         let target = match host.drains.bootstrap_target(&image, &self.mirror)? {
-            BootstrapTarget::Here => BootstrapTarget::Here,
+            BootstrapTarget::Destination => BootstrapTarget::Destination,
             _ if image.is_mirror_held(&self.mirror) => BootstrapTarget::Nowhere,
             target => target,
         };
@@ -168,7 +168,7 @@ impl BootstrapPortArgs {
             host.runtimes.data.spawn(serving);
         };
         // A redirect keeps the socket open, because a client that is refused would back off.
-        let redirected = PortSpec { target: BootstrapTarget::Here, ..spec };
+        let redirected = PortSpec { target: BootstrapTarget::Destination, ..spec };
         let following = async {
             if spec != redirected {
                 self.report_open(spec, &socket);

@@ -34,7 +34,7 @@ pub struct MirrorImage {
     /// The patterns that stops have removed from `mirror.topics.include`.
     pub stopped_patterns: Vec<String>,
     /// Whether its bootstrap port leads to this cluster instead of the source.
-    pub port_leads_here: bool,
+    pub port_leads_to_destination: bool,
     /// See [`MetadataImage::is_mirror_held`].
     pub has_hold: bool,
     /// When it was protected.
@@ -55,8 +55,8 @@ impl MirrorsImage {
     }
 
     /// Whether a stop has redirected a mirror's clients to this cluster.
-    pub fn port_leads_here(&self, mirror: &str) -> bool {
-        self.get(mirror).is_some_and(|image| image.port_leads_here)
+    pub fn port_leads_to_destination(&self, mirror: &str) -> bool {
+        self.get(mirror).is_some_and(|image| image.port_leads_to_destination)
     }
 
     /// The patterns that stops have removed from a mirror, and that a failback restores.
@@ -193,7 +193,8 @@ impl MetadataImage {
     }
 
     pub(super) fn replay_clients_redirected(&mut self, record: &MirrorClientsRedirected) {
-        self.mirrors.update(&record.mirror, |mirror| mirror.port_leads_here = record.leads_here);
+        self.mirrors
+            .update(&record.mirror, |mirror| mirror.port_leads_to_destination = record.leads_here);
     }
 
     pub(super) fn replay_mirror_hold(&mut self, record: &MirrorHold) {

@@ -80,7 +80,7 @@ impl MetadataImage {
                 let record = MirrorHold { mirror: mirror.clone(), is_held: true };
                 records.push(MetadataRecord::MirrorHold(record));
             }
-            if image.port_leads_here {
+            if image.port_leads_to_destination {
                 let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };
                 records.push(MetadataRecord::MirrorClientsRedirected(record));
             }

@@ -78,7 +78,7 @@ impl MetadataImage {
         }
         let succeeds = codes.len() > 0 && codes.all(|code| code == 0);
         let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here };
-        Ok((succeeds && self.mirrors.port_leads_here(mirror) != leads_here)
+        Ok((succeeds && self.mirrors.port_leads_to_destination(mirror) != leads_here)
             .then_some(MetadataRecord::MirrorClientsRedirected(record)))
     }
 }

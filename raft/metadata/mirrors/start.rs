@@ -287,8 +287,8 @@ impl MetadataImage {
         let mirror = start.mirror;
         let source_id = TopicId(requested.topic_id);
         if !self.may_be_same_topic(topic.id, source_id) {
-            let (topic, here) = (topic.name.to_string(), topic.id);
-            return Err(Error::InconsistentTopicId { topic, here, source_id });
+            let (topic, destination_id) = (topic.name.to_string(), topic.id);
+            return Err(Error::InconsistentTopicId { topic, destination_id, source_id });
         }
         check_partition_count(topic, requested)?;
         let mut records = Vec::new();

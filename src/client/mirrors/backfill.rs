@@ -70,7 +70,7 @@ pub struct Backfill<'a> {
     admin: &'a MirrorAdmin,
     store: Store<'a>,
     /// A client of the destination cluster.
-    here: Admin,
+    destination: Admin,
     source: Admin,
     /// The selected topics, including those that an earlier run has finished.
     topic_names: Vec<String>,
@@ -102,7 +102,7 @@ impl<'a> Backfill<'a> {
         let opening = Backfill::open_topics(admin, source, options, now, on_event);
         let mut backfill = Box::pin(opening).await?;
         backfill.set_finished_topics_aside();
-        Box::pin(backfill.check_logs_here(|_| true)).await?;
+        Box::pin(backfill.check_logs_at_destination(|_| true)).await?;
         backfill.warn_of_unmirrored_topics().await?;
         backfill.warn_of_expired_tombstones().await?;
         Ok(backfill)
@@ -124,18 +124,19 @@ impl<'a> Backfill<'a> {
             return Err(Error::SourceNotReady);
         }
         check_cluster(admin, &options.mirror, source.client()).await?;
-        let here = Admin::new(admin.client().clone(), TIMEOUT);
-        let mut partitions = Box::pin(topics::open(&here, &source, &rows, options, now)).await?;
+        let destination = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut partitions =
+            Box::pin(topics::open(&destination, &source, &rows, options, now)).await?;
         let store = Store::new(admin, &options.mirror);
         store.load(&mut partitions).await?;
         let mirror = Resource { kind: MIRROR, name: options.mirror.clone() };
-        let settings = here.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
+        let settings = destination.settings(&mirror, &[config::TRANSACTIONAL_IDS]).await?;
         Ok(Backfill {
             options,
             events: Events::new(on_event),
             admin,
             store,
-            here,
+            destination,
             source,
             topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
             partitions,
@@ -261,7 +262,7 @@ impl<'a> Backfill<'a> {
         if let Some(refusal) = self.compare_offsets(&mut groups).await? {
             return Err(Error::Refused(vec![refusal]));
         }
-        Box::pin(self.check_logs_here(|_| true)).await?;
+        Box::pin(self.check_logs_at_destination(|_| true)).await?;
         // Check only after reading the offsets, so that the check covers every write that was made
         // before these offsets were committed.
         Box::pin(self.check_nothing_stays_behind()).await?;
@@ -303,7 +304,7 @@ impl<'a> Backfill<'a> {
 
     async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
         let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
-        Ok(self.here.settings(&mirror, keys).await?)
+        Ok(self.destination.settings(&mirror, keys).await?)
     }
 
     fn ids(&self) -> Vec<TopicPartition> {

@@ -19,8 +19,8 @@ const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an operator should know about the port after a stop or a start, or after a preview.
 #[derive(Debug)]
 pub enum PortNote {
-    LeadsHere,
-    WouldLeadHere,
+    LeadsToDestination,
+    WouldLeadToDestination,
     LeadsToSource,
     WouldLeadToSource,
     /// A stop has not redirected the clients.
@@ -28,7 +28,7 @@ pub enum PortNote {
         redirect_requested: bool,
     },
     /// A start has not redirected the clients.
-    StillLeadsHere {
+    StillLeadsToDestination {
         redirect_requested: bool,
     },
     /// The source is alive, so the clients that are connected to it stay there.
@@ -59,10 +59,10 @@ pub(super) async fn stop_notes(
     is_source_alive: bool,
 ) -> Vec<PortNote> {
     let Some(port) = description.port(request.mirror) else { return Vec::new() };
-    let direction = if port.leads_to == BootstrapTarget::Here {
-        PortNote::LeadsHere
+    let direction = if port.leads_to == BootstrapTarget::Destination {
+        PortNote::LeadsToDestination
     } else if request.redirect_clients && is_preview {
-        PortNote::WouldLeadHere
+        PortNote::WouldLeadToDestination
     } else {
         return vec![PortNote::StillLeadsToSource {
             redirect_requested: request.redirect_clients,
@@ -99,8 +99,10 @@ pub async fn start_notes(
     };
     let direction = if request.redirect_clients && is_preview {
         PortNote::WouldLeadToSource
-    } else if port.leads_to == BootstrapTarget::Here {
-        return vec![PortNote::StillLeadsHere { redirect_requested: request.redirect_clients }];
+    } else if port.leads_to == BootstrapTarget::Destination {
+        return vec![PortNote::StillLeadsToDestination {
+            redirect_requested: request.redirect_clients,
+        }];
     } else if request.redirect_clients {
         PortNote::LeadsToSource
     } else {

@@ -47,12 +47,12 @@ fn mark_rows(status: &SourceStatus, rows: &mut [PartitionRow]) {
         .map(|status| ((status.topic_name.as_str(), status.partition_index), status))
         .collect();
     for row in rows.iter_mut().filter(|row| is_current(row)) {
-        if let Some(&there) = found.get(&(row.topic.as_str(), row.partition)) {
-            let end = known(there.log_end_offset);
+        if let Some(&source) = found.get(&(row.topic.as_str(), row.partition)) {
+            let end = known(source.log_end_offset);
             let lag = end.zip(row.destination.end_offset).map(|(end, copied)| end - copied);
             row.source.end_offset = row.source.end_offset.max(end);
             row.lag = row.lag.max(lag);
-            row.source.min_isr = match (there.is_below_min_isr, there.is_min_isr_unknown) {
+            row.source.min_isr = match (source.is_below_min_isr, source.is_min_isr_unknown) {
                 (true, _) => MinIsr::Below,
                 (false, true) => MinIsr::Unknown,
                 (false, false) => MinIsr::Met,

@@ -33,10 +33,12 @@ pub struct OtherCluster {
 
 /// The source has deleted the topic and created it again.
 #[derive(Debug, thiserror::Error)]
-#[error("the source has another topic of this name (id {at_source}, but {here} on this cluster)")]
+#[error(
+    "the source has another topic of this name (id {at_source}, but {destination} on this cluster)"
+)]
 pub struct OtherTopic {
     pub at_source: TopicId,
-    pub here: TopicId,
+    pub destination: TopicId,
 }
 
 /// Refuses a cluster other than the mirror's source.
@@ -59,15 +61,19 @@ pub async fn check_cluster(
 /// Refuses a topic that the source has deleted and created again.
 pub fn check_same_topic(
     source: &Topic,
-    here: &Topic,
+    destination: &Topic,
     row: &PartitionRow,
 ) -> Result<(), OtherTopic> {
     let at_source = source.id();
-    let here = here.id();
+    let destination = destination.id();
     // Sources before Kafka 2.8 have no topic ids, and get them in an upgrade.
-    let mirrored = row.source.topic_id.unwrap_or(here);
-    if !at_source.is_zero() && !mirrored.is_zero() && at_source != mirrored && at_source != here {
-        return Err(OtherTopic { at_source, here });
+    let mirrored = row.source.topic_id.unwrap_or(destination);
+    if !at_source.is_zero()
+        && !mirrored.is_zero()
+        && at_source != mirrored
+        && at_source != destination
+    {
+        return Err(OtherTopic { at_source, destination });
     }
     Ok(())
 }

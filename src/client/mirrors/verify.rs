@@ -127,20 +127,21 @@ impl Verifier<'_> {
     async fn open_topics(&self, rows: &[&PartitionRow]) -> Vec<PairResult> {
         let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
         let source_rate = Rate::new(self.rate_mb);
-        let rate_here = Rate::new(self.rate_mb);
+        let destination_rate = Rate::new(self.rate_mb);
         let source_topics = Topic::open_all(self.source, &names).await;
-        let topics_here = Topic::open_all(self.admin.client(), &names).await;
-        let topics = source_topics.into_iter().zip(topics_here);
-        let pairs = topics.zip(rows).map(async |((at_source, here), row)| {
+        let destination_topics = Topic::open_all(self.admin.client(), &names).await;
+        let topics = source_topics.into_iter().zip(destination_topics);
+        let pairs = topics.zip(rows).map(async |((at_source, destination), row)| {
             let pair = Pair {
                 source: at_source.map_err(TopicError::OpenAtSource)?,
-                here: here.map_err(TopicError::OpenHere)?,
+                destination: destination.map_err(TopicError::OpenAtDestination)?,
                 compacted: self.is_compacted_anywhere(&row.topic).await?,
                 source_rate: source_rate.clone(),
-                rate_here: rate_here.clone(),
+                destination_rate: destination_rate.clone(),
                 limits: BTreeMap::new(),
             };
-            source::check_same_topic(&pair.source, &pair.here, row).map_err(TopicError::from)?;
+            source::check_same_topic(&pair.source, &pair.destination, row)
+                .map_err(TopicError::from)?;
             PairResult::Ok(pair)
         });
         stream::iter(pairs).buffered(IN_FLIGHT_MAX).collect().await
@@ -150,7 +151,7 @@ impl Verifier<'_> {
         if is_compacted(self.source, topic).await.map_err(TopicError::PolicyAtSource)? {
             return Ok(true);
         }
-        is_compacted(self.admin.client(), topic).await.map_err(TopicError::PolicyHere)
+        is_compacted(self.admin.client(), topic).await.map_err(TopicError::PolicyAtDestination)
     }
 
     /// Compares many partitions at once, so that they share their round trips. The results are in
@@ -165,7 +166,7 @@ impl Verifier<'_> {
                 (self.on_progress)(Progress {
                     partitions_done: done.get(),
                     partitions_total: partitions.len(),
-                    topic: pair.here.name(),
+                    topic: pair.destination.name(),
                     partition,
                     remaining,
                 });

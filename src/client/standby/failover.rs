@@ -94,7 +94,7 @@ impl Standby {
     /// Whether there is a bootstrap port that no stop has turned to the standby.
     pub fn port_leads_to_source(&self) -> bool {
         let mut ports = self.rows.iter().flat_map(|row| &row.mirror_status.bootstrap);
-        ports.any(|port| port.leads_to != BootstrapTarget::Here)
+        ports.any(|port| port.leads_to != BootstrapTarget::Destination)
     }
 
     /// The names of the mirror's topics.

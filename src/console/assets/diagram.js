@@ -25,7 +25,7 @@ export function diagram(mirror, cluster) {
       clients("source")),
     connection(mirror),
     site("Standby (this cluster)", brokers.map((node) => node.address),
-      size, isOver && "good", access(mirror), clients("here")));
+      size, isOver && "good", access(mirror), clients("destination")));
 }
 
 function site(title, addresses, detail, look, ...badges) {

@@ -72,7 +72,7 @@ function copyable(text, label) {
 }
 
 function clients(mirror, { bootstrap_port, listeners }, redirect) {
-  if (mirror.port_leads_to === "here" && bootstrap_port) {
+  if (mirror.port_leads_to === "destination" && bootstrap_port) {
     return [
       h("p", "Clients that connect to the standby's bootstrap port are now sent to the " +
         "standby. They keep their ", h("code", "bootstrap.servers"), ":"),

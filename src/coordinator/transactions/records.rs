@@ -76,7 +76,7 @@ pub(super) fn record(
     };
     let has_tagged_fields = state.previous.is_some()
         || state.next_id.is_some()
-        || state.issuer != Issuer::Here
+        || state.issuer != Issuer::Local
         || state.protocol != TransactionProtocol::Classic
         || state.mirror_truncations != 0;
     let version = i16::from(level >= 1 || has_tagged_fields);

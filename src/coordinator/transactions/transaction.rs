@@ -55,7 +55,7 @@ impl Phase {
 #[repr(i8)]
 pub(super) enum Issuer {
     /// This cluster.
-    Here = 0,
+    Local = 0,
     /// A mirror's source. Only such a producer may begin a forwarded transaction.
     Source = 1,
     /// The id is a source's, but epochs are counted here now. It is replaced at the next
@@ -68,7 +68,7 @@ pub(super) enum Issuer {
 
 impl Issuer {
     pub(super) const ALL: [Issuer; 4] =
-        [Issuer::Here, Issuer::Source, Issuer::FormerSource, Issuer::Revoked];
+        [Issuer::Local, Issuer::Source, Issuer::FormerSource, Issuer::Revoked];
 }
 
 /// What a forwarded transaction has until only the markers of its groups are missing.
@@ -149,7 +149,7 @@ impl Transaction {
     pub(super) fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
         Transaction {
             producer,
-            issuer: Issuer::Here,
+            issuer: Issuer::Local,
             forwarding: None,
             previous: None,
             next_id: None,
@@ -252,7 +252,7 @@ impl Transaction {
             ..Transaction::empty(now, producer, timeout_ms)
         };
         let producer = if is_owner { next_epoch(self.producer) } else { self.producer };
-        if producer.epoch > LAST_EPOCH || producer.id < first_id || self.issuer != Issuer::Here {
+        if producer.epoch > LAST_EPOCH || producer.id < first_id || self.issuer != Issuer::Local {
             let previous = Producer { epoch: LAST_EPOCH, ..producer };
             return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(previous)));
         }
@@ -316,7 +316,7 @@ impl Transaction {
                 // Flink would take PRODUCER_FENCED to mean that its commit had succeeded before.
                 _ if decided != end
                     && end == TransactionEnd::Commit
-                    && self.issuer != Issuer::Here =>
+                    && self.issuer != Issuer::Local =>
                 {
                     refuse(ErrorCode::InvalidProducerIdMapping)
                 }
@@ -357,8 +357,8 @@ impl Transaction {
             started,
             ..self.prepared(now, end, EpochPerTransaction)
         };
-        if producer.epoch == LAST_EPOCH || self.issuer != Issuer::Here {
-            let issuer = Issuer::Here;
+        if producer.epoch == LAST_EPOCH || self.issuer != Issuer::Local {
+            let issuer = Issuer::Local;
             return with_fresh_id(fresh_id, |id| Transaction { issuer, ..prepared(Some(id)) });
         }
         RequestAction::Write(prepared(None))

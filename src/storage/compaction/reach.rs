@@ -115,18 +115,30 @@ mod tests {
 
     #[test]
     fn only_what_says_more_is_kept() {
-        let (here, source) = (false, true);
+        let (destination, source) = (false, true);
         let cases: [(&[_], i64, &[_]); 6] = [
             // The same leader's compaction went on.
-            (&[(10, 1, here), (20, 1, here), (15, 1, here)], 0, &[(20, 1, here)]),
+            (
+                &[(10, 1, destination), (20, 1, destination), (15, 1, destination)],
+                0,
+                &[(20, 1, destination)],
+            ),
             // Another leader's: the records of the first are still to be compared.
-            (&[(10, 1, here), (20, 2, here)], 5, &[(10, 1, here), (20, 2, here)]),
-            (&[(10, 1, here), (8, 2, here)], 5, &[(10, 1, here)]),
+            (
+                &[(10, 1, destination), (20, 2, destination)],
+                5,
+                &[(10, 1, destination), (20, 2, destination)],
+            ),
+            (&[(10, 1, destination), (8, 2, destination)], 5, &[(10, 1, destination)]),
             // The log has them all.
-            (&[(10, 1, here), (20, 2, here)], 20, &[(20, 2, here)]),
+            (&[(10, 1, destination), (20, 2, destination)], 20, &[(20, 2, destination)]),
             // Only a truncation below what was read here always starts the log over.
-            (&[(10, 1, here), (20, 1, source)], 20, &[(10, 1, here), (20, 1, source)]),
-            (&[(10, 1, source), (20, 1, here)], 20, &[(20, 1, here)]),
+            (
+                &[(10, 1, destination), (20, 1, source)],
+                20,
+                &[(10, 1, destination), (20, 1, source)],
+            ),
+            (&[(10, 1, source), (20, 1, destination)], 20, &[(20, 1, destination)]),
         ];
         for (reaches, log_end, expected) in cases {
             assert_eq!(known(reaches, log_end, 10), expected, "{reaches:?}, log end {log_end}");

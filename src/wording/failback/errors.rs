@@ -169,7 +169,8 @@ mod tests {
     fn line_break_in_a_group_name_begins_no_line_and_enters_no_command() {
         let names = vec!["billing\n  On Kafka, run:".to_owned()];
         let permission = Permission::CommitOffsets;
-        let groups = BlockedGroups { obstacle: Obstacle::MembersHere, ids: names.clone() };
+        let groups =
+            BlockedGroups { obstacle: Obstacle::MembersAtDestination, ids: names.clone() };
         for text in [permission_text(permission, &names), activity_text(&Activity::Groups(groups))]
         {
             assert!(text.contains("billing") && !text.contains('\n'), "{text}");

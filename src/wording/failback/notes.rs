@@ -109,10 +109,10 @@ fn topic_remarks(topic: &TopicReport) -> Vec<String> {
     if topic.has_append_time {
         remark("records get new timestamps on Kafka (LogAppendTime).");
     }
-    if topic.partitions_here > topic.partitions_at_source {
+    if topic.destination_partitions > topic.partitions_at_source {
         remark("the partitions that were added on the standby are added on Kafka.");
     }
-    if topic.partitions_here < topic.partitions_at_source {
+    if topic.destination_partitions < topic.partitions_at_source {
         remark("Kafka has more partitions, which are left as they are.");
     }
     remarks

@@ -35,7 +35,7 @@ pub(super) fn blocked_groups_text(groups: &BlockedGroups) -> String {
     let description = match groups.obstacle {
         Obstacle::Excluded => "left out by the mirror's group patterns",
         Obstacle::Unsupported => "left out because Kafka serves no share groups",
-        Obstacle::MembersHere => "with members on the standby",
+        Obstacle::MembersAtDestination => "with members on the standby",
         Obstacle::StaysAtSource => "that run on Kafka, and have not committed on the standby",
         Obstacle::MembersAtSource => "with members on Kafka",
     };

@@ -307,8 +307,8 @@ def fail_back(old, new, topic, start=0):
     """Mirrors the topic back; the old cluster then has everything from `start` on."""
     old.mirrors().start("back", topic, discard=True)
     old.mirrors().wait_state("back", topic, "MIRRORING", lag=0, timeout=60)
-    there = [one for one in load.read_all(new.bootstrap, topic, 1) if one[1] >= start]
-    assert load.read_all(old.bootstrap, topic, 1) == there
+    at_source = [one for one in load.read_all(new.bootstrap, topic, 1) if one[1] >= start]
+    assert load.read_all(old.bootstrap, topic, 1) == at_source
 
 
 @pytest.mark.mirroring
@@ -420,8 +420,8 @@ def test_start_below_the_log_start_leaves_no_hole(two, unique):
     assert refused.returncode == 1 and "31 record" in refused.stderr, refused
     new.mirrors().start("there", topic, discard=True)
     new.mirrors().wait_state("there", topic, "MIRRORING", lag=0)
-    there = load.read_all(two[0].bootstrap, topic, 1)
-    assert load.read_all(new.bootstrap, topic, 1) == there[100:]
+    at_source = load.read_all(two[0].bootstrap, topic, 1)
+    assert load.read_all(new.bootstrap, topic, 1) == at_source[100:]
 
 
 @pytest.mark.mirroring

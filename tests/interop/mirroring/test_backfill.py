@@ -306,9 +306,9 @@ def test_log_append_time_gives_new_timestamps_and_the_dry_run_says_so(trip, stan
     trip.transact(3)
     assert "LogAppendTime" in str(trip.push("--dry-run")["notes"])
     trip.push(*READ_ONLY)
-    here, there = trip.read(standby), trip.read(trip.kafka)
-    assert [it[:5] for it in here] == [it[:5] for it in there]
-    assert there[10].timestamp > here[-1].timestamp
+    at_destination, at_source = trip.read(standby), trip.read(trip.kafka)
+    assert [it[:5] for it in at_destination] == [it[:5] for it in at_source]
+    assert at_source[10].timestamp > at_destination[-1].timestamp
     trip.assert_standby_again()
 
 
@@ -682,7 +682,8 @@ def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_backfilled_too(roug
 
 
 @pytest.mark.long
-def test_backfilled_records_that_kafka_lost_and_overwrote_are_not_discarded_here(rough, standby):
+def test_backfilled_records_that_kafka_lost_and_overwrote_are_not_discarded_locally(rough,
+                                                                                    standby):
     rough.fail_over()
     with lost_in_a_power_cut(rough):
         rough.write(standby, 5)

@@ -227,40 +227,40 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
 def test_drain_waits_for_members_that_block_the_offset_sync(source, destination, unique, tmp_path):
     mirrored = Mirrored(source, destination, unique("moved"))
     topic, manual = mirrored.topic, {"enable.auto.commit": False}
-    with member(destination, topic, **manual) as here:
-        read(here, [], here.assignment)
-        with member(source, topic, **manual) as there:
-            read(there, [], there.assignment)
-            commit(there, topic, 90)
+    with member(destination, topic, **manual) as at_destination:
+        read(at_destination, [], at_destination.assignment)
+        with member(source, topic, **manual) as at_source:
+            read(at_source, [], at_source.assignment)
+            commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
             wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
             notes = "".join(mirrored.json("--stop", "--dry-run")["notes"])
             assert f"groups that had members on the standby: {topic}" in notes
-            here.close()
+            at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
     assert "had members on the standby" not in drain.tail()
-    with member(destination, topic, **manual) as here:
-        assert here.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
+    with member(destination, topic, **manual) as at_destination:
+        assert at_destination.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
 
 
 @pytest.mark.long
 def test_drain_sees_consumer_groups_of_heliograph(single, destination, unique, tmp_path):
     mirrored = Mirrored(single, destination, unique("newer"))
     topic, settings = mirrored.topic, {"enable.auto.commit": False, "group.protocol": "consumer"}
-    with (member(destination, topic, **settings) as here,
-          member(single, topic, **settings) as there):
-        read(here, [], here.assignment)
-        read(there, [], there.assignment)
-        commit(there, topic, 90)
+    with (member(destination, topic, **settings) as at_destination,
+          member(single, topic, **settings) as at_source):
+        read(at_destination, [], at_destination.assignment)
+        read(at_source, [], at_source.assignment)
+        commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
             wait_shown(drain, f"groups with members: {topic}")
-            there.close()
+            at_source.close()
             wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
-            here.close()
+            at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
-    with member(destination, topic, **settings) as here:
+    with member(destination, topic, **settings) as at_destination:
         keys = []
-        read(here, keys, lambda: keys)
+        read(at_destination, keys, lambda: keys)
         assert keys == [-10]
 
 

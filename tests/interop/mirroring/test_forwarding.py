@@ -88,8 +88,8 @@ def test_killed_source_loses_and_repeats_nothing(destination, programs, start_pr
             cli.must("--delete", "--mirror", topic)
             if kills > 1:
                 kafka.restart()
-                there = load.read_all(kafka.bootstrap, topic, PARTITIONS)
-                load.assert_kept(forwarded, there, f"{topic} at the source")
+                at_source = load.read_all(kafka.bootstrap, topic, PARTITIONS)
+                load.assert_kept(forwarded, at_source, f"{topic} at the source")
 
 
 @contextlib.contextmanager
@@ -156,8 +156,9 @@ def test_rolling_migration_fails_no_send(source, destination, programs, start_pr
         harness.eventually(lambda: set(read) == set(keys), 60, "the group's last record")
     assert len(read) == len(keys), "the group has read records twice"
     ends = [it["lastMirroredOffset"] for it in partitions]
-    here, there = (load.read_all(it.bootstrap, topic, PARTITIONS) for it in (destination, source))
-    assert sorted(there) == sorted(it for it in here if it[1] <= ends[it[0]])
+    at_destination, at_source = (load.read_all(it.bootstrap, topic, PARTITIONS)
+                                 for it in (destination, source))
+    assert sorted(at_source) == sorted(it for it in at_destination if it[1] <= ends[it[0]])
 
 
 def test_reports_name_direct_writers_and_count_their_records(source, destination, unique):
@@ -188,28 +189,29 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     cli = destination.mirrors()
     cli.create(stem, source.bootstrap, **FORWARD)
     cli.must("--start", "--mirror", stem, "--topics", f"{stem}.*", "--wait")
-    here, there = harness.admin(destination.bootstrap), harness.admin(source.bootstrap)
+    at_destination, at_source = harness.admin(destination.bootstrap), harness.admin(source.bootstrap)
 
     def partition_counts(topic):
-        found = [admin.list_topics(timeout=30).topics.get(topic) for admin in (there, here)]
+        found = [admin.list_topics(timeout=30).topics.get(topic)
+                 for admin in (at_source, at_destination)]
         return [len(listed.partitions) if listed else 0 for listed in found]
 
     new = [NewTopic(created, 1, config={"retention.ms": "-1"})]
-    here.create_topics(new, validate_only=True)[created].result(30)
+    at_destination.create_topics(new, validate_only=True)[created].result(30)
     assert partition_counts(created) == [0, 0]
-    here.create_topics(new)[created].result(30)
+    at_destination.create_topics(new)[created].result(30)
     assert partition_counts(created) == [1, 1]
-    [settings] = here.describe_configs([ConfigResource("topic", created)]).values()
+    [settings] = at_destination.describe_configs([ConfigResource("topic", created)]).values()
     assert settings.result(30)["retention.ms"].value == "-1"
     write(destination, created, 5)
     assert delete_records(destination, created, 3) == 3
     assert len(load.read_all(source.bootstrap, created, 1)) == 2
-    here.create_partitions([NewPartitions(created, 3)])[created].result(30)
+    at_destination.create_partitions([NewPartitions(created, 3)])[created].result(30)
     assert partition_counts(created) == [3, 3]
-    here.delete_topics([created])[created].result(30)
+    at_destination.delete_topics([created])[created].result(30)
     harness.eventually(lambda: partition_counts(created) == [3, 0])
     with pytest.raises(KafkaException, match="was deleted on this cluster"):
-        here.create_topics(new)[created].result(30)
+        at_destination.create_topics(new)[created].result(30)
 
     for topic in (automatic, local):
         write(destination, topic, 1)

@@ -72,7 +72,7 @@ def test_start_keeps_a_moved_group_and_names_the_one_that_it_rewinds(trip, stand
 
 
 @pytest.mark.long
-def test_share_group_that_has_consumed_here_keeps_its_start_offset(trip, standby):
+def test_share_group_that_has_consumed_locally_keeps_its_start_offset(trip, standby):
     trip.mirror(settings=FORWARD)
     moved, drill = Group(trip, "moved", True), Group(trip, "drill", True)
     ShareGroup(standby, moved.name, trip.topic).work(10)

@@ -44,7 +44,7 @@ def test_topics_partitions_and_settings_are_synced(source, synced, unique):
     check_following(source, synced, unique)
 
 
-def test_kafka_accepts_all_settings_that_a_topic_lists_here(source, synced, unique):
+def test_kafka_accepts_all_settings_that_a_topic_lists_locally(source, synced, unique):
     """MirrorMaker 2 passes them on with use.defaults.from=source."""
     topic = harness.create_topic(synced, unique("compacted"), 1, **{"cleanup.policy": "compact"})
     admin = harness.admin(synced.bootstrap)

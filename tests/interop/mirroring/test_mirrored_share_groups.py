@@ -32,114 +32,115 @@ def groups(trip, suffix=""):
 
 
 def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip):
-    there, here = groups(trip)
+    on_kafka, on_standby = groups(trip)
     for offset, copied in (7, 7), (3, 3), (99, 10):
-        assert there.alter(offset) == 0
-        here.wait_start(copied)
-    with here.member():
-        assert (here.alter(1), there.alter(5)) == (NON_EMPTY_GROUP, 0)
-        witness_there, witness_here = groups(trip, "-witness")
-        assert witness_there.alter(2) == 0
+        assert on_kafka.alter(offset) == 0
+        on_standby.wait_start(copied)
+    with on_standby.member():
+        assert (on_standby.alter(1), on_kafka.alter(5)) == (NON_EMPTY_GROUP, 0)
+        source_witness, witness_here = groups(trip, "-witness")
+        assert source_witness.alter(2) == 0
         witness_here.wait_start(2)
-        assert here.start() == 10
-    here.wait_start(5)
+        assert on_standby.start() == 10
+    on_standby.wait_start(5)
     with ShareGroup(trip.kafka, "unrelated", "other").member():
-        with there.member():
+        with on_kafka.member():
             message = assert_drain_waits(trip.cli, "members", *trip.selection(), *DRAIN)
             assert "unrelated" not in message
-        assert there.alter(6) == 0
+        assert on_kafka.alter(6) == 0
         trip.must("--stop", *DRAIN)
-    assert here.start() == 6
+    assert on_standby.start() == 6
 
 
 def test_group_without_a_start_offset_keeps_its_backlog_and_differences_are_named(trip):
     def is_named():
         found = trip.cli.status(trip.topic).stdout
-        return "would get other records" in found and here.name in found
+        return "would get other records" in found and on_standby.name in found
 
-    there, here = groups(trip, "-new")
-    configure(trip.kafka, there.name, isolation_level="read_committed")
+    on_kafka, on_standby = groups(trip, "-new")
+    configure(trip.kafka, on_kafka.name, isolation_level="read_committed")
     servers.run("kafka-configs", "--bootstrap-server", trip.standby.bootstrap, "--alter",
-                "--group", here.name, "--add-config", "share.isolation.level=read_uncommitted")
-    with there.member():
+                "--group", on_standby.name, "--add-config",
+                "share.isolation.level=read_uncommitted")
+    with on_kafka.member():
         harness.eventually(is_named)
     done = trip.cli.run(*trip.selection(), "--stop", *DRAIN)
     summary = " ".join((done.stdout + done.stderr).split())
-    assert f"{here.name}: share.isolation.level is read_uncommitted here" in summary
-    with here.member():
-        harness.eventually(lambda: here.fetch() or here.start() >= 0)
-    assert here.start() == 0
+    assert f"{on_standby.name}: share.isolation.level is read_uncommitted here" in summary
+    with on_standby.member():
+        harness.eventually(lambda: on_standby.fetch() or on_standby.start() >= 0)
+    assert on_standby.start() == 0
 
 
-def test_group_whose_id_is_taken_here_is_reported_with_the_remedy(trip):
-    there, here = groups(trip)
-    confluent.commit(trip.standby, here.name, trip.topic, [1])
-    assert there.alter(3) == 0
+def test_group_whose_id_is_taken_locally_is_reported_with_the_remedy(trip):
+    on_kafka, on_standby = groups(trip)
+    confluent.commit(trip.standby, on_standby.name, trip.topic, [1])
+    assert on_kafka.alter(3) == 0
     harness.eventually(lambda: "another type has this id" in " ".join(
         trip.cli.run("--describe", "--mirror", trip.topic).stdout.split()))
 
 
 def test_start_offset_beyond_the_copy_is_lowered_only_by_a_stop(trip):
-    _, here = groups(trip)
-    assert here.alter(15) == 0
+    _, on_standby = groups(trip)
+    assert on_standby.alter(15) == 0
     for node in 1, 2:
         trip.standby.chaos("move-leader", topic=trip.topic, partition=0, node=node)
-        here.fetch()
-    assert here.start() == 15
+        on_standby.fetch()
+    assert on_standby.start() == 15
     trip.stop()
-    harness.eventually(lambda: here.fetch() or 10 <= here.start() < 15)
+    harness.eventually(lambda: on_standby.fetch() or 10 <= on_standby.start() < 15)
 
 
 def test_failback_lowers_the_start_offset_with_the_truncation(trip):
-    _, here = groups(trip)
+    _, on_standby = groups(trip)
     trip.stop()
     trip.write(trip.standby, 5)
-    assert (here.alter(15), here.start()) == (0, 15)
+    assert (on_standby.alter(15), on_standby.start()) == (0, 15)
     trip.write(trip.kafka, 10)
     trip.must("--start", "--discard-local-records", "--wait")
-    here.wait_start(10)
+    on_standby.wait_start(10)
     trip.stop()
-    assert (here.start(), here.alter(18), here.start()) == (10, 0, 18)
+    assert (on_standby.start(), on_standby.alter(18), on_standby.start()) == (10, 0, 18)
 
 
 @pytest.mark.long
-def test_queue_moves_here_and_back_without_a_second_delivery(trip):
-    there, here = groups(trip)
-    assert there.alter(0) == 0
-    assert there.work(10) == list(range(10))
-    assert there.start() < 10, "Kafka leaves out the last acknowledgement"
+def test_queue_moves_to_the_standby_and_back_without_a_second_delivery(trip):
+    on_kafka, on_standby = groups(trip)
+    assert on_kafka.alter(0) == 0
+    assert on_kafka.work(10) == list(range(10))
+    assert on_kafka.start() < 10, "Kafka leaves out the last acknowledgement"
     trip.must("--stop", *DRAIN)
     trip.write(trip.standby, 5)
     offsets = [it.offset for it in trip.read(trip.standby)[10:]]
-    assert here.work(offsets[3])[:3] == offsets[:3]
+    assert on_standby.work(offsets[3])[:3] == offsets[:3]
     trip.push(*READ_ONLY)
     rest = [it.offset for it in trip.read(trip.kafka)[13:]]
-    assert there.work(rest[-1] + 1) == rest
+    assert on_kafka.work(rest[-1] + 1) == rest
 
 
 @pytest.mark.long
 def test_records_that_replace_accepted_ones_are_delivered(trip):
-    _, here = groups(trip)
+    _, on_standby = groups(trip)
     trip.stop()
     trip.write(trip.standby, 5)
-    assert here.alter(0) == 0
-    assert len(here.work(trip.read(trip.standby)[-1].offset + 1)) == 15
+    assert on_standby.alter(0) == 0
+    assert len(on_standby.work(trip.read(trip.standby)[-1].offset + 1)) == 15
     trip.write(trip.kafka, 10)
     trip.must("--start", "--discard-local-records", "--wait")
     trip.stop()
-    assert here.work(20) == list(range(10, 20))
+    assert on_standby.work(20) == list(range(10, 20))
 
 
 @pytest.mark.long
 def test_new_record_at_the_source_does_not_rewind_a_finished_group(trip):
-    there, here = groups(trip)
-    assert (there.alter(0), there.work(10)) == (0, list(range(10)))
-    here.wait_start(10)
+    on_kafka, on_standby = groups(trip)
+    assert (on_kafka.alter(0), on_kafka.work(10)) == (0, list(range(10)))
+    on_standby.wait_start(10)
     trip.write(trip.kafka, 1)
-    witness_there, witness_here = groups(trip, "-witness")
+    source_witness, witness_here = groups(trip, "-witness")
     for offset in 1, 2:
-        assert witness_there.alter(offset) == 0
+        assert source_witness.alter(offset) == 0
         witness_here.wait_start(offset)
-    assert there.start() < here.start() == 10
-    assert there.alter(0) == 0
-    here.wait_start(0)
+    assert on_kafka.start() < on_standby.start() == 10
+    assert on_kafka.alter(0) == 0
+    on_standby.wait_start(0)

@@ -176,7 +176,7 @@ def test_group_behind_a_late_copy_is_named_and_keeps_its_place_on_kafka(trip, st
 
 
 @pytest.mark.long
-def test_records_that_were_read_and_then_deleted_here_are_not_read_again(trip, standby):
+def test_records_that_were_read_and_then_deleted_locally_are_not_read_again(trip, standby):
     trip.mirror()
     readers = Readers(trip)
     readers.move(trip.kafka, 2)
@@ -191,7 +191,8 @@ def test_records_that_were_read_and_then_deleted_here_are_not_read_again(trip, s
 
 @pytest.mark.long
 @pytest.mark.parametrize("deleted_below", [20, 31])
-def test_group_gets_backfilled_records_that_were_deleted_here_since(trip, standby, deleted_below):
+def test_group_gets_backfilled_records_that_were_deleted_locally_since(trip, standby,
+                                                                       deleted_below):
     trip.fail_over()
     trip.write(trip.kafka, 5)
     trip.write(standby, 20)
@@ -206,7 +207,7 @@ def test_group_gets_backfilled_records_that_were_deleted_here_since(trip, standb
 
 
 @pytest.mark.long
-def test_group_gets_backfilled_records_that_were_compacted_here_since(trip, standby):
+def test_group_gets_backfilled_records_that_were_compacted_locally_since(trip, standby):
     trip.fail_over(**{"cleanup.policy": "compact"})
     readers = Readers(trip)
     trip.write(trip.kafka, 5)
@@ -225,7 +226,7 @@ def test_group_gets_backfilled_records_that_were_compacted_here_since(trip, stan
     readers.assert_unread_on_kafka(unread + trip.read(standby)[14:])
 
 
-def test_kafka_ends_at_the_same_offset_if_the_last_thing_here_is_a_commit_marker(trip, standby):
+def test_kafka_ends_at_the_same_offset_if_the_last_thing_locally_is_a_commit_marker(trip, standby):
     trip.fail_over()
     trip.transact(1)
     trip.place_groups([14, 15])
@@ -260,10 +261,10 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
     assert not report["partitions"][0]["offsetsEqual"]
     (end,) = ends(standby, trip.topic, 1)
     assert [mapped(report, end)] == trip.ends()
-    here, there = trip.read(standby), trip.read(trip.kafka)
+    at_destination, at_source = trip.read(standby), trip.read(trip.kafka)
     for position in range(min(end, 30)):
-        unread = {record.key for record in here if record.offset >= position}
-        assert unread <= {record.key for record in there
+        unread = {record.key for record in at_destination if record.offset >= position}
+        assert unread <= {record.key for record in at_source
                           if record.offset >= mapped(report, position)}, position
     assert trip.push(*READ_ONLY)["offsetMapping"] == report["offsetMapping"]
     assert "POSITION-AT-SOURCE" in trip.fail_back(*READ_ONLY).stdout
@@ -359,7 +360,7 @@ def test_written_topic_is_still_found_after_a_restart_and_a_second_stop(trip, st
 
 @pytest.mark.long
 @pytest.mark.parametrize("stores_position", [False, True])
-def test_topic_that_appears_during_a_drain_keeps_positions_here(
+def test_topic_that_appears_during_a_drain_keeps_positions_locally(
         trip, standby, unique, stores_position):
     trip.fail_over()
     trip.write(standby, 5)

@@ -96,7 +96,8 @@ def test_groups_topics_and_settings_of_an_old_source_are_synced(old, synced, uni
     check_following(old, synced, unique)
 
 
-def test_future_timestamps_that_an_old_source_accepts_are_accepted_here(old, destination, unique):
+def test_future_timestamps_that_an_old_source_accepts_are_accepted_locally(old, destination,
+                                                                           unique):
     # A Kafka that has just started can take longer for this than the client waits.
     topic = harness.eventually(lambda: harness.create_topic(old, unique("future"), 1), 60)
     cli = destination.mirrors()

@@ -79,7 +79,7 @@ def test_only_the_source_judges_forwarded_writes_and_stricter_rules_block(kafka,
 
 
 @pytest.mark.long
-def test_append_time_at_the_source_blocks_until_it_is_set_here(source, single, unique):
+def test_append_time_at_the_source_blocks_until_it_is_set_locally(source, single, unique):
     topic = unique("stamped")
     cli = mirror(source, single, topic, **{"message.timestamp.type": "LogAppendTime"})
     assert "message.timestamp.type is CreateTime here" in findings(cli, topic)["blocker"]

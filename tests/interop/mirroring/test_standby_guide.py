@@ -235,9 +235,9 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     operator.await_tool("Stop your applications", "moved 1 group",
                         "Start your applications on Kafka", "4/4")
     for topic in TOPICS:
-        here, there = ([it for it in site.read(topic) if it.partition == 1]
+        at_destination, at_source = ([it for it in site.read(topic) if it.partition == 1]
                        for site in (standby, home))
-        assert here == there, "Kafka had nothing of its own in partition 1"
+        assert at_destination == at_source, "Kafka had nothing of its own in partition 1"
 
     with Billing(home, ordered) as billing:
         billing.order(100)

@@ -97,7 +97,7 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
         made = wire.create_topic_with_id(connection, topic, 1, destination.replication, identity)
         assert made[0] == 0, made
     write_here(destination, topic, 10)
-    here = segments.replicas(destination.data(), topic, 0)[0]
+    at_destination = segments.replicas(destination.data(), topic, 0)[0]
     cli = destination.mirrors()
     cli.create(mirror, source.bootstrap)
     for arguments in ([], ["--dry-run"], ["--discard-local-records"]):
@@ -115,6 +115,6 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
         rows = stopped(cli, mirror, topic)
         assert [row["lastMirroredOffset"] for row in rows] == [-1], rows
     kept = segments.replicas(destination.data(), topic, 0)[0]
-    segments.assert_equal(here, kept[:len(here)], topic)
+    segments.assert_equal(at_destination, kept[:len(at_destination)], topic)
     found = load.read_all(destination.bootstrap, topic, 1)
     assert [value for _, _, _, value in found] == [b"local"] * 10

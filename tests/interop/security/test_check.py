@@ -126,16 +126,17 @@ def test_check_names_topics_that_are_not_copied_or_closed_to_applications():
     arguments, lenient = ["--acls", "--user=admin:x"], {"allow.everyone.if.no.acl.found": "true"}
     with harness.Heliograph(1, lenient, arguments=arguments) as source, \
             harness.Heliograph(1, arguments=arguments) as standby:
-        there, here = User(source, "admin"), User(standby, "admin")
-        for user, topic in (there, "a1"), (there, "a2"), (there, "b"), (there, "c"), (here, "c"):
+        source_user, standby_user = User(source, "admin"), User(standby, "admin")
+        for user, topic in (source_user, "a1"), (source_user, "a2"), (source_user, "b"), (source_user, "c"), (standby_user, "c"):
             user.run(f"topics --create --topic {topic}")
-        here.run("acls --add --allow-principal User:shop --operation Read --topic a "
+        standby_user.run("acls --add --allow-principal User:shop --operation Read --topic a "
                  "--resource-pattern-type prefixed")
-        here.create("m", [f"bootstrap.servers={source.bootstrap}", "mirror.topics.include=.*",
+        standby_user.create("m",
+                            [f"bootstrap.servers={source.bootstrap}", "mirror.topics.include=.*",
                           "security.protocol=SASL_PLAINTEXT", login("admin")])
-        wait_for(here, "blocker", topics=["c"])
-        findings = check(here)["findings"]
+        wait_for(standby_user, "blocker", topics=["c"])
+        findings = check(standby_user)["findings"]
         (acls,) = [it for it in findings if it["subject"] == "acls"]
         assert [item["text"] for item in acls["items"]] == ["b"]
-        here.set("m", "mirror.topics.exclude=c")
-        wait_for(here, "blocker")
+        standby_user.set("m", "mirror.topics.exclude=c")
+        wait_for(standby_user, "blocker")

@@ -126,7 +126,8 @@ def test_only_an_admin_chooses_the_ids_and_groups_of_forwarded_transactions(user
     operator.set("m", "mirror.groups.include=.*", CLUSTER, ids)
 
 
-def test_forwarded_write_needs_write_here_and_counts_against_quotas_here(users, single, unique):
+def test_forwarded_write_needs_write_locally_and_counts_against_quotas_locally(users, single,
+                                                                               unique):
     admin, _ = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "other"))
     admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward"])

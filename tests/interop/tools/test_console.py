@@ -241,7 +241,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(card(page, "Overview").locator(".banner.info")).to_contain_text("FAILED OVER")
     expect(figure(page, "Records left behind")).to_have_text("None known")
     port = cluster.mirrors().describe("standby")[0]["bootstrap"]
-    assert port["leadsTo"] == "here"
+    assert port["leadsTo"] == "destination"
     expect(card(page, "Address for clients").locator("pre")).to_have_text(port["servers"])
     expect(card(page, "Next step").locator("pre")).to_contain_text("heliograph standby failback")
     expect(page.locator(".notice")).to_have_count(0)
@@ -356,7 +356,7 @@ def test_forced_failover_is_undone_by_the_failback_that_the_page_shows(source, u
         button(page, "Fail over").click()
         button(page, "Continue").click()
         expect_verdict_on_every_view(page, "FAILED OVER")
-        assert mirrors.describe("main")[0]["bootstrap"]["leadsTo"] == "here"
+        assert mirrors.describe("main")[0]["bootstrap"]["leadsTo"] == "destination"
 
         # This leaves the state of a failback that was interrupted in its second step.
         assert produce(standby, topic, *[{"value": "copied"}] * 3) == []

@@ -91,15 +91,15 @@ def test_create_refuses_invalid_names_and_settings(cli, source, destination, tmp
                                 for key, value in settings.items()))
         message = refused(cli, "--create", "--mirror", name, "--mirror-config", file, code=code)
         assert all(word in message for word in words), message
-    there = {"bootstrap_servers": source.bootstrap}
+    at_source = {"bootstrap_servers": source.bootstrap}
     create("no-bootstrap", INVALID_CONFIG, "'bootstrap.servers' is required")
-    create("unknown-key", INVALID_CONFIG, "'no.such.key'", **there, no_such_key="1")
-    create("no-user", INVALID_CONFIG, "'sasl.jaas.config'", "is required", **there,
+    create("unknown-key", INVALID_CONFIG, "'no.such.key'", **at_source, no_such_key="1")
+    create("no-user", INVALID_CONFIG, "'sasl.jaas.config'", "is required", **at_source,
            security_protocol="SASL_SSL")
     create("itself", INVALID_CONFIG, "this cluster itself",
            bootstrap_servers=destination.bootstrap)
     for name in ("a/b", ".", "x" * 250, "m.paused", "m.stopped"):
-        create(name, INVALID_MIRROR_NAME, **there)
+        create(name, INVALID_MIRROR_NAME, **at_source)
     assert cli.must("--list") == "No mirrors found\n"
 
 

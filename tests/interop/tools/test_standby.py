@@ -368,7 +368,7 @@ def test_topics_fail_back_in_turn_and_the_last_ones_restore_the_port_and_the_pat
     assert "match no topic" in operator.run(*failback, "--topics", "typo", code=REFUSED)
     operator.run(*failback, "--topics", ".*orders", "--leave-behind", audit)
     assert operator.states() == {operator.orders: "MIRRORING", audit: "STOPPED"}
-    assert mirrors.describe()[0]["bootstrap"]["leadsTo"] == "here"
+    assert mirrors.describe()[0]["bootstrap"]["leadsTo"] == "destination"
     assert [len(operator.keys(operator.kafka, it)) for it in (operator.orders, audit)] == [11, 10]
 
     operator.run(*failback)

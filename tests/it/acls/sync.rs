@@ -13,9 +13,9 @@ async fn clusters(name: &str) -> (Fixture, Fixture) {
     grant(&source, "ANONYMOUS", &[(Topic, All)]).await;
     source.create(TOPIC, 1, 1).await;
     let settings = [open, ("mirror.metadata.refresh.interval.ms", "1000")];
-    let here = secured(&format!("{name}-standby"), 1, LinkMode::Local, &settings).await;
-    here.create_mirror_named(MIRROR, &source.cluster.bootstrap()).await;
-    (source, here)
+    let destination = secured(&format!("{name}-standby"), 1, LinkMode::Local, &settings).await;
+    destination.create_mirror_named(MIRROR, &source.cluster.bootstrap()).await;
+    (source, destination)
 }
 
 async fn delete_acls(fixture: &Fixture, user: &str) {
@@ -43,91 +43,95 @@ async fn wait_for_report(fixture: &Fixture, part: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_deletes_only_its_own_copies_and_keeps_them_after_a_stop() {
-    let (source, here) = clusters("acl-copies").await;
+    let (source, destination) = clusters("acl-copies").await;
     source.create("other", 1, 1).await;
     for user in ["a", "b", "c", "d", "e", "unselected"] {
         grant(&source, user, &[(Topic, Read), (ClusterMirror, Alter)]).await;
     }
     grant(&source, "g", &[(Group, Read)]).await;
-    grant(&here, "a", &[(Topic, Read)]).await;
-    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
-    here.start_mirroring_in(MIRROR, TOPIC).await;
-    here.start_mirroring_in(MIRROR, "other").await;
-    wait_for_users(&here, "a b c d e g").await;
+    grant(&destination, "a", &[(Topic, Read)]).await;
+    destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    destination.start_mirroring_in(MIRROR, "other").await;
+    wait_for_users(&destination, "a b c d e g").await;
 
     // a and b are created here too, and a second mirror copies c before it loses the source.
-    grant(&here, "b", &[(Topic, Read)]).await;
-    here.create_mirror_named("second", &source.cluster.bootstrap()).await;
-    here.set(MIRROR_CONFIG, "second", INCLUDE, Some("TOPIC;ord.*;Read;ALLOW;User:c")).await;
-    here.wait_for_images("c is shared", |it| it.acls.copied_by("second").count() == 1).await;
-    here.set(MIRROR_CONFIG, "second", "bootstrap.servers", Some("127.0.0.1:1")).await;
+    grant(&destination, "b", &[(Topic, Read)]).await;
+    destination.create_mirror_named("second", &source.cluster.bootstrap()).await;
+    destination.set(MIRROR_CONFIG, "second", INCLUDE, Some("TOPIC;ord.*;Read;ALLOW;User:c")).await;
+    destination
+        .wait_for_images("c is shared", |it| it.acls.copied_by("second").count() == 1)
+        .await;
+    destination.set(MIRROR_CONFIG, "second", "bootstrap.servers", Some("127.0.0.1:1")).await;
     for user in ["a", "b", "c", "d"] {
         delete_acls(&source, user).await;
     }
-    wait_for_users(&here, "a b c e g").await;
-    here.set(MIRROR_CONFIG, "second", INCLUDE, None).await;
+    wait_for_users(&destination, "a b c e g").await;
+    destination.set(MIRROR_CONFIG, "second", INCLUDE, None).await;
 
-    here.stop_mirroring_in(MIRROR, TOPIC).await;
+    destination.stop_mirroring_in(MIRROR, TOPIC).await;
     grant(&source, "f", &[(Topic, Read)]).await;
     delete_acls(&source, "e").await;
-    wait_for_report(&here, "1 ACL is gone at the source").await;
-    here.stop_mirroring_in(MIRROR, "other").await;
+    wait_for_report(&destination, "1 ACL is gone at the source").await;
+    destination.stop_mirroring_in(MIRROR, "other").await;
     delete_acls(&source, "g").await;
     let delete = async |name: &str| {
         let request = DeleteMirrorRequest { mirror_name: name.to_owned() };
-        here.call::<DeleteMirrorResponse>(1, request).await.error_code == 0
+        destination.call::<DeleteMirrorResponse>(1, request).await.error_code == 0
     };
     assert!(delete("second").await);
-    here.wait_for_syncs(2).await;
+    destination.wait_for_syncs(2).await;
     eventually("the mirror is deleted", async || delete(MIRROR).await).await;
-    wait_for_users(&here, "a b c e g").await;
-    assert_eq!(here.any().host.image().acls.copied_by(MIRROR).count(), 0);
+    wait_for_users(&destination, "a b c e g").await;
+    assert_eq!(destination.any().host.image().acls.copied_by(MIRROR).count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable() {
-    let (source, here) = clusters("acl-errors").await;
+    let (source, destination) = clusters("acl-errors").await;
     grant(&source, "a", &[(Group, Read)]).await;
-    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("GROUP")).await;
-    wait_for_users(&here, "a").await;
-    let alice = caller(here.any(), "alice", false);
+    destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("GROUP")).await;
+    wait_for_users(&destination, "a").await;
+    let alice = caller(destination.any(), "alice", false);
     let read = async || {
-        let response = call(&alice, 17, sample(&here, ApiKey::Fetch, 17)).await.unwrap();
+        let response = call(&alice, 17, sample(&destination, ApiKey::Fetch, 17)).await.unwrap();
         FetchResponse::try_from(response).unwrap().responses[0].partitions[0].error_code
     };
     for is_repaired in [true, false] {
         // This closes the cluster to everyone else.
         grant(&source, "auditor", &[(Cluster, Describe)]).await;
-        here.start_mirroring_in(MIRROR, TOPIC).await;
-        wait_for_report(&here, "DESCRIBE on the source cluster; new topics such as orders").await;
-        wait_for_users(&here, "a").await;
-        here.stop_mirroring_in(MIRROR, TOPIC).await;
+        destination.start_mirroring_in(MIRROR, TOPIC).await;
+        wait_for_report(&destination, "DESCRIBE on the source cluster; new topics such as orders")
+            .await;
+        wait_for_users(&destination, "a").await;
+        destination.stop_mirroring_in(MIRROR, TOPIC).await;
         assert_eq!(read().await, 29, "a stop does not open the topic");
         assert!(!alice.access().allows(Write, Topic, TOPIC));
         let delete = DeleteMirrorRequest { mirror_name: MIRROR.to_owned() };
-        grant(&here, "auditor", &[(Cluster, Describe)]).await;
+        grant(&destination, "auditor", &[(Cluster, Describe)]).await;
         assert_eq!(call(&alice, 0, delete.into()).await.unwrap().error_code(), 31);
-        delete_acls(&here, "auditor").await;
+        delete_acls(&destination, "auditor").await;
         match is_repaired {
             true => delete_acls(&source, "auditor").await,
-            false => here.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
+            false => destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
         }
         eventually("the topic is readable", async || read().await == 0).await;
         assert!(alice.access().allows(Write, Topic, TOPIC));
-        let _: DeleteTopicsResponse = here.call(1, sample(&here, ApiKey::DeleteTopics, 6)).await;
+        let _: DeleteTopicsResponse =
+            destination.call(1, sample(&destination, ApiKey::DeleteTopics, 6)).await;
     }
-    wait_for_users(&here, "a").await;
+    wait_for_users(&destination, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn denials_are_copied_with_their_permissions_or_reported() {
-    let (source, here) = clusters("acl-denials").await;
+    let (source, destination) = clusters("acl-denials").await;
     source.create("orders-eu", 1, 1).await;
-    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:[a-z]")).await;
-    here.start_mirroring_in(MIRROR, TOPIC).await;
-    here.start_mirroring_in(MIRROR, "orders-eu").await;
-    here.wait_for_images("a sync", |it| it.acls.pending_topics(MIRROR).count() == 0).await;
-    here.stop_mirroring_in(MIRROR, "orders-eu").await;
+    destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:[a-z]")).await;
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    destination.start_mirroring_in(MIRROR, "orders-eu").await;
+    destination.wait_for_images("a sync", |it| it.acls.pending_topics(MIRROR).count() == 0).await;
+    destination.stop_mirroring_in(MIRROR, "orders-eu").await;
     let deny = |user: &str, topic: &str| AclCreation {
         resource_name: topic.to_owned(),
         permission_type: Permission::Deny.code(),
@@ -137,16 +141,16 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     creations.extend([deny("*", TOPIC), deny("*", "other"), deny("unselected", TOPIC)]);
     creations.push(allow("a", (Topic, Write)));
     let _: CreateAclsResponse = source.call(1, CreateAclsRequest { creations }).await;
-    wait_for_users(&here, "a a").await;
-    wait_for_report(&here, "1 denial is not copied").await;
+    wait_for_users(&destination, "a a").await;
+    wait_for_report(&destination, "1 denial is not copied").await;
 
     // The old topic is closed to c, who already writes to the new one.
     let creations = vec![allow("c", (Topic, Write))];
     let _: CreateAclsResponse = source.call(1, CreateAclsRequest { creations }).await;
-    wait_for_users(&here, "a a c").await;
+    wait_for_users(&destination, "a a c").await;
     let wider = AclCreation { host: "127.0.0.1".to_owned(), ..allow("c", (Topic, Write)) };
     let creations = vec![deny("c", "orders-eu"), wider];
     let _: CreateAclsResponse = source.call(1, CreateAclsRequest { creations }).await;
-    wait_for_users(&here, "a a c c").await;
-    wait_for_report(&here, "2 denials are on stopped topics").await;
+    wait_for_users(&destination, "a a c c").await;
+    wait_for_report(&destination, "2 denials are on stopped topics").await;
 }

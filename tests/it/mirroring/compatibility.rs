@@ -101,21 +101,21 @@ async fn settings(
 #[tokio::test(flavor = "multi_thread")]
 async fn mirror_settings_of_a_topic_are_listed_only_if_set_or_named() {
     const KEY: &str = "mirror.replication.throttled.replicas";
-    let mut here = Fixture::start("here", 1, LinkMode::Local, &[]).await;
+    let mut destination = Fixture::start("destination", 1, LinkMode::Local, &[]).await;
     let topics = vec![new_topic("t", 1, 1, &[])];
     let created: CreateTopicsResponse =
-        here.call(1, CreateTopicsRequest { topics, ..Default::default() }).await;
+        destination.call(1, CreateTopicsRequest { topics, ..Default::default() }).await;
     let shown = created.topics[0].configs.as_ref().unwrap();
     assert!(!shown.is_empty() && !shown.iter().any(|it| it.name.starts_with("mirror.")));
     let listed = async |key| {
-        let names = settings(&here, (TOPIC_CONFIG, "t"), key).await.into_keys();
+        let names = settings(&destination, (TOPIC_CONFIG, "t"), key).await.into_keys();
         Vec::from_iter(names.filter(|name| name.starts_with("mirror.")))
     };
     assert_eq!(listed(Some(KEY)).await, [KEY]);
     assert_eq!(listed(None).await, [""; 0]);
-    here.set(TOPIC_CONFIG, "t", KEY, Some("*")).await;
+    destination.set(TOPIC_CONFIG, "t", KEY, Some("*")).await;
     eventually("the setting is listed", async || listed(None).await == [KEY]).await;
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,51 +123,51 @@ async fn kips_versions_are_offered_only_to_heliograph_and_on_named_admin_listene
     let cases = [("", [18, 7, 6]), ("CONTROLLER", [18, 7, 6]), ("PLAINTEXT", [19, 8, 7])];
     for (listeners, for_java) in cases {
         let settings = [("mirror.admin.listeners", listeners)];
-        let mut here = Fixture::start("here", 1, LinkMode::Local, &settings).await;
+        let mut destination = Fixture::start("destination", 1, LinkMode::Local, &settings).await;
         let keys = [ApiKey::Fetch, ApiKey::CreateTopics, ApiKey::FindCoordinator];
         let client_software_name = "apache-kafka-java".to_owned();
         let request = ApiVersionsRequest { client_software_name, ..versions_request() };
-        let response: ApiVersionsResponse = here.call(1, request).await;
+        let response: ApiVersionsResponse = destination.call(1, request).await;
         let offered = |key: ApiKey| response.api_keys.iter().find(|it| it.api_key == key.as_i16());
         assert_eq!(keys.map(|key| offered(key).unwrap().max_version), for_java);
         // Followers, mirrors and tools all negotiate through this kind of connection.
-        let admin = here.admin();
+        let admin = destination.admin();
         admin.brokers().await.unwrap();
         assert_eq!(admin.version(1, 0, ApiKey::Fetch).await.unwrap(), 19);
-        here.cluster.stop().await;
+        destination.cluster.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reference_client_gets_the_responses_it_expects() {
-    let (mut source, mut here) = clusters(3).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
-    let all = settings(&here, (MIRROR_CONFIG, MIRROR), None).await;
+    let (mut source, mut destination) = clusters(3).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
+    let all = settings(&destination, (MIRROR_CONFIG, MIRROR), None).await;
     assert_eq!(all["bootstrap.servers"], Some(source.cluster.bootstrap()));
     assert!(all.values().all(Option::is_some), "{all:?}");
-    let named = settings(&here, (MIRROR_CONFIG, MIRROR), Some("sasl.jaas.config")).await;
+    let named = settings(&destination, (MIRROR_CONFIG, MIRROR), Some("sasl.jaas.config")).await;
     assert_eq!(named["sasl.jaas.config"], None);
 
-    let started: StartMirrorTopicsResponse = here.call(1, start(MIRROR, "missing")).await;
-    let stopped: StopMirrorTopicsResponse = here.call(1, stop(MIRROR, "missing")).await;
-    let paused: PauseMirrorTopicsResponse = here.call(1, pause("missing")).await;
-    let resumed: ResumeMirrorTopicsResponse = here.call(1, resume("missing")).await;
+    let started: StartMirrorTopicsResponse = destination.call(1, start(MIRROR, "missing")).await;
+    let stopped: StopMirrorTopicsResponse = destination.call(1, stop(MIRROR, "missing")).await;
+    let paused: PauseMirrorTopicsResponse = destination.call(1, pause("missing")).await;
+    let resumed: ResumeMirrorTopicsResponse = destination.call(1, resume("missing")).await;
     let codes = [started.error_code, stopped.error_code, paused.error_code, resumed.error_code];
     assert_eq!(codes, [3; 4]);
     assert!(started.error_message.unwrap().contains("'missing' does not exist at the source"));
-    let ours = tool(&here.cluster.bootstrap(), "--pause --topics a,b", 1).await;
+    let ours = tool(&destination.cluster.bootstrap(), "--pause --topics a,b", 1).await;
     assert!(ours.contains("Topic a failed") && ours.contains("Topic b failed"), "{ours}");
 
-    here.start_mirroring("orders").await;
-    wait_for_copy(&here).await;
-    assert_eq!(joined_partitions(&here, &[1, 2, 3], MIRROR).await, [0, 1, 2]);
-    assert_eq!(joined_partitions(&here, &[1, 2, 3], "unknown").await, [0; 0]);
-    here.cluster.crash_node(NodeId(3)).await;
+    destination.start_mirroring("orders").await;
+    wait_for_copy(&destination).await;
+    assert_eq!(joined_partitions(&destination, &[1, 2, 3], MIRROR).await, [0, 1, 2]);
+    assert_eq!(joined_partitions(&destination, &[1, 2, 3], "unknown").await, [0; 0]);
+    destination.cluster.crash_node(NodeId(3)).await;
     eventually("the partition without a leader is reported once", async || {
-        joined_partitions(&here, &[1, 2], MIRROR).await == [0, 1, 2]
+        joined_partitions(&destination, &[1, 2], MIRROR).await == [0, 1, 2]
     })
     .await;
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -226,23 +226,23 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_that_reuses_the_mirroring_keys_is_an_ordinary_source() {
-    let (mut source, mut here) = clusters(1).await;
+    let (mut source, mut destination) = clusters(1).await;
     let kafka = Disguise::start(&source, Implementation::FutureKafka).await;
-    here.create_mirror(&kafka.bootstrap()).await;
-    here.start_mirroring("orders").await;
-    wait_for_copy(&here).await;
+    destination.create_mirror(&kafka.bootstrap()).await;
+    destination.start_mirroring("orders").await;
+    wait_for_copy(&destination).await;
     let refusal = tool(&kafka.bootstrap(), "--describe", 1).await;
     assert!(refusal.contains("UNSUPPORTED_VERSION"), "{refusal}");
     assert_eq!(*kafka.undecodable.lock().unwrap(), []);
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopped_pattern_discovers_no_more_topics() {
-    let (mut source, mut here) = clusters(1).await;
-    let servers = here.cluster.bootstrap();
-    here.create_mirror(&format!("PLAINTEXT://{}", source.cluster.bootstrap())).await;
+    let (mut source, mut destination) = clusters(1).await;
+    let servers = destination.cluster.bootstrap();
+    destination.create_mirror(&format!("PLAINTEXT://{}", source.cluster.bootstrap())).await;
     tool(&servers, r"--start --topics ord.*,new-\d{1,3},unused.*", 0).await;
     let preview = tool(&servers, "--stop --topics unused.* --dry-run", 0).await;
     assert!(
@@ -254,33 +254,33 @@ async fn stopped_pattern_discovers_no_more_topics() {
 
     source.create("orders-2", 1, 1).await;
     source.create("new-1", 1, 1).await;
-    here.wait_for_mirror_state("new-1", 0, "MIRRORING").await;
-    assert!(here.any().host.image().topics.by_name("orders-2").is_none());
-    here.cluster.stop().await;
+    destination.wait_for_mirror_state("new-1", 0, "MIRRORING").await;
+    assert!(destination.any().host.image().topics.by_name("orders-2").is_none());
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn null_mirror_names_describe_all_mirrors() {
-    let (mut source, mut here) = clusters(1).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
+    let (mut source, mut destination) = clusters(1).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
     let request = DescribeMirrorsRequest { mirror_names: None, ..Default::default() };
-    let response: DescribeMirrorsResponse = here.call(1, request).await;
+    let response: DescribeMirrorsResponse = destination.call(1, request).await;
     assert_eq!(response.mirrors[0].mirror_name, MIRROR);
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_with_more_partitions_than_the_source_has_is_refused() {
-    let (mut source, mut here) = clusters(1).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
+    let (mut source, mut destination) = clusters(1).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
     let topic_id = source.id("orders", 0).topic_id;
     let start_with = async |partitions| {
         let mut request = start(MIRROR, "orders");
         (request.topics[0].topic_id, request.topics[0].num_partitions) = (topic_id.0, partitions);
-        let response: StartMirrorTopicsResponse = here.call(1, request).await;
-        let image = here.any().host.image();
+        let response: StartMirrorTopicsResponse = destination.call(1, request).await;
+        let image = destination.any().host.image();
         (response.error_code, image.topics.by_id(topic_id).map(|it| it.partitions.len()))
     };
     assert_eq!(start_with(5).await, (37, None));
@@ -289,17 +289,17 @@ async fn start_with_more_partitions_than_the_source_has_is_refused() {
     source.cluster.stop().await;
     assert_eq!(start_with(3).await, (0, Some(3)), "only new partitions need the source");
     assert_eq!(start_with(5).await, (8, Some(3)));
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafkas_newer_names_are_stored_under_ours() {
-    let (mut source, mut here) = clusters(1).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
+    let (mut source, mut destination) = clusters(1).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
     let stores = async |theirs: &str, ours: &str, value: &str| {
-        here.set(MIRROR_CONFIG, MIRROR, theirs, Some(value)).await;
+        destination.set(MIRROR_CONFIG, MIRROR, theirs, Some(value)).await;
         eventually(theirs, async || {
-            let stored = settings(&here, (MIRROR_CONFIG, MIRROR), Some(ours)).await;
+            let stored = settings(&destination, (MIRROR_CONFIG, MIRROR), Some(ours)).await;
             stored[ours].as_deref() == Some(value)
         })
         .await;
@@ -310,8 +310,8 @@ async fn kafkas_newer_names_are_stored_under_ours() {
     stores("acls.include", "mirror.acl.include", ".*").await;
     stores("mirror.acls.include", "mirror.acl.include", "TOPIC").await;
     for ignored in ["socket.timeout.ms", "socket.receive.buffer.bytes"] {
-        here.set(MIRROR_CONFIG, MIRROR, ignored, Some("100")).await;
+        destination.set(MIRROR_CONFIG, MIRROR, ignored, Some("100")).await;
     }
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }

@@ -18,66 +18,69 @@ async fn deleted_mirror_topic_can_be_mirrored_again() {
     let mut written = BTreeMap::new();
     write(&source, "first", &mut written).await;
     let settings = [("mirror.topic.num.partitions", "3")];
-    let mut here = Fixture::start("destination", 3, LinkMode::Local, &settings).await;
+    let mut destination = Fixture::start("destination", 3, LinkMode::Local, &settings).await;
     for mirror in ["dr", "other"] {
-        here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
+        destination.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
     }
-    here.start_mirroring("t").await;
-    here.wait_for_replicas("t", 3).await;
-    here.wait_for_copy("t", &written).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_replicas("t", 3).await;
+    destination.wait_for_copy("t", &written).await;
 
     // Its last state is STOPPED, under a leader epoch that the stop has raised.
-    here.stop_mirroring("t").await;
+    destination.stop_mirroring("t").await;
     for partition in 0..PARTITIONS {
-        here.wait_for_mirror_state("t", partition, "STOPPED").await;
-        here.produce(here.id("t", partition), "local").await;
+        destination.wait_for_mirror_state("t", partition, "STOPPED").await;
+        destination.produce(destination.id("t", partition), "local").await;
     }
-    delete(&here).await;
-    here.start_mirroring("t").await;
-    here.wait_for_replicas("t", 3).await;
+    delete(&destination).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_replicas("t", 3).await;
     write(&source, "second", &mut written).await;
-    here.wait_for_copy("t", &written).await;
+    destination.wait_for_copy("t", &written).await;
 
     // Its last state is MIRRORING, and a node that coordinates states and has replicas is down.
     let away = NodeId(3);
-    let before = here.node(away).host.broker_epoch();
-    here.cluster.crash_node(away).await;
-    here.reconnect().await;
-    delete(&here).await;
-    here.wait_for_images("the node is fenced", |image| !image.cluster.is_active(away)).await;
-    here.start_mirroring_in("other", "t").await;
+    let before = destination.node(away).host.broker_epoch();
+    destination.cluster.crash_node(away).await;
+    destination.reconnect().await;
+    delete(&destination).await;
+    destination
+        .wait_for_images("the node is fenced", |image| !image.cluster.is_active(away))
+        .await;
+    destination.start_mirroring_in("other", "t").await;
     // It returns with the logs of the topic's earlier life.
-    here.cluster.start_node(away).await.unwrap();
-    here.reconnect().await;
-    here.wait_for_images("the node is back", |image| {
-        let broker = image.cluster.broker(away);
-        broker.is_some_and(|broker| broker.epoch > before && broker.is_active())
-    })
-    .await;
-    here.wait_for_replicas("t", 3).await;
+    destination.cluster.start_node(away).await.unwrap();
+    destination.reconnect().await;
+    destination
+        .wait_for_images("the node is back", |image| {
+            let broker = image.cluster.broker(away);
+            broker.is_some_and(|broker| broker.epoch > before && broker.is_active())
+        })
+        .await;
+    destination.wait_for_replicas("t", 3).await;
     write(&source, "third", &mut written).await;
-    here.wait_for_copy("t", &written).await;
+    destination.wait_for_copy("t", &written).await;
     for partition in 0..PARTITIONS {
-        here.wait_for_isr(here.id("t", partition), &[1, 2, 3]).await;
-        here.wait_for_equal_segments(&[1, 2, 3].map(NodeId), "t", partition).await;
+        destination.wait_for_isr(destination.id("t", partition), &[1, 2, 3]).await;
+        destination.wait_for_equal_segments(&[1, 2, 3].map(NodeId), "t", partition).await;
     }
 
     // Back to the first mirror; then its leaders move, and it fails over.
-    delete(&here).await;
-    here.start_mirroring("t").await;
-    here.wait_for_replicas("t", 3).await;
-    here.wait_for_copy("t", &written).await;
-    let leader = here.leader(here.id("t", 0)).await;
-    here.cluster.crash_node(leader).await;
-    here.reconnect().await;
+    delete(&destination).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_replicas("t", 3).await;
+    destination.wait_for_copy("t", &written).await;
+    let leader = destination.leader(destination.id("t", 0)).await;
+    destination.cluster.crash_node(leader).await;
+    destination.reconnect().await;
     write(&source, "fourth", &mut written).await;
-    here.wait_for_copy("t", &written).await;
-    here.stop_mirroring("t").await;
+    destination.wait_for_copy("t", &written).await;
+    destination.stop_mirroring("t").await;
     for partition in 0..PARTITIONS {
-        here.wait_for_mirror_state("t", partition, "STOPPED").await;
-        here.produce(here.id("t", partition), "local again").await;
+        destination.wait_for_mirror_state("t", partition, "STOPPED").await;
+        destination.produce(destination.id("t", partition), "local again").await;
     }
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -95,12 +98,14 @@ async fn write(source: &Fixture, name: &str, written: &mut Written) {
 }
 
 /// Deletes the topic and waits until no fetcher copies it any more.
-async fn delete(here: &Fixture) {
-    let ids: Vec<_> = (0..PARTITIONS).map(|partition| here.id("t", partition)).collect();
-    here.delete("t").await;
-    here.wait_for_images("the topic is gone", |image| image.topics.by_name("t").is_none()).await;
+async fn delete(destination: &Fixture) {
+    let ids: Vec<_> = (0..PARTITIONS).map(|partition| destination.id("t", partition)).collect();
+    destination.delete("t").await;
+    destination
+        .wait_for_images("the topic is gone", |image| image.topics.by_name("t").is_none())
+        .await;
     eventually("the fetchers of the deleted topic end", async || {
-        here.cluster.brokers().values().all(|node| {
+        destination.cluster.brokers().values().all(|node| {
             let Some(mirror) = node.mirrors.get("dr") else { return false };
             ids.iter().all(|id| mirror.lag(*id, Offset(0)).source_offset == -1)
         })

@@ -130,12 +130,12 @@ async fn a_start_of_one_topic_leaves_other_mirrors_alone() {
     old.start_mirroring(MOVED[0]).await;
     wait_until_equal(&old, &new, MOVED[0]).await;
     let running = [MOVED[0], STEADY].map(|topic| truncations(&old, topic));
-    let there = [MOVED[0], MOVED[1], STEADY].map(|topic| new.log(NODE, topic));
+    let at_source = [MOVED[0], MOVED[1], STEADY].map(|topic| new.log(NODE, topic));
     old.start_mirroring(MOVED[1]).await;
     wait_until_equal(&old, &new, MOVED[1]).await;
     old.wait_for_syncs(2).await;
     assert_eq!([MOVED[0], STEADY].map(|topic| truncations(&old, topic)), running);
-    assert_eq!([MOVED[0], MOVED[1], STEADY].map(|topic| new.log(NODE, topic)), there);
+    assert_eq!([MOVED[0], MOVED[1], STEADY].map(|topic| new.log(NODE, topic)), at_source);
 
     assert_epochs_rest(&old, &new).await;
     for (mirror, topic) in [(MIRROR, MOVED[0]), (MIRROR, MOVED[1]), ("other", STEADY)] {
@@ -173,23 +173,23 @@ async fn failed_over(source: &Fixture) -> (Fixture, NodeId, NodeId) {
         ("replica.fetch.wait.max.ms", "20"),
     ];
     loop {
-        let mut here = Fixture::start("here", 3, LinkMode::Local, &settings).await;
-        here.create_mirror(&source.cluster.bootstrap()).await;
-        here.start_mirroring("t").await;
-        here.wait_for_mirror_state("t", 0, "MIRRORING").await;
-        let id = here.id("t", 0);
-        here.wait_for_isr(id, &[1, 2, 3]).await;
-        here.stop_mirroring("t").await;
-        here.wait_for_mirror_state("t", 0, "STOPPED").await;
-        here.produce(id, "local").await;
-        here.wait_for_equal_segments(&[1, 2, 3].map(NodeId), "t", 0).await;
-        let leader = here.leader(id).await;
-        let coordinator = here.leader(here.id("__mirror_state", 0)).await;
-        let busy = [Some(leader), Some(coordinator), here.any().host.quorum_leader()];
+        let mut destination = Fixture::start("destination", 3, LinkMode::Local, &settings).await;
+        destination.create_mirror(&source.cluster.bootstrap()).await;
+        destination.start_mirroring("t").await;
+        destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
+        let id = destination.id("t", 0);
+        destination.wait_for_isr(id, &[1, 2, 3]).await;
+        destination.stop_mirroring("t").await;
+        destination.wait_for_mirror_state("t", 0, "STOPPED").await;
+        destination.produce(id, "local").await;
+        destination.wait_for_equal_segments(&[1, 2, 3].map(NodeId), "t", 0).await;
+        let leader = destination.leader(id).await;
+        let coordinator = destination.leader(destination.id("__mirror_state", 0)).await;
+        let busy = [Some(leader), Some(coordinator), destination.any().host.quorum_leader()];
         match [1, 2, 3].map(NodeId).into_iter().find(|node| !busy.contains(&Some(*node))) {
-            Some(follower) => return (here, leader, follower),
+            Some(follower) => return (destination, leader, follower),
             // The next cluster places its replicas differently.
-            None => here.cluster.stop().await,
+            None => destination.cluster.stop().await,
         }
     }
 }
@@ -199,26 +199,26 @@ async fn partitions_added_during_a_truncation_are_mirrored() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
     source.create("t", 1, 1).await;
     source.produce(source.id("t", 0), "copied").await;
-    let (mut here, leader, follower) = failed_over(&source).await;
-    let fetches = here.cluster.handle().neighbours().faults(follower, leader);
+    let (mut destination, leader, follower) = failed_over(&source).await;
+    let fetches = destination.cluster.handle().neighbours().faults(follower, leader);
     fetches.cut();
     // A fetch that was waiting at the leader still gets its response.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    here.start_mirroring("t").await;
-    here.wait_for_mirror_state("t", 0, "PREPARING").await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_mirror_state("t", 0, "PREPARING").await;
     source.grow("t", 3).await;
-    here.wait_for_syncs(2).await;
-    here.wait_for_mirror_state("t", 0, "PREPARING").await;
+    destination.wait_for_syncs(2).await;
+    destination.wait_for_mirror_state("t", 0, "PREPARING").await;
     fetches.mend();
 
     let mut written = BTreeMap::from([(0, BTreeMap::from([(0, "copied".to_owned())]))]);
     for partition in 0..3 {
-        here.wait_for_mirror_state("t", partition, "MIRRORING").await;
+        destination.wait_for_mirror_state("t", partition, "MIRRORING").await;
         let offset = source.produce(source.id("t", partition), "later").await;
         written.entry(partition).or_default().insert(offset, "later".to_owned());
     }
-    here.wait_for_copy("t", &written).await;
-    here.cluster.stop().await;
+    destination.wait_for_copy("t", &written).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 

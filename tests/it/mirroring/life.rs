@@ -54,47 +54,47 @@ async fn a_topic_is_paused_resumed_stopped_and_leaves_its_mirror() {
     source.create("t", 1, 1).await;
     let id = source.id("t", 0);
     source.produce(id, "one").await;
-    let mut here = Fixture::start("here", 1, LinkMode::Local, &SETTINGS).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
-    here.start_mirroring("t").await;
-    here.wait_for_values("t", &["one"]).await;
+    let mut destination = Fixture::start("destination", 1, LinkMode::Local, &SETTINGS).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_values("t", &["one"]).await;
 
-    here.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!((here.pause("t").await, here.pause("t").await), (0, 0));
-    here.wait_for_mirror_state("t", 0, "PAUSED").await;
+    destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!((destination.pause("t").await, destination.pause("t").await), (0, 0));
+    destination.wait_for_mirror_state("t", 0, "PAUSED").await;
     source.produce(id, "two").await;
     // A new leader continues the pause, and takes no writes either.
-    here.restart().await;
-    here.wait_for_mirror_state("t", 0, "PAUSED").await;
-    here.wait_for_values("t", &["one"]).await;
-    assert_eq!((here.resume("t").await, here.resume("t").await), (0, 0));
-    here.wait_for_values("t", &["one", "two"]).await;
+    destination.restart().await;
+    destination.wait_for_mirror_state("t", 0, "PAUSED").await;
+    destination.wait_for_values("t", &["one"]).await;
+    assert_eq!((destination.resume("t").await, destination.resume("t").await), (0, 0));
+    destination.wait_for_values("t", &["one", "two"]).await;
 
-    assert_eq!(here.delete_mirror().await, 143, "a topic is active");
+    assert_eq!(destination.delete_mirror().await, 143, "a topic is active");
     let request = PreviewMirrorStopRequest {
         mirror_name: "dr".to_owned(),
         patterns: vec![".*".to_owned()],
         ..PreviewMirrorStopRequest::default()
     };
-    let preview: PreviewMirrorStopResponse = here.call(1, request).await;
+    let preview: PreviewMirrorStopResponse = destination.call(1, request).await;
     assert_eq!((&*preview.topics[0].name, preview.topics[0].error_code), ("t", 0), "{preview:?}");
-    let row = here.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    let row = destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!((row.source_offset, row.destination_offset), (2, 2), "{row:?}");
-    assert_eq!(here.pause("t").await, 0);
-    here.stop_mirroring("t").await;
-    here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert_eq!((here.pause("t").await, here.resume("t").await), (142, 141));
-    assert_eq!(here.delete_mirror().await, 0);
-    here.produce(here.id("t", 0), "local").await;
+    assert_eq!(destination.pause("t").await, 0);
+    destination.stop_mirroring("t").await;
+    destination.wait_for_mirror_state("t", 0, "STOPPED").await;
+    assert_eq!((destination.pause("t").await, destination.resume("t").await), (142, 141));
+    assert_eq!(destination.delete_mirror().await, 0);
+    destination.produce(destination.id("t", 0), "local").await;
 
     // The topic keeps its log, also across a restart, and can join a mirror of the same name.
-    here.restart().await;
-    here.wait_for_values("t", &["one", "two", "local"]).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
-    here.start_mirroring("t").await;
+    destination.restart().await;
+    destination.wait_for_values("t", &["one", "two", "local"]).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
+    destination.start_mirroring("t").await;
     source.produce(id, "three").await;
-    here.wait_for_values("t", &["one", "two", "three"]).await;
-    here.cluster.stop().await;
+    destination.wait_for_values("t", &["one", "two", "three"]).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -103,56 +103,56 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &SETTINGS).await;
     source.create("t", 1, 1).await;
     source.produce(source.id("t", 0), "copied").await;
-    let mut here = Fixture::start("here", 1, LinkMode::Local, &SETTINGS).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
+    let mut destination = Fixture::start("destination", 1, LinkMode::Local, &SETTINGS).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
     let keep = Start { keep_local_records: true };
-    let first = here.preview_start("dr", "t").await;
+    let first = destination.preview_start("dr", "t").await;
     assert_eq!((first.error_code, first.records_to_truncate), (0, 0), "{first:?}");
-    assert!(here.any().host.image().topics.by_name("t").is_none(), "nothing was created");
+    assert!(destination.any().host.image().topics.by_name("t").is_none(), "nothing was created");
 
     // The control records of a stop are no loss.
-    assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
-    here.wait_for_values("t", &["copied"]).await;
-    here.stop_mirroring("t").await;
-    here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert_eq!(here.preview_start("dr", "t").await.records_to_truncate, 0);
-    assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
-    here.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!(destination.start_as("dr", "t", keep).await.error_code, 0);
+    destination.wait_for_values("t", &["copied"]).await;
+    destination.stop_mirroring("t").await;
+    destination.wait_for_mirror_state("t", 0, "STOPPED").await;
+    assert_eq!(destination.preview_start("dr", "t").await.records_to_truncate, 0);
+    assert_eq!(destination.start_as("dr", "t", keep).await.error_code, 0);
+    destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
 
-    here.stop_mirroring("t").await;
-    here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    let id = here.id("t", 0);
-    let first_local = here.produce(id, "local").await;
-    here.produce(id, "more").await;
-    let found = here.preview_start("dr", "t").await;
+    destination.stop_mirroring("t").await;
+    destination.wait_for_mirror_state("t", 0, "STOPPED").await;
+    let id = destination.id("t", 0);
+    let first_local = destination.produce(id, "local").await;
+    destination.produce(id, "more").await;
+    let found = destination.preview_start("dr", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 2), "{found:?}");
     assert!(found.truncations[0].offset <= first_local && found.first_timestamp > 0, "{found:?}");
-    here.produce(id, "still writable").await;
+    destination.produce(id, "still writable").await;
 
     // A start that keeps them fails for good, also after a restart, and a stop makes the topic
     // writable again.
-    assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
-    let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
+    assert_eq!(destination.start_as("dr", "t", keep).await.error_code, 0);
+    let failed = destination.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(
         Problem::decode(failed.reason.as_ref().unwrap()).to_string().starts_with("3 records "),
         "{failed:?}"
     );
-    here.restart().await;
-    assert_eq!(here.wait_for_mirror_state("t", 0, "FAILED").await.attempt, -1);
-    assert_eq!(here.preview_start("dr", "t").await.records_to_truncate, 3);
-    here.stop_mirroring("t").await;
-    here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    here.produce(id, "writable again").await;
-    let found = here.preview_start("dr", "t").await;
+    destination.restart().await;
+    assert_eq!(destination.wait_for_mirror_state("t", 0, "FAILED").await.attempt, -1);
+    assert_eq!(destination.preview_start("dr", "t").await.records_to_truncate, 3);
+    destination.stop_mirroring("t").await;
+    destination.wait_for_mirror_state("t", 0, "STOPPED").await;
+    destination.produce(id, "writable again").await;
+    let found = destination.preview_start("dr", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 4), "{found:?}");
 
     // The same topic fails again, and starts once the loss is accepted.
-    assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
-    here.wait_for_mirror_state("t", 0, "FAILED").await;
-    assert_eq!(here.start_as("dr", "t", Start::default()).await.error_code, 0);
-    here.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    here.wait_for_values("t", &["copied"]).await;
-    here.cluster.stop().await;
+    assert_eq!(destination.start_as("dr", "t", keep).await.error_code, 0);
+    destination.wait_for_mirror_state("t", 0, "FAILED").await;
+    assert_eq!(destination.start_as("dr", "t", Start::default()).await.error_code, 0);
+    destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    destination.wait_for_values("t", &["copied"]).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -194,40 +194,40 @@ async fn paused_and_stopped_topics_report_their_lag() {
     source.create("t", 1, 1).await;
     let id = source.id("t", 0);
     source.produce(id, "copied").await;
-    let mut here = Fixture::start("here", 1, LinkMode::Local, &SETTINGS).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
-    here.start_mirroring("t").await;
-    here.wait_for_values("t", &["copied"]).await;
-    here.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!(here.pause("t").await, 0);
-    here.wait_for_mirror_state("t", 0, "PAUSED").await;
+    let mut destination = Fixture::start("destination", 1, LinkMode::Local, &SETTINGS).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_values("t", &["copied"]).await;
+    destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!(destination.pause("t").await, 0);
+    destination.wait_for_mirror_state("t", 0, "PAUSED").await;
     for value in ["one", "two", "three"] {
         source.produce(id, value).await;
     }
-    here.wait_for_lag("PAUSED", 3).await;
+    destination.wait_for_lag("PAUSED", 3).await;
     let request = PreviewMirrorStopRequest {
         mirror_name: "dr".to_owned(),
         patterns: vec!["t".to_owned()],
         ..PreviewMirrorStopRequest::default()
     };
-    let preview: PreviewMirrorStopResponse = here.call(1, request).await;
+    let preview: PreviewMirrorStopResponse = destination.call(1, request).await;
     assert_eq!((&*preview.topics[0].name, preview.topics[0].error_code), ("t", 0), "{preview:?}");
-    let row = here.wait_for_mirror_state("t", 0, "PAUSED").await;
+    let row = destination.wait_for_mirror_state("t", 0, "PAUSED").await;
     assert_eq!(row.lag, 3, "{row:?}");
     // A leader that never fetched anything queries the source, too.
-    here.restart().await;
-    here.wait_for_lag("PAUSED", 3).await;
+    destination.restart().await;
+    destination.wait_for_lag("PAUSED", 3).await;
 
     // Nothing has described the topic since the last record, and the stop itself does not query
     // the source.
     source.produce(id, "four").await;
-    here.stop_mirroring("t").await;
-    here.wait_for_lag("STOPPED", 4).await;
+    destination.stop_mirroring("t").await;
+    destination.wait_for_lag("STOPPED", 4).await;
     // Records written here since the stop do not reduce the lag.
     for _ in 0..5 {
-        here.produce(here.id("t", 0), "local").await;
+        destination.produce(destination.id("t", 0), "local").await;
     }
-    here.wait_for_lag("STOPPED", 4).await;
-    here.cluster.stop().await;
+    destination.wait_for_lag("STOPPED", 4).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }

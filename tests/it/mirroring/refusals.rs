@@ -31,22 +31,22 @@ async fn refusals_name_the_partition_its_state_and_the_remedy() {
         source.create(topic, partitions, 1).await;
     }
     let settings = [("default.replication.factor", "1"), ("mirror.topic.num.partitions", "3")];
-    let mut here = Fixture::start("here", 3, LinkMode::Local, &settings).await;
-    kafkas_own_request_under_key_94_is_unsupported(&here).await;
-    only_the_source_says_which_cluster_it_is(&here).await;
-    here.create_mirror(&source.cluster.bootstrap()).await;
+    let mut destination = Fixture::start("destination", 3, LinkMode::Local, &settings).await;
+    kafkas_own_request_under_key_94_is_unsupported(&destination).await;
+    only_the_source_says_which_cluster_it_is(&destination).await;
+    destination.create_mirror(&source.cluster.bootstrap()).await;
 
-    names_and_patterns_are_resolved_at_the_source(&here).await;
-    other_requests_get_a_code_that_kafkas_clients_know(&here).await;
-    a_failed_partition_cannot_be_paused(&here, source.id("held", 0).topic_id).await;
-    a_partition_that_is_not_stopped_cannot_start(&mut here).await;
-    here.cluster.stop().await;
+    names_and_patterns_are_resolved_at_the_source(&destination).await;
+    other_requests_get_a_code_that_kafkas_clients_know(&destination).await;
+    a_failed_partition_cannot_be_paused(&destination, source.id("held", 0).topic_id).await;
+    a_partition_that_is_not_stopped_cannot_start(&mut destination).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
 /// Kafka 4.4 sends UnregisterController with the key of CreateMirror.
-async fn kafkas_own_request_under_key_94_is_unsupported(here: &Fixture) {
-    let mut connection = OpenConnection::open(here.any()).await;
+async fn kafkas_own_request_under_key_94_is_unsupported(destination: &Fixture) {
+    let mut connection = OpenConnection::open(destination.any()).await;
     // Length; key 94, version 0, correlation id 7, no client id or tags; controller 3001, no tags.
     let request = b"\0\0\0\x10\0\x5e\0\0\0\0\0\x07\xff\xff\0\0\0\x0b\xb9\0";
     let frame = connection.exchange(request).await.expect("a response");
@@ -57,7 +57,7 @@ async fn kafkas_own_request_under_key_94_is_unsupported(here: &Fixture) {
 }
 
 /// The field for it is for brokers. Without a response from the source, the id stays empty.
-async fn only_the_source_says_which_cluster_it_is(here: &Fixture) {
+async fn only_the_source_says_which_cluster_it_is(destination: &Fixture) {
     let bootstrap = CreatableMirrorConfig {
         name: "bootstrap.servers".to_owned(),
         value: Some("127.0.0.1:1".to_owned()),
@@ -67,14 +67,14 @@ async fn only_the_source_says_which_cluster_it_is(here: &Fixture) {
         config: vec![bootstrap],
         source_cluster_id: Some("made-up".to_owned()),
     };
-    let created: CreateMirrorResponse = here.call(1, request.clone()).await;
+    let created: CreateMirrorResponse = destination.call(1, request.clone()).await;
     assert_eq!(created.error_code, 0, "{created:?}");
-    let listed: ListMirrorsResponse = here.call(1, ListMirrorsRequest::default()).await;
+    let listed: ListMirrorsResponse = destination.call(1, ListMirrorsRequest::default()).await;
     assert_eq!(listed.mirrors[0].source_cluster_id, "");
-    let again: CreateMirrorResponse = here.call(1, request).await;
+    let again: CreateMirrorResponse = destination.call(1, request).await;
     assert_eq!(again.error_code, 136, "{again:?}");
     let delete = DeleteMirrorRequest { mirror_name: "unreachable".to_owned() };
-    let deleted: DeleteMirrorResponse = here.call(1, delete).await;
+    let deleted: DeleteMirrorResponse = destination.call(1, delete).await;
     assert_eq!(deleted.error_code, 0, "{deleted:?}");
 }
 
@@ -92,9 +92,9 @@ fn start(mirror: &str, topics: &[&str], patterns: &[&str]) -> StartMirrorTopicsR
 }
 
 /// Each topic has a result of its own; what concerns the whole request is said once.
-async fn names_and_patterns_are_resolved_at_the_source(here: &Fixture) {
+async fn names_and_patterns_are_resolved_at_the_source(destination: &Fixture) {
     let request = start("dr", &["orders", "missing"], &["bill.*"]);
-    let mut started: StartMirrorTopicsResponse = here.call(1, request).await;
+    let mut started: StartMirrorTopicsResponse = destination.call(1, request).await;
     started.topics.sort_by(|left, right| left.name.cmp(&right.name));
     let results = started.topics.iter().map(|topic| (topic.name.as_str(), topic.error_code));
     let expected = vec![("billing", 0), ("missing", 3), ("orders", 0)];
@@ -104,26 +104,26 @@ async fn names_and_patterns_are_resolved_at_the_source(here: &Fixture) {
 
     for (mirror, pattern, code) in [("nobody", "bill.*", 137), ("dr", "bill(", 40)] {
         let refused: StartMirrorTopicsResponse =
-            here.call(1, start(mirror, &[], &[pattern])).await;
+            destination.call(1, start(mirror, &[], &[pattern])).await;
         assert_eq!((refused.error_code, refused.topics.len()), (code, 0), "{refused:?}");
         assert!(refused.error_message.is_some_and(|why| !why.is_empty()), "{mirror}");
     }
 }
 
 /// Codes from 134 mean something else in the other APIs.
-async fn other_requests_get_a_code_that_kafkas_clients_know(here: &Fixture) {
-    here.wait_for_mirror_state("billing", 0, "MIRRORING").await;
-    let id = here.id("billing", 0);
-    let leader = here.leader(id).await.0;
+async fn other_requests_get_a_code_that_kafkas_clients_know(destination: &Fixture) {
+    destination.wait_for_mirror_state("billing", 0, "MIRRORING").await;
+    let id = destination.id("billing", 0);
+    let leader = destination.leader(id).await.0;
     let mut batch = BatchBuilder::new();
     batch.append(TimestampMs(1), None, Some(&Bytes::from_static(b"local")), &[]);
     let produce = ProduceRequest::for_partition("billing", id.topic_id, 0, batch.build(), 10_000);
-    let produced: ProduceResponse = here.call(leader, produce).await;
+    let produced: ProduceResponse = destination.call(leader, produce).await;
     let produced = &produced.responses[0].partition_responses[0];
     let topic =
         CreatePartitionsTopic { name: "billing".to_owned(), count: 4, ..Default::default() };
     let grow = CreatePartitionsRequest { topics: vec![topic], ..Default::default() };
-    let grown: CreatePartitionsResponse = here.call(1, grow).await;
+    let grown: CreatePartitionsResponse = destination.call(1, grow).await;
     for (code, why, state) in [
         (produced.error_code, &produced.error_message, "MIRRORING"),
         (grown.results[0].error_code, &grown.results[0].error_message, "ACTIVE"),
@@ -135,12 +135,12 @@ async fn other_requests_get_a_code_that_kafkas_clients_know(here: &Fixture) {
     let partition = DeleteRecordsPartition { partition_index: 0, offset: -1 };
     let topic = DeleteRecordsTopic { name: "billing".to_owned(), partitions: vec![partition] };
     let delete = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 10_000 };
-    let deleted: DeleteRecordsResponse = here.call(leader, delete).await;
+    let deleted: DeleteRecordsResponse = destination.call(leader, delete).await;
     assert_eq!(deleted.topics[0].partitions[0].error_code, 44, "{deleted:?}");
 }
 
 /// Creates a topic under the id that it has at the source. Returns the code and the message.
-async fn create_with_id(here: &Fixture, name: &str, id: TopicId) -> (i16, String) {
+async fn create_with_id(destination: &Fixture, name: &str, id: TopicId) -> (i16, String) {
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: 1,
@@ -153,24 +153,24 @@ async fn create_with_id(here: &Fixture, name: &str, id: TopicId) -> (i16, String
         timeout_ms: 10_000,
         ..CreateTopicsRequest::default()
     };
-    let mut created: CreateTopicsResponse = here.call(1, request).await;
+    let mut created: CreateTopicsResponse = destination.call(1, request).await;
     let created = created.topics.remove(0);
     (created.error_code, created.error_message.unwrap_or_default())
 }
 
 /// A topic that was never mirrored has records, so nothing is truncated, and it cannot be a copy.
-async fn a_failed_partition_cannot_be_paused(here: &Fixture, id: TopicId) {
-    assert_eq!(create_with_id(here, "held", id).await.0, 0);
-    assert_eq!(here.id("held", 0).topic_id, id);
-    let (code, why) = create_with_id(here, "other", id).await;
+async fn a_failed_partition_cannot_be_paused(destination: &Fixture, id: TopicId) {
+    assert_eq!(create_with_id(destination, "held", id).await.0, 0);
+    assert_eq!(destination.id("held", 0).topic_id, id);
+    let (code, why) = create_with_id(destination, "other", id).await;
     assert!(code == 36 && why.contains("'held'"), "{code}: {why}");
-    assert_eq!(create_with_id(here, "other", TopicId::ZERO).await.0, 42);
-    here.produce(here.id("held", 0), "local").await;
+    assert_eq!(create_with_id(destination, "other", TopicId::ZERO).await.0, 42);
+    destination.produce(destination.id("held", 0), "local").await;
 
-    here.start_mirroring("held").await;
-    let failed = here.wait_for_mirror_state("held", 0, "FAILED").await;
+    destination.start_mirroring("held").await;
+    let failed = destination.wait_for_mirror_state("held", 0, "FAILED").await;
     assert_eq!(failed.attempt, -1, "{failed:?}");
-    let paused: PauseMirrorTopicsResponse = here.call(1, pause("held")).await;
+    let paused: PauseMirrorTopicsResponse = destination.call(1, pause("held")).await;
     let refused = &paused.topics[0];
     assert_eq!((paused.error_code, refused.error_code), (145, 145));
     assert_eq!(
@@ -178,38 +178,39 @@ async fn a_failed_partition_cannot_be_paused(here: &Fixture, id: TopicId) {
         "Partition 0 of topic 'held' is FAILED: wait until every partition is MIRRORING, or stop \
          mirroring the topic."
     );
-    here.stop_mirroring("held").await;
-    here.wait_for_mirror_state("held", 0, "STOPPED").await;
-    here.produce(here.id("held", 0), "more").await;
-    here.wait_for_values("held", &["local", "more"]).await;
+    destination.stop_mirroring("held").await;
+    destination.wait_for_mirror_state("held", 0, "STOPPED").await;
+    destination.produce(destination.id("held", 0), "more").await;
+    destination.wait_for_values("held", &["local", "more"]).await;
 }
 
 /// A stop succeeds although one partition has no leader, which then finishes it when it is back.
-async fn a_partition_that_is_not_stopped_cannot_start(here: &mut Fixture) {
+async fn a_partition_that_is_not_stopped_cannot_start(destination: &mut Fixture) {
     let down = NodeId(3);
-    let image = here.any().host.image();
+    let image = destination.any().host.image();
     let topic = image.topics.by_name("orders").unwrap();
     let led = topic.partitions.iter().find(|(_, partition)| partition.leader == Some(down));
     let PartitionIndex(without_leader) = *led.expect("each node leads a partition").0;
     for partition in 0..3 {
-        here.wait_for_mirror_state("orders", partition, "MIRRORING").await;
+        destination.wait_for_mirror_state("orders", partition, "MIRRORING").await;
     }
-    here.cluster.crash_node(down).await;
-    here.stop_mirroring("orders").await;
+    destination.cluster.crash_node(down).await;
+    destination.stop_mirroring("orders").await;
     for partition in (0..3).filter(|partition| *partition != without_leader) {
-        here.wait_for_mirror_state("orders", partition, "STOPPED").await;
+        destination.wait_for_mirror_state("orders", partition, "STOPPED").await;
     }
-    let started: StartMirrorTopicsResponse = here.call(1, start("dr", &["orders"], &[])).await;
+    let started: StartMirrorTopicsResponse =
+        destination.call(1, start("dr", &["orders"], &[])).await;
     let refused = &started.topics[0];
     let why = refused.error_message.as_ref().unwrap();
     assert_eq!((started.error_code, refused.error_code), (145, 145), "{why}");
     let state = format!("partition {without_leader} of topic 'orders' is MIRRORING; stop");
     assert!(why.starts_with(&state), "{why}");
 
-    here.cluster.start_node(down).await.unwrap();
-    here.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
-    here.reconnect().await;
-    here.wait_for_mirror_state("orders", without_leader, "STOPPED").await;
-    here.start_mirroring("orders").await;
-    here.wait_for_mirror_state("orders", without_leader, "MIRRORING").await;
+    destination.cluster.start_node(down).await.unwrap();
+    destination.cluster.wait_until_ready(WAIT_TIMEOUT).await.unwrap();
+    destination.reconnect().await;
+    destination.wait_for_mirror_state("orders", without_leader, "STOPPED").await;
+    destination.start_mirroring("orders").await;
+    destination.wait_for_mirror_state("orders", without_leader, "MIRRORING").await;
 }

@@ -141,32 +141,32 @@ async fn copy_of(source: &Fixture, name: &str, nodes: usize, links: LinkMode) ->
 async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     let mut first = source(links).await;
     let mut other = copy_of(&first, "other", 1, links).await;
-    let mut here = copy_of(&first, "here", 1, links).await;
+    let mut destination = copy_of(&first, "destination", 1, links).await;
     let epoch = other.fail_over_and_write("other", 20).await;
     first.write_in(epoch, "first", 10).await;
-    here.wait_until_equal(&first).await;
+    destination.wait_until_equal(&first).await;
     first.cluster.stop().await;
-    here.stop_mirroring("t").await;
-    let row = here.wait_for_mirror_state("t", 0, "STOPPED").await;
+    destination.stop_mirroring("t").await;
+    let row = destination.wait_for_mirror_state("t", 0, "STOPPED").await;
     assert_eq!(row.last_mirror_epoch, epoch.0, "{row:?}");
 
-    here.create_mirror_named("new", &other.cluster.bootstrap()).await;
-    let found = here.preview_start("new", "t").await;
+    destination.create_mirror_named("new", &other.cluster.bootstrap()).await;
+    let found = destination.preview_start("new", "t").await;
     assert_eq!((found.error_code, found.records_to_truncate), (0, 10), "{found:?}");
     assert_eq!(found.truncations[0].offset, SHARED, "{found:?}");
     let keep = Start { keep_local_records: true };
-    assert_eq!(here.start_as("new", "t", keep).await.error_code, 0);
-    let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
+    assert_eq!(destination.start_as("new", "t", keep).await.error_code, 0);
+    let failed = destination.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(
         Problem::decode(failed.reason.as_ref().unwrap()).to_string().starts_with("10 records "),
         "{failed:?}"
     );
 
-    assert_eq!(here.start_as("new", "t", Start::default()).await.error_code, 0);
-    here.wait_until_equal(&other).await;
-    let row = here.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!(destination.start_as("new", "t", Start::default()).await.error_code, 0);
+    destination.wait_until_equal(&other).await;
+    let row = destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!((row.records_truncated, row.truncation_offset), (10, SHARED), "{row:?}");
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     other.cluster.stop().await;
 }
 
@@ -181,36 +181,36 @@ async fn returning_replica_converges_with_a_log_reset_to_a_lower_offset(links: L
 
 async fn replace_log_without_a_replica(links: LinkMode, is_emptied: bool) {
     let mut source = source(links).await;
-    let mut here = copy_of(&source, "here", 3, links).await;
-    let epoch = here.fail_over_and_write("local", 3).await;
+    let mut destination = copy_of(&source, "destination", 3, links).await;
+    let epoch = destination.fail_over_and_write("local", 3).await;
     let nodes = [1, 2, 3].map(NodeId);
-    here.wait_for_equal_segments(&nodes, "t", 0).await;
+    destination.wait_for_equal_segments(&nodes, "t", 0).await;
     if is_emptied {
-        here.empty_log().await;
+        destination.empty_log().await;
     }
     source.write_in(epoch, "source", 20).await;
 
-    let id = here.id("t", 0);
-    let leader = here.leader(id).await;
+    let id = destination.id("t", 0);
+    let leader = destination.leader(id).await;
     let (down, up): (Vec<NodeId>, Vec<NodeId>) =
         nodes.into_iter().partition(|node| node.0 == leader.0 % 3 + 1);
-    here.cluster.crash_node(down[0]).await;
-    here.reconnect().await;
-    here.wait_for_isr(id, &up.iter().map(|node| node.0).collect::<Vec<_>>()).await;
-    here.start_mirroring("t").await;
-    here.wait_for_new_records(&source).await;
+    destination.cluster.crash_node(down[0]).await;
+    destination.reconnect().await;
+    destination.wait_for_isr(id, &up.iter().map(|node| node.0).collect::<Vec<_>>()).await;
+    destination.start_mirroring("t").await;
+    destination.wait_for_new_records(&source).await;
 
-    here.cluster.start_node(down[0]).await.unwrap();
-    here.reconnect().await;
-    here.wait_for_isr(id, &[1, 2, 3]).await;
-    here.wait_for_equal_segments(&nodes, "t", 0).await;
+    destination.cluster.start_node(down[0]).await.unwrap();
+    destination.reconnect().await;
+    destination.wait_for_isr(id, &[1, 2, 3]).await;
+    destination.wait_for_equal_segments(&nodes, "t", 0).await;
     source.write("later", 1).await;
-    here.wait_for_new_records(&source).await;
+    destination.wait_for_new_records(&source).await;
     if !is_emptied {
-        here.wait_until_equal(&source).await;
+        destination.wait_until_equal(&source).await;
     }
-    here.wait_for_equal_segments(&nodes, "t", 0).await;
-    here.cluster.stop().await;
+    destination.wait_for_equal_segments(&nodes, "t", 0).await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -243,50 +243,51 @@ async fn chained_copy_converges_after_its_source_was_replaced_during_a_pause(lin
 
 async fn consumers_of_a_reused_epoch_rewind_until_the_next_stop(links: LinkMode) {
     let mut source = source(links).await;
-    let mut here = copy_of(&source, "here", 1, links).await;
-    let epoch = here.fail_over_and_write("local", 3).await;
+    let mut destination = copy_of(&source, "destination", 1, links).await;
+    let epoch = destination.fail_over_and_write("local", 3).await;
     source.write_in(epoch, "source", 10).await;
-    here.start_mirroring("t").await;
-    here.wait_until_equal(&source).await;
-    assert_eq!(here.validated_end(epoch).await, SHARED);
+    destination.start_mirroring("t").await;
+    destination.wait_until_equal(&source).await;
+    assert_eq!(destination.validated_end(epoch).await, SHARED);
     // The source's consumers move here, and must read nothing twice.
-    here.fail_over_and_write("later", 1).await;
-    assert_eq!(here.validated_end(epoch).await, SHARED + 10);
-    here.cluster.stop().await;
+    destination.fail_over_and_write("later", 1).await;
+    assert_eq!(destination.validated_end(epoch).await, SHARED + 10);
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
 /// Kafka Streams deletes what it has read, so the log no longer shows which epochs are discarded.
 async fn consumers_of_an_epoch_that_the_stop_skipped_do_not_rewind(links: LinkMode) {
     let mut source = source(links).await;
-    let mut here = copy_of(&source, "here", 1, links).await;
-    let local_epoch = here.fail_over_and_write("local", 3).await;
-    here.empty_log().await;
-    here.write("kept", 1).await;
+    let mut destination = copy_of(&source, "destination", 1, links).await;
+    let local_epoch = destination.fail_over_and_write("local", 3).await;
+    destination.empty_log().await;
+    destination.write("kept", 1).await;
     source.write("same leader", 10).await;
     source.write_in(LeaderEpoch(2), "restarted", 10).await;
-    let stop_epoch = here.seen(here.id("t", 0)).stop.last().unwrap().leader_epoch;
+    let stop_epoch = destination.seen(destination.id("t", 0)).stop.last().unwrap().leader_epoch;
     source.write_in(stop_epoch, "restarted again", 10).await;
     source.write_in(LeaderEpoch(500), "elected", 10).await;
-    here.start_mirroring("t").await;
-    eventually("the copy catches up", async || here.last_epoch().await == LeaderEpoch(500)).await;
-    here.wait_for_new_records(&source).await;
-    assert_eq!(here.validated_end(LeaderEpoch(0)).await, SHARED + 10);
-    assert_eq!(here.validated_end(LeaderEpoch(2)).await, SHARED + 20);
-    assert_eq!(here.validated_end(LeaderEpoch(500)).await, SHARED + 40);
-    assert_eq!(here.validated_end(local_epoch).await, SHARED);
-    assert_eq!(here.validated_end(stop_epoch).await, SHARED);
+    destination.start_mirroring("t").await;
+    eventually("the copy catches up", async || destination.last_epoch().await == LeaderEpoch(500))
+        .await;
+    destination.wait_for_new_records(&source).await;
+    assert_eq!(destination.validated_end(LeaderEpoch(0)).await, SHARED + 10);
+    assert_eq!(destination.validated_end(LeaderEpoch(2)).await, SHARED + 20);
+    assert_eq!(destination.validated_end(LeaderEpoch(500)).await, SHARED + 40);
+    assert_eq!(destination.validated_end(local_epoch).await, SHARED);
+    assert_eq!(destination.validated_end(stop_epoch).await, SHARED);
 
     for (key, value) in [
         ("mirror.pid.reset", "on-write"),
         ("mirror.writes", "forward"),
         ("mirror.transactional.ids", ".*"),
     ] {
-        here.set(MIRROR_CONFIG, MIRROR, key, Some(value)).await;
+        destination.set(MIRROR_CONFIG, MIRROR, key, Some(value)).await;
     }
-    let is_spared = async || here.validated_end(stop_epoch).await == SHARED + 30;
+    let is_spared = async || destination.validated_end(stop_epoch).await == SHARED + 30;
     eventually("exactly-once consumers are not sent back", is_spared).await;
-    here.cluster.stop().await;
+    destination.cluster.stop().await;
     source.cluster.stop().await;
 }
 
@@ -294,24 +295,24 @@ async fn consumers_of_an_epoch_that_the_stop_skipped_do_not_rewind(links: LinkMo
 async fn stop_point_applies_to_its_source_regardless_of_mirror_name(links: LinkMode) {
     let first = source(links).await;
     let other = copy_of(&first, "other", 1, links).await;
-    let here = copy_of(&first, "here", 1, links).await;
+    let destination = copy_of(&first, "destination", 1, links).await;
     other.fail_over_and_write("other", 10).await;
     first.write("first", 3).await;
-    here.wait_until_equal(&first).await;
-    here.fail_over_and_write("local", 1).await;
-    here.mirrors().delete(MIRROR).await.unwrap();
+    destination.wait_until_equal(&first).await;
+    destination.fail_over_and_write("local", 1).await;
+    destination.mirrors().delete(MIRROR).await.unwrap();
 
     for (mirror, source, local) in [("renamed", &first, 1), (MIRROR, &other, SHARED + 4)] {
         source.empty_log().await;
-        here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
-        let found = here.preview_start(mirror, "t").await;
+        destination.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
+        let found = destination.preview_start(mirror, "t").await;
         assert_eq!(
             (found.error_code, found.records_to_truncate),
             (0, local),
             "{mirror}: {found:?}"
         );
     }
-    for mut cluster in [here, other, first] {
+    for mut cluster in [destination, other, first] {
         cluster.cluster.stop().await;
     }
 }

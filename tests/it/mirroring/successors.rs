@@ -38,7 +38,7 @@ fn stop_points() -> Vec<&'static str> {
 /// A source, and a mirror of three nodes.
 struct Pair {
     source: Fixture,
-    here: Fixture,
+    destination: Fixture,
     written: BTreeMap<i32, BTreeMap<i64, String>>,
 }
 
@@ -51,9 +51,9 @@ impl Pair {
             ("replica.lag.time.max.ms", "30000"),
             ("broker.session.timeout.ms", "3000"),
         ];
-        let here = Fixture::start("here", 3, LinkMode::Local, &settings).await;
-        here.create_mirror(&source.cluster.bootstrap()).await;
-        Pair { source, here, written: BTreeMap::new() }
+        let destination = Fixture::start("destination", 3, LinkMode::Local, &settings).await;
+        destination.create_mirror(&source.cluster.bootstrap()).await;
+        Pair { source, destination, written: BTreeMap::new() }
     }
 
     async fn write(&mut self, topic: &str, value: &str) {
@@ -67,21 +67,21 @@ impl Pair {
         self.written.clear();
         self.write(topic, "one").await;
         self.write(topic, "two").await;
-        self.here.start_mirroring(topic).await;
-        self.here.wait_for_replicas(topic, 1).await;
-        self.here.wait_for_copy(topic, &self.written).await;
-        self.here.wait_for_mirror_state(topic, 0, "MIRRORING").await;
-        let id = self.here.id(topic, 0);
-        self.here.wait_for_isr(id, &[1, 2, 3]).await;
+        self.destination.start_mirroring(topic).await;
+        self.destination.wait_for_replicas(topic, 1).await;
+        self.destination.wait_for_copy(topic, &self.written).await;
+        self.destination.wait_for_mirror_state(topic, 0, "MIRRORING").await;
+        let id = self.destination.id(topic, 0);
+        self.destination.wait_for_isr(id, &[1, 2, 3]).await;
         id
     }
 
     /// Sends a request, and kills the leader's node when it reaches the crash point. Returns once
     /// another node leads.
     async fn kill_at(&mut self, point: &str, topic: &str, request: impl Into<Request>) -> NodeId {
-        let id = self.here.id(topic, 0);
-        let leader = self.here.leader(id).await;
-        let stopped = self.here.node(leader).host.stopped.clone();
+        let id = self.destination.id(topic, 0);
+        let leader = self.destination.leader(id).await;
+        let stopped = self.destination.node(leader).host.stopped.clone();
         let killed = stopped.clone();
         let _point = FailGuard::with_callback(format!("{point}-{topic}"), move || {
             // The next leader passes.
@@ -95,16 +95,16 @@ impl Pair {
         // The response is lost if the killed node is the controller, too.
         tokio::select! {
             () = stopped.cancelled() => {}
-            result = self.here.client.call(other.0, request, WAIT_TIMEOUT) => {
+            result = self.destination.client.call(other.0, request, WAIT_TIMEOUT) => {
                 result.unwrap();
                 let reached = tokio::time::timeout(WAIT_TIMEOUT, stopped.cancelled()).await;
                 assert!(reached.is_ok(), "{point} was not reached");
             }
         }
-        self.here.cluster.crash_node(leader).await;
-        self.here.reconnect().await;
+        self.destination.cluster.crash_node(leader).await;
+        self.destination.reconnect().await;
         eventually("another node leads", async || {
-            self.here.seen(id).leader.is_some_and(|next| next != leader)
+            self.destination.seen(id).leader.is_some_and(|next| next != leader)
         })
         .await;
         leader
@@ -112,21 +112,21 @@ impl Pair {
 
     /// Starts the killed node again, and waits until its log equals the others.
     async fn start_again(&mut self, killed: NodeId, topic: &str) {
-        self.here.cluster.start_node(killed).await.unwrap();
-        self.here.reconnect().await;
-        self.here.wait_for_isr(self.here.id(topic, 0), &[1, 2, 3]).await;
-        self.here.wait_for_equal_segments(&NODES, topic, 0).await;
+        self.destination.cluster.start_node(killed).await.unwrap();
+        self.destination.reconnect().await;
+        self.destination.wait_for_isr(self.destination.id(topic, 0), &[1, 2, 3]).await;
+        self.destination.wait_for_equal_segments(&NODES, topic, 0).await;
     }
 
     /// Waits until the copy is complete, also with a record written now.
     async fn goes_on(&mut self, topic: &str) {
         self.write(topic, "after the kill").await;
-        self.here.wait_for_copy(topic, &self.written).await;
-        self.here.wait_for_mirror_state(topic, 0, "MIRRORING").await;
+        self.destination.wait_for_copy(topic, &self.written).await;
+        self.destination.wait_for_mirror_state(topic, 0, "MIRRORING").await;
     }
 
     async fn stop(mut self) {
-        self.here.cluster.stop().await;
+        self.destination.cluster.stop().await;
         self.source.cluster.stop().await;
     }
 }
@@ -142,17 +142,17 @@ async fn the_next_leader_completes_every_step_of_a_stop() {
         let id = pair.mirror(topic).await;
         let open = pair.source.begin_transaction(id, OPEN).await;
         eventually("the open transaction is copied", async || {
-            pair.here.read(id).await.contains_key(&open)
+            pair.destination.read(id).await.contains_key(&open)
         })
         .await;
         let killed = pair.kill_at(point, topic, stop(MIRROR, topic)).await;
-        let row = pair.here.wait_for_mirror_state(topic, 0, "STOPPED").await;
+        let row = pair.destination.wait_for_mirror_state(topic, 0, "STOPPED").await;
         assert_eq!(row.last_mirrored_offset, open, "{point}: {row:?}");
         assert_eq!(row.aborted_producers, [OPEN.0], "{point}: {row:?}");
-        pair.here.produce(id, "local").await;
+        pair.destination.produce(id, "local").await;
         pair.start_again(killed, topic).await;
         // One ABORT marker and one reset, which begin with their version.
-        let found: Vec<String> = pair.here.read(id).await.into_values().collect();
+        let found: Vec<String> = pair.destination.read(id).await.into_values().collect();
         let (control, values): (Vec<&str>, Vec<&str>) =
             found.iter().map(String::as_str).partition(|value| value.starts_with('\0'));
         assert_eq!(values, ["one", "two", "open", "local"], "{point}");
@@ -170,8 +170,8 @@ async fn next_leader_resumes_from_every_state() {
     // A start of a topic that was stopped, with an epoch at the source above the one here.
     for state in ["PREPARING", "EPOCH_FENCING", "MIRRORING"] {
         let id = pair.mirror(state).await;
-        pair.here.stop_mirroring(state).await;
-        pair.here.wait_for_mirror_state(state, 0, "STOPPED").await;
+        pair.destination.stop_mirroring(state).await;
+        pair.destination.wait_for_mirror_state(state, 0, "STOPPED").await;
         pair.source.raise_leader_epoch(id, LeaderEpoch(2_000)).await;
         pair.write(state, "of a later epoch").await;
         let killed = pair.kill_at(state, state, start(MIRROR, state)).await;
@@ -181,9 +181,9 @@ async fn next_leader_resumes_from_every_state() {
     for state in ["PAUSING", "PAUSED"] {
         pair.mirror(state).await;
         let killed = pair.kill_at(state, state, pause(state)).await;
-        pair.here.wait_for_mirror_state(state, 0, "PAUSED").await;
+        pair.destination.wait_for_mirror_state(state, 0, "PAUSED").await;
         pair.start_again(killed, state).await;
-        let resumed: ResumeMirrorTopicsResponse = pair.here.call(1, resume(state)).await;
+        let resumed: ResumeMirrorTopicsResponse = pair.destination.call(1, resume(state)).await;
         assert_eq!(resumed.topics[0].error_code, 0, "{resumed:?}");
         pair.goes_on(state).await;
     }
@@ -196,18 +196,18 @@ async fn next_leader_resumes_from_every_state() {
 async fn fails_and_is_stopped(pair: &mut Pair) {
     let topic = "FAILED";
     let id = pair.mirror(topic).await;
-    pair.here.stop_mirroring(topic).await;
-    pair.here.wait_for_mirror_state(topic, 0, "STOPPED").await;
-    pair.here.produce(id, "local").await;
+    pair.destination.stop_mirroring(topic).await;
+    pair.destination.wait_for_mirror_state(topic, 0, "STOPPED").await;
+    pair.destination.produce(id, "local").await;
     let keep = StartMirroringRequest { keep_local_records: true, ..start(MIRROR, topic).into() };
     let killed = pair.kill_at(topic, topic, keep).await;
-    let row = pair.here.wait_for_mirror_state(topic, 0, "FAILED").await;
+    let row = pair.destination.wait_for_mirror_state(topic, 0, "FAILED").await;
     assert_eq!(row.attempt, -1, "{row:?}");
     pair.start_again(killed, topic).await;
-    pair.here.stop_mirroring(topic).await;
-    pair.here.wait_for_mirror_state(topic, 0, "STOPPED").await;
-    pair.here.produce(id, "more").await;
-    let found = pair.here.read(id).await.into_values();
+    pair.destination.stop_mirroring(topic).await;
+    pair.destination.wait_for_mirror_state(topic, 0, "STOPPED").await;
+    pair.destination.produce(id, "more").await;
+    let found = pair.destination.read(id).await.into_values();
     let values: Vec<String> = found.filter(|value| !value.starts_with('\0')).collect();
     assert_eq!(values, ["one", "two", "local", "more"]);
 }

@@ -97,7 +97,7 @@ async fn a_mirror_follows_its_source(links: LinkMode) {
         ("mirror.metadata.refresh.interval.ms", "1000"),
         ("offsets.topic.num.partitions", "3"),
     ];
-    let mut here = Fixture::start("here", 3, links, &settings).await;
+    let mut destination = Fixture::start("destination", 3, links, &settings).await;
     let config = [
         ("bootstrap.servers", source.cluster.bootstrap()),
         ("mirror.topics.include", "orders-.*".to_owned()),
@@ -111,15 +111,15 @@ async fn a_mirror_follows_its_source(links: LinkMode) {
         config: config.to_vec(),
         ..CreateMirrorRequest::default()
     };
-    let created: CreateMirrorResponse = here.call(1, request).await;
+    let created: CreateMirrorResponse = destination.call(1, request).await;
     assert_eq!(created.error_code, 0, "{created:?}");
 
     // Topics come without a start, with their settings; later ones too.
-    here.wait_for_mirror_state("orders-eu", 0, "MIRRORING").await;
-    assert_eq!(here.setting("orders-eu", "retention.ms").unwrap(), "77000000");
+    destination.wait_for_mirror_state("orders-eu", 0, "MIRRORING").await;
+    assert_eq!(destination.setting("orders-eu", "retention.ms").unwrap(), "77000000");
     source.create("orders-us", 1, 1).await;
-    here.wait_for_mirror_state("orders-us", 0, "MIRRORING").await;
-    let image = here.any().host.image();
+    destination.wait_for_mirror_state("orders-us", 0, "MIRRORING").await;
+    let image = destination.any().host.image();
     assert!(image.topics.by_name("orders-internal").is_none(), "it is excluded");
 
     // Settings are set and unset, and partitions are added.
@@ -127,33 +127,33 @@ async fn a_mirror_follows_its_source(links: LinkMode) {
     source.set(TOPIC, "orders-eu", "cleanup.policy", Some("compact")).await;
     source.grow("orders-eu", 2).await;
     eventually("the settings follow", async || {
-        here.setting("orders-eu", "retention.ms").is_none()
-            && here.setting("orders-eu", "cleanup.policy").as_deref() == Some("compact")
+        destination.setting("orders-eu", "retention.ms").is_none()
+            && destination.setting("orders-eu", "cleanup.policy").as_deref() == Some("compact")
     })
     .await;
-    here.wait_for_mirror_state("orders-eu", 1, "MIRRORING").await;
+    destination.wait_for_mirror_state("orders-eu", 1, "MIRRORING").await;
 
-    check_offsets(&source, &here).await;
-    let syncs = here.syncs().await;
+    check_offsets(&source, &destination).await;
+    let syncs = destination.syncs().await;
     assert!(syncs.len() == 5 && syncs.values().all(Option::is_none), "{syncs:?}");
 
     // A change of patterns takes effect while the mirror runs, and a topic that is excluded now
     // fails over. It is not discovered again.
-    here.set(MIRROR, "dr", "mirror.topics.exclude", Some("__.*,orders-us")).await;
-    here.wait_for_mirror_state("orders-us", 0, "STOPPED").await;
-    here.wait_for_mirror_state("orders-internal", 0, "MIRRORING").await;
-    here.set(MIRROR, "dr", "mirror.topics.exclude", Some("__.*")).await;
+    destination.set(MIRROR, "dr", "mirror.topics.exclude", Some("__.*,orders-us")).await;
+    destination.wait_for_mirror_state("orders-us", 0, "STOPPED").await;
+    destination.wait_for_mirror_state("orders-internal", 0, "MIRRORING").await;
+    destination.set(MIRROR, "dr", "mirror.topics.exclude", Some("__.*")).await;
     source.create("orders-jp", 1, 1).await;
-    here.wait_for_mirror_state("orders-jp", 0, "MIRRORING").await;
-    here.wait_for_mirror_state("orders-us", 0, "STOPPED").await;
-    here.produce(here.id("orders-us", 0), "local").await;
-    here.cluster.stop().await;
+    destination.wait_for_mirror_state("orders-jp", 0, "MIRRORING").await;
+    destination.wait_for_mirror_state("orders-us", 0, "STOPPED").await;
+    destination.produce(destination.id("orders-us", 0), "local").await;
+    destination.cluster.stop().await;
     let mut source = source;
     source.cluster.stop().await;
 }
 
 /// Offsets are copied as far as the log goes, more than once, and follow a reset.
-async fn check_offsets(source: &Fixture, here: &Fixture) {
+async fn check_offsets(source: &Fixture, destination: &Fixture) {
     let id = source.id("orders-us", 0);
     for index in 0..4 {
         source.produce(id, &format!("record-{index}")).await;
@@ -162,11 +162,11 @@ async fn check_offsets(source: &Fixture, here: &Fixture) {
         source.commit("billing", "orders-us", offset).await;
         source.commit("private-1", "orders-us", offset).await;
         eventually("the offset is copied", async || {
-            here.committed("billing", "orders-us").await == (expected, 0)
+            destination.committed("billing", "orders-us").await == (expected, 0)
         })
         .await;
-        here.wait_for_syncs(1).await;
-        assert_eq!(here.committed("billing", "orders-us").await, (expected, 0), "{offset}");
+        destination.wait_for_syncs(1).await;
+        assert_eq!(destination.committed("billing", "orders-us").await, (expected, 0), "{offset}");
     }
-    assert_eq!(here.committed("private-1", "orders-us").await, (-1, -1));
+    assert_eq!(destination.committed("private-1", "orders-us").await, (-1, -1));
 }

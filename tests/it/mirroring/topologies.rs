@@ -74,32 +74,32 @@ async fn two_copies_fail_over_independently_and_one_then_mirrors_the_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_from_two_sources_fail_over_independently() {
-    let mut clusters = start(["east", "west", "here"]).await;
-    let [east, west, here] = &mut clusters[..] else { unreachable!() };
+    let mut clusters = start(["east", "west", "destination"]).await;
+    let [east, west, destination] = &mut clusters[..] else { unreachable!() };
     for (mirror, source) in [("east", &*east), ("west", &*west)] {
         source.create(mirror, 1, 1).await;
         source.create("same-name", 1, 1).await;
         source.produce(source.id(mirror, 0), mirror).await;
-        here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
-        here.start_mirroring_in(mirror, mirror).await;
-        here.wait_for_values(mirror, &[mirror]).await;
+        destination.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
+        destination.start_mirroring_in(mirror, mirror).await;
+        destination.wait_for_values(mirror, &[mirror]).await;
     }
-    here.start_mirroring_in("east", "same-name").await;
-    let refused = here.start_as("west", "same-name", Default::default()).await;
+    destination.start_mirroring_in("east", "same-name").await;
+    let refused = destination.start_as("west", "same-name", Default::default()).await;
     let why = refused.error_message.unwrap();
     assert!(refused.error_code == 103 && why.contains("so keep the topic"), "{why}");
 
     // One source is lost. The other's topic is copied all the same, also after a restart.
     east.cluster.crash_node(NODE).await;
-    here.stop_mirroring_in("east", "east").await;
-    here.wait_for_mirror_state("east", 0, "STOPPED").await;
-    here.produce(here.id("east", 0), "local").await;
-    here.restart().await;
+    destination.stop_mirroring_in("east", "east").await;
+    destination.wait_for_mirror_state("east", 0, "STOPPED").await;
+    destination.produce(destination.id("east", 0), "local").await;
+    destination.restart().await;
     west.produce(west.id("west", 0), "later").await;
-    here.wait_for_values("west", &["west", "later"]).await;
-    here.wait_for_values("east", &["east", "local"]).await;
+    destination.wait_for_values("west", &["west", "later"]).await;
+    destination.wait_for_values("east", &["east", "local"]).await;
     eventually("the west's topic is still read-only", async || {
-        let written = here.produce_to(NODE, here.id("west", 0), "local", -1).await;
+        let written = destination.produce_to(NODE, destination.id("west", 0), "local", -1).await;
         written == Some(Err(ErrorCode::PolicyViolation))
     })
     .await;

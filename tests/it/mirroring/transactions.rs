@@ -196,16 +196,19 @@ async fn fail_over_and_back(versions: Versions) {
 }
 
 async fn nothing_local_touches_a_mirror_topic(
-    here: &Fixture,
+    destination: &Fixture,
     id: TopicIdPartition,
     remote: &Producer<'_>,
 ) {
-    let (open, log) = (here.open_transactions(id).await, here.log(NodeId(1), "t"));
+    let (open, log) = (destination.open_transactions(id).await, destination.log(NodeId(1), "t"));
     assert_eq!(open, [(remote.id, 2)]);
     let refused = ErrorCode::PolicyViolation;
-    assert_eq!(here.write_marker(id, remote.abort_marker()).await, Err(refused));
-    let mut producer = Producer::start(here, APPLICATION, remote.versions).await;
+    assert_eq!(destination.write_marker(id, remote.abort_marker()).await, Err(refused));
+    let mut producer = Producer::start(destination, APPLICATION, remote.versions).await;
     assert_eq!(producer.add(id).await, Err(refused));
     assert_eq!(producer.send(id, "refused").await, Err(refused));
-    assert_eq!((here.open_transactions(id).await, here.log(NodeId(1), "t")), (open, log));
+    assert_eq!(
+        (destination.open_transactions(id).await, destination.log(NodeId(1), "t")),
+        (open, log)
+    );
 }

@@ -579,9 +579,10 @@ impl Story {
             let age = Duration::from_millis(wall_time.abs_diff(row.source_heard_ms)) + TRANSIT;
             let mut writes = partition.acknowledged[self.primary].iter();
             let then = writes.rfind(|(at, _)| *at + age < now).map_or(0, |(_, end)| *end);
-            let here =
+            let at_destination =
                 if partition.has_uncompared_records { row.destination_offset } else { copied };
-            let is_complete = row.source_offset >= then && (row.lag < 0 || here + row.lag >= then);
+            let is_complete =
+                row.source_offset >= then && (row.lag < 0 || at_destination + row.lag >= then);
             assert!(is_complete, "the source had reached {then} when last heard: {row:?}");
         }
     }

@@ -122,7 +122,9 @@ impl StartSettings {
         theirs: &ExplicitSettings,
     ) {
         let mut stricter = theirs.clone();
-        stricter.retain(|key, there| ours.get(key).is_some_and(|it| keeps_less(key, it, there)));
+        stricter.retain(|key, at_source| {
+            ours.get(key).is_some_and(|it| keeps_less(key, it, at_source))
+        });
         if !stricter.is_empty() {
             self.warnings.entry(topic.to_string()).or_default().push(format!(
                 "The source keeps less data: {}. This cluster will copy these settings from the \

@@ -207,15 +207,15 @@ fn first_id_of_a_topic_that_had_none_is_accepted_and_a_second_is_not() {
     let scanned = |image: &MetadataImage, found| {
         scan(vec![topic("a", found, ErrorCode::None, &[(2, 5)])]).with_local_ids(image)
     };
-    let (mut image, here) = (MetadataImage::default(), partition("a", 1, 0));
+    let (mut image, destination) = (MetadataImage::default(), partition("a", 1, 0));
     let created = TopicRecord { name: TopicName::from("a"), topic_id: id(1) };
     image.replay_batch(&[MetadataRecord::Topic(created), source_id(TopicId::ZERO)]).unwrap();
     let first = scanned(&image, 7);
     assert_eq!(*first.first_ids(), BTreeMap::from([(id(1), id(7))]));
-    assert!(!first.facts(&here).unwrap().is_same_topic, "only the logs can show that");
+    assert!(!first.facts(&destination).unwrap().is_same_topic, "only the logs can show that");
 
     image.replay(&source_id(id(7))).unwrap();
-    assert!(scanned(&image, 7).facts(&here).unwrap().is_same_topic);
+    assert!(scanned(&image, 7).facts(&destination).unwrap().is_same_topic);
     let recreated = TopicFault::Failed(SourceError::TopicRecreated { found: id(8) });
-    assert_eq!(scanned(&image, 8).leader(&here), Err(recreated));
+    assert_eq!(scanned(&image, 8).leader(&destination), Err(recreated));
 }

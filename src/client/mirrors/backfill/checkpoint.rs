@@ -111,7 +111,7 @@ pub struct Checkpoint {
     /// The number of records backfilled.
     pub records: i64,
     /// The offset after the last backfilled record here, but at least `start`.
-    pub after_last_here: i64,
+    pub after_last_at_destination: i64,
     /// The source's end before the first run wrote anything.
     pub origin: i64,
     /// The offset after the last backfilled record at the source; `origin` before the first.
@@ -140,7 +140,7 @@ impl Checkpoint {
         Checkpoint {
             start,
             next: start,
-            after_last_here: start,
+            after_last_at_destination: start,
             origin,
             after_last: origin,
             source_end: start,
@@ -246,7 +246,7 @@ impl Checkpoint {
         self.records += count;
         self.after_last = end;
         self.source_end = end;
-        self.after_last_here = self.next.max(self.start);
+        self.after_last_at_destination = self.next.max(self.start);
         // The batch has the same offsets here if it has the same end, and spans no gap.
         if self.shift.is_none() && self.next == end && contiguous_from <= base {
             self.equal_end = end;
@@ -283,7 +283,7 @@ impl Checkpoint {
             Some(offset)
         } else if offset < self.equal_end {
             Some(offset.max(self.origin))
-        } else if offset >= self.after_last_here || self.records == self.equal_records {
+        } else if offset >= self.after_last_at_destination || self.records == self.equal_records {
             // Between the tail and the source's end there are only markers.
             Some(offset.min(self.source_end).max(self.tail()))
         } else {

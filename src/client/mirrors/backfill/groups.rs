@@ -41,7 +41,7 @@ pub enum Obstacle {
     Excluded,
     /// It is a share group, and the source serves none.
     Unsupported,
-    MembersHere,
+    MembersAtDestination,
     /// It runs at the source, and has not committed here.
     StaysAtSource,
     MembersAtSource,

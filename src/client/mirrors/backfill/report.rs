@@ -99,7 +99,7 @@ pub enum Warning {
 #[derive(Debug)]
 pub struct TopicReport {
     pub name: String,
-    pub partitions_here: usize,
+    pub destination_partitions: usize,
     pub partitions_at_source: usize,
     /// Whether the source replaces the records' timestamps.
     pub has_append_time: bool,
@@ -111,7 +111,7 @@ impl TopicReport {
     pub(crate) fn new(topic: &TopicPair) -> TopicReport {
         TopicReport {
             name: topic.name().to_owned(),
-            partitions_here: topic.partitions_here(),
+            destination_partitions: topic.destination_partitions(),
             partitions_at_source: topic.partitions_at_source(),
             has_append_time: topic.has_append_time,
             different_settings: topic.different_settings.clone(),

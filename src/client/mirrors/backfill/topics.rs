@@ -50,7 +50,7 @@ pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<Pa
 
 /// Opens the partitions of these sorted rows.
 pub async fn open(
-    here: &Admin,
+    destination: &Admin,
     source: &Admin,
     rows: &[PartitionRow],
     options: &Options,
@@ -58,7 +58,7 @@ pub async fn open(
 ) -> Result<Vec<Partition>> {
     let rows_by_topic = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
     let first_rows = Vec::from_iter(rows_by_topic.iter().map(|rows| &rows[0]));
-    let topics = open_pairs(here, source, &first_rows, now).await?;
+    let topics = open_pairs(destination, source, &first_rows, now).await?;
     let shift = why_no_fillers(options, &topics).await?;
     let mut partitions = Vec::new();
     for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
@@ -73,16 +73,16 @@ pub async fn open(
 
 /// Opens the topic of each row on both clusters.
 async fn open_pairs(
-    here: &Admin,
+    destination: &Admin,
     source: &Admin,
     rows: &[&PartitionRow],
     now: TimestampMs,
 ) -> Result<Vec<TopicPair>> {
     let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
-    let mut our_settings = here.topic_settings(&names).await?;
+    let mut our_settings = destination.topic_settings(&names).await?;
     let mut their_settings = source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
     let (our_topics, their_topics) = tokio::join!(
-        Box::pin(Topic::open_all(here.client(), &names)),
+        Box::pin(Topic::open_all(destination.client(), &names)),
         Box::pin(Topic::open_all(source.client(), &names))
     );
     let mut pairs = Vec::new();
@@ -121,7 +121,7 @@ pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
 pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
     let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
         let name = topic.name();
-        let count = i32::try_from(topic.partitions_here())?;
+        let count = i32::try_from(topic.destination_partitions())?;
         let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
         for result in source.grow_topics(vec![grown]).await? {
             result.map_err(Error::AddPartitions)?;

@@ -272,16 +272,18 @@ impl Drain {
                 at.is_some_and(|at| is_recent(*at, period(row)))
             }
         };
-        let mut active = active_partitions(status, rows, |there, here| match &here.forwarding {
-            Some(_) if is_written(here) => Some(PartitionActivity::WrittenDirectly),
-            Some(forwarding) if is_within(forwarding.observed_ms, period(here)) => {
-                Some(PartitionActivity::NewLeader)
+        let mut active = active_partitions(status, rows, |at_source, at_destination| {
+            match &at_destination.forwarding {
+                Some(_) if is_written(at_destination) => Some(PartitionActivity::WrittenDirectly),
+                Some(forwarding) if is_within(forwarding.observed_ms, period(at_destination)) => {
+                    Some(PartitionActivity::NewLeader)
+                }
+                Some(_) => forwarding_activity(at_source, at_destination),
+                None if is_written(at_destination) => Some(PartitionActivity::Written),
+                // The last copy of offsets lets it catch up, and waits for that.
+                None if at_destination.is_offset_topic => source_activity(at_source),
+                None => copy_activity(at_source, at_destination),
             }
-            Some(_) => forwarding_activity(there, here),
-            None if is_written(here) => Some(PartitionActivity::Written),
-            // The last copy of offsets lets it catch up, and waits for that.
-            None if here.is_offset_topic => source_activity(there),
-            None => copy_activity(there, here),
         });
         let writers = running().flat_map(|row| direct_writers(row, period(row)));
         let writers = BTreeSet::from_iter(writers);
@@ -345,8 +347,10 @@ impl Drain {
 /// from being committed. The operator should learn of both.
 fn lagging_followers(status: &SourceStatus) -> Option<Activity> {
     let partitions = status.partitions.iter();
-    let behind = partitions.filter(|there| (0..end(there)).contains(&there.high_watermark));
-    let names = behind.map(|there| TopicPartition::new(&there.topic_name, there.partition_index));
+    let behind =
+        partitions.filter(|at_source| (0..end(at_source)).contains(&at_source.high_watermark));
+    let names = behind
+        .map(|at_source| TopicPartition::new(&at_source.topic_name, at_source.partition_index));
     let names = Vec::from_iter(names);
     let why = PartitionActivity::SourceFollowersBehind;
     (!names.is_empty()).then_some(Activity::Partitions(why, names))
@@ -369,16 +373,18 @@ fn active_partitions(
     judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
 ) -> Vec<Activity> {
     let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
-    for there in &status.partitions {
-        pairs.entry((&there.topic_name, there.partition_index)).or_default().0 = Some(there);
+    for at_source in &status.partitions {
+        pairs.entry((&at_source.topic_name, at_source.partition_index)).or_default().0 =
+            Some(at_source);
     }
-    for here in rows {
-        pairs.entry((&here.topic, here.partition)).or_default().1 = Some(here);
+    for at_destination in rows {
+        pairs.entry((&at_destination.topic, at_destination.partition)).or_default().1 =
+            Some(at_destination);
     }
     let stopped = stopped_topics(rows);
     let mut active: BTreeMap<PartitionActivity, Vec<TopicPartition>> = BTreeMap::new();
-    for (&(topic, partition), &(there, here)) in &pairs {
-        let why = activity(there, here, &judge);
+    for (&(topic, partition), &(at_source, at_destination)) in &pairs {
+        let why = activity(at_source, at_destination, &judge);
         if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
             active.entry(why).or_default().push(TopicPartition::new(topic, partition));
         }
@@ -387,36 +393,42 @@ fn active_partitions(
 }
 
 fn activity(
-    there: Option<&SourcePartitionStatus>,
-    here: Option<&PartitionRow>,
+    at_source: Option<&SourcePartitionStatus>,
+    at_destination: Option<&PartitionRow>,
     judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<PartitionActivity>,
 ) -> Option<PartitionActivity> {
-    let Some(here) = here else { return Some(PartitionActivity::OnlyAtSource) };
-    if !here.is(MirroringState::Mirroring) {
+    let Some(at_destination) = at_destination else {
+        return Some(PartitionActivity::OnlyAtSource);
+    };
+    if !at_destination.is(MirroringState::Mirroring) {
         return Some(PartitionActivity::NotMirroring {
-            state: here.state.to_string(),
-            reason: here.reason.clone(),
+            state: at_destination.state.to_string(),
+            reason: at_destination.reason.clone(),
         });
     }
-    match there.filter(|there| there.high_watermark >= 0) {
+    match at_source.filter(|at_source| at_source.high_watermark >= 0) {
         None => Some(PartitionActivity::SourceEndUnknown),
-        Some(there) => judge(there, here),
+        Some(at_source) => judge(at_source, at_destination),
     }
 }
 
 /// Why the copy of a partition that no longer grows is not complete.
-fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {
-    source_activity(there).or((here.destination.high_watermark != Some(there.high_watermark))
-        .then_some(PartitionActivity::Behind))
+fn copy_activity(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> Option<PartitionActivity> {
+    source_activity(at_source)
+        .or((at_destination.destination.high_watermark != Some(at_source.high_watermark))
+            .then_some(PartitionActivity::Behind))
 }
 
 /// Why a partition that no longer grows is not final at the source.
-fn source_activity(there: &SourcePartitionStatus) -> Option<PartitionActivity> {
+fn source_activity(at_source: &SourcePartitionStatus) -> Option<PartitionActivity> {
     // A follower that has died stays in the ISR for a while.
-    if there.high_watermark < end(there) {
+    if at_source.high_watermark < end(at_source) {
         Some(PartitionActivity::SourceFollowersBehind)
     } else {
-        (there.last_stable_offset < there.high_watermark)
+        (at_source.last_stable_offset < at_source.high_watermark)
             .then_some(PartitionActivity::OpenTransaction)
     }
 }
@@ -424,24 +436,31 @@ fn source_activity(there: &SourcePartitionStatus) -> Option<PartitionActivity> {
 /// Why holding a partition's writes would be in vain. Its offsets keep rising, so the source's can
 /// only be compared with ours, which were read before them.
 fn forwarding_activity(
-    there: &SourcePartitionStatus,
-    here: &PartitionRow,
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
 ) -> Option<PartitionActivity> {
     // Forwarded transactions follow each other without a pause until the hold begins.
-    let has_transactions = here.forwarding.as_ref().is_some_and(|status| status.has_transactions);
-    let copied = here.destination.high_watermark;
-    if copied.is_some_and(|copied| there.last_stable_offset < copied) && !has_transactions {
+    let has_transactions =
+        at_destination.forwarding.as_ref().is_some_and(|status| status.has_transactions);
+    let copied = at_destination.destination.high_watermark;
+    if copied.is_some_and(|copied| at_source.last_stable_offset < copied) && !has_transactions {
         return Some(PartitionActivity::OpenTransaction);
     }
-    here.lag_ms.is_none_or(|lag_ms| lag_ms > HOLD_LAG_MAX_MS).then_some(PartitionActivity::Behind)
+    at_destination
+        .lag_ms
+        .is_none_or(|lag_ms| lag_ms > HOLD_LAG_MAX_MS)
+        .then_some(PartitionActivity::Behind)
 }
 
-fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<PartitionActivity> {
-    match &here.forwarding {
+fn held_activity(
+    at_source: &SourcePartitionStatus,
+    at_destination: &PartitionRow,
+) -> Option<PartitionActivity> {
+    match &at_destination.forwarding {
         Some(forwarding) if !forwarding.is_held || forwarding.pending_writes > 0 => {
             Some(PartitionActivity::StillForwarding)
         }
-        Some(_) | None => copy_activity(there, here),
+        Some(_) | None => copy_activity(at_source, at_destination),
     }
 }
 

@@ -9,7 +9,7 @@ use protocol::record::Record;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location {
     Source,
-    Here,
+    Destination,
 }
 
 /// The first difference of a partition.
@@ -35,12 +35,12 @@ pub enum Mismatch {
     ControlRecord(Location),
     LeaderEpoch {
         source: LeaderEpoch,
-        here: LeaderEpoch,
+        destination: LeaderEpoch,
     },
     /// The records are equal but their batches are not, for example in their compression.
     Checksum {
         source: u32,
-        here: u32,
+        destination: u32,
     },
     /// The names of the fields that differ between the two records.
     Fields(Vec<&'static str>),
@@ -60,50 +60,54 @@ impl Difference {
     /// Compares the next batch of both sides; `None` stands for the end of the compared range.
     pub fn of_batches(
         source: Option<&RecordBatch>,
-        here: Option<&RecordBatch>,
+        destination: Option<&RecordBatch>,
     ) -> Option<Difference> {
-        match (source, here) {
+        match (source, destination) {
             (None, None) => None,
             (Some(source), None) => Some(extra_batch(source, i64::MAX, Location::Source)),
-            (None, Some(here)) => Some(extra_batch(here, i64::MAX, Location::Here)),
-            (Some(source), Some(here)) if source.bytes == here.bytes => None,
-            (Some(source), Some(here)) => Some(of_unequal_batches(source, here)),
+            (None, Some(destination)) => {
+                Some(extra_batch(destination, i64::MAX, Location::Destination))
+            }
+            (Some(source), Some(destination)) if source.bytes == destination.bytes => None,
+            (Some(source), Some(destination)) => Some(of_unequal_batches(source, destination)),
         }
     }
 
     /// Compares two records that should be the same.
-    pub(super) fn of_records(source: &Record, here: &Record) -> Option<Difference> {
-        let fields = different_fields(source, here);
-        let offset = source.offset.0.min(here.offset.0);
+    pub(super) fn of_records(source: &Record, destination: &Record) -> Option<Difference> {
+        let fields = different_fields(source, destination);
+        let offset = source.offset.0.min(destination.offset.0);
         (!fields.is_empty()).then(|| Difference::new(offset, Mismatch::Fields(fields)))
     }
 }
 
-fn of_unequal_batches(source: &RecordBatch, here: &RecordBatch) -> Difference {
+fn of_unequal_batches(source: &RecordBatch, destination: &RecordBatch) -> Difference {
     let theirs = &source.header;
-    let ours = &here.header;
+    let ours = &destination.header;
     if theirs.base_offset < ours.base_offset {
         return extra_batch(source, ours.base_offset.0, Location::Source);
     }
     if ours.base_offset < theirs.base_offset {
-        return extra_batch(here, theirs.base_offset.0, Location::Here);
+        return extra_batch(destination, theirs.base_offset.0, Location::Destination);
     }
     let mut offset = ours.base_offset.0;
     let mut mismatches = Vec::new();
     if theirs.is_control() != ours.is_control() {
-        let location = if ours.is_control() { Location::Here } else { Location::Source };
+        let location = if ours.is_control() { Location::Destination } else { Location::Source };
         mismatches.push(Mismatch::ControlRecord(location));
     }
     if theirs.leader_epoch != ours.leader_epoch {
-        mismatches
-            .push(Mismatch::LeaderEpoch { source: theirs.leader_epoch, here: ours.leader_epoch });
+        mismatches.push(Mismatch::LeaderEpoch {
+            source: theirs.leader_epoch,
+            destination: ours.leader_epoch,
+        });
     }
-    if let Some(record) = first_different_record(source, here) {
+    if let Some(record) = first_different_record(source, destination) {
         offset = record.offset;
         mismatches.extend(record.mismatches);
     }
     if mismatches.is_empty() {
-        mismatches.push(Mismatch::Checksum { source: theirs.crc, here: ours.crc });
+        mismatches.push(Mismatch::Checksum { source: theirs.crc, destination: ours.crc });
     }
     Difference { offset, mismatches }
 }
@@ -114,23 +118,23 @@ fn extra_batch(batch: &RecordBatch, other_base: i64, location: Location) -> Diff
     Difference::new(batch.header.base_offset.0, Mismatch::ExtraOffsets { location, last_offset })
 }
 
-fn first_different_record(source: &RecordBatch, here: &RecordBatch) -> Option<Difference> {
-    let base_offset = here.header.base_offset.0;
-    let (Ok(mut source), Ok(mut here)) = (source.records(), here.records()) else {
+fn first_different_record(source: &RecordBatch, destination: &RecordBatch) -> Option<Difference> {
+    let base_offset = destination.header.base_offset.0;
+    let (Ok(mut source), Ok(mut destination)) = (source.records(), destination.records()) else {
         return Some(Difference::new(base_offset, Mismatch::UnreadableBatch));
     };
     let longer =
         |extra: Record, location| Difference::new(extra.offset.0, Mismatch::LongerBatch(location));
     loop {
-        match (source.next(), here.next()) {
+        match (source.next(), destination.next()) {
             (None, None) => return None,
-            (Some(Ok(source)), Some(Ok(here))) => {
-                if let Some(difference) = Difference::of_records(&source, &here) {
+            (Some(Ok(source)), Some(Ok(destination))) => {
+                if let Some(difference) = Difference::of_records(&source, &destination) {
                     return Some(difference);
                 }
             }
             (Some(Ok(extra)), None) => return Some(longer(extra, Location::Source)),
-            (None, Some(Ok(extra))) => return Some(longer(extra, Location::Here)),
+            (None, Some(Ok(extra))) => return Some(longer(extra, Location::Destination)),
             _ => return Some(Difference::new(base_offset, Mismatch::UnreadableRecord)),
         }
     }

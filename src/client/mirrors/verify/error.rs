@@ -22,11 +22,11 @@ pub enum TopicError {
     #[error("at the source: {0}")]
     OpenAtSource(crate::Error),
     #[error("here: {0}")]
-    OpenHere(crate::Error),
+    OpenAtDestination(crate::Error),
     #[error("at the source: cannot read cleanup.policy: {0}")]
     PolicyAtSource(crate::Error),
     #[error("on this cluster: cannot read cleanup.policy: {0}")]
-    PolicyHere(crate::Error),
+    PolicyAtDestination(crate::Error),
     #[error(transparent)]
     OtherTopic(#[from] OtherTopic),
 }

@@ -32,11 +32,11 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct Pair {
     pub source: Topic,
-    pub here: Topic,
+    pub destination: Topic,
     /// Whether one side removes shadowed records.
     pub compacted: bool,
     pub source_rate: Rate,
-    pub rate_here: Rate,
+    pub destination_rate: Rate,
     /// Where the comparison ends, for partitions whose copy goes on with its own records.
     pub limits: BTreeMap<i32, i64>,
 }
@@ -67,8 +67,8 @@ pub struct Findings {
 struct Bounds {
     source_start: i64,
     source_end: i64,
-    start_here: i64,
-    end_here: i64,
+    destination_start: i64,
+    destination_end: i64,
 }
 
 /// How far a pass came, and why it ended.
@@ -102,20 +102,20 @@ impl Pair {
         let slot = &self.source.read_slot();
         loop {
             let bounds = self.bounds(partition).await?;
-            let Bounds { source_start, source_end, start_here, end_here } = bounds;
-            let from = source_start.max(start_here).max(next.unwrap_or(0));
-            if source_end.min(end_here) - from > FEW_OFFSETS && !slot.try_acquire() {
+            let Bounds { source_start, source_end, destination_start, destination_end } = bounds;
+            let from = source_start.max(destination_start).max(next.unwrap_or(0));
+            if source_end.min(destination_end) - from > FEW_OFFSETS && !slot.try_acquire() {
                 // The bounds are outdated after this wait.
                 slot.acquire().await;
                 continue;
             }
-            let expired = next.unwrap_or(source_start.min(start_here))..from;
+            let expired = next.unwrap_or(source_start.min(destination_start))..from;
             findings.add_expired(expired);
-            let range = from..source_end.min(end_here).max(from);
+            let range = from..source_end.min(destination_end).max(from);
             let mut pass = self.pass(partition, range, bounds, slot, progress).await?;
-            let rest = source_end.max(start_here)..end_here;
+            let rest = source_end.max(destination_start)..destination_end;
             if matches!(pass.ended, PassEnd::Complete)
-                && let Some(difference) = self.only_here(partition, rest, slot).await?
+                && let Some(difference) = self.only_at_destination(partition, rest, slot).await?
             {
                 pass.end = difference.offset;
                 pass.ended = PassEnd::Different(difference);
@@ -146,16 +146,18 @@ impl Pair {
 
     /// Records after the source's end. The control records of a stop do not count, except for a
     /// commit: consumers get its records only here.
-    async fn only_here(
+    async fn only_at_destination(
         &self,
         partition: i32,
         rest: Range<i64>,
         slot: &ReadSlot,
     ) -> crate::Result<Option<Difference>> {
         let offset = rest.start;
-        let extra = Mismatch::ExtraOffsets { location: Location::Here, last_offset: rest.end - 1 };
+        let extra =
+            Mismatch::ExtraOffsets { location: Location::Destination, last_offset: rest.end - 1 };
         let read = |isolation| {
-            PartitionReader::new(&self.here, partition, rest.clone(), isolation).with_slot(slot)
+            PartitionReader::new(&self.destination, partition, rest.clone(), isolation)
+                .with_slot(slot)
         };
         let mut differs = read(Isolation::Committed).next().await?.is_some();
         let mut batches = read(Isolation::Uncommitted);
@@ -177,12 +179,13 @@ impl Pair {
     /// Reads the copy's bounds first, so that a growing copy never seems ahead of its source.
     async fn bounds(&self, partition: i32) -> crate::Result<Bounds> {
         let isolation = self.isolation();
-        let end_here = self.here.end(partition, isolation).await?;
-        let end_here = self.limits.get(&partition).map_or(end_here, |end| end_here.min(*end));
-        let start_here = self.here.start(partition).await?;
+        let destination_end = self.destination.end(partition, isolation).await?;
+        let destination_end =
+            self.limits.get(&partition).map_or(destination_end, |end| destination_end.min(*end));
+        let destination_start = self.destination.start(partition).await?;
         let (source_end, source_start) =
             tokio::try_join!(self.source.end(partition, isolation), self.source.start(partition))?;
-        Ok(Bounds { source_start, source_end, start_here, end_here })
+        Ok(Bounds { source_start, source_end, destination_start, destination_end })
     }
 
     async fn pass(
@@ -196,23 +199,24 @@ impl Pair {
         let isolation = self.isolation();
         let read_source =
             |range| Side::new(&self.source, &self.source_rate, partition, range, isolation, slot);
-        let read_here =
-            |range| Side::new(&self.here, &self.rate_here, partition, range, isolation, slot);
+        let read_at_destination = |range| {
+            Side::new(&self.destination, &self.destination_rate, partition, range, isolation, slot)
+        };
         let source = read_source(range.clone());
-        let here = read_here(range.clone());
+        let destination = read_at_destination(range.clone());
         progress.end = range.end;
         let mut at = range.start;
         let mut shadowed = Shadowed::new();
         let mut ended = match self.compacted {
-            true => compare_records(source, here, &mut at, &mut shadowed, progress).await,
-            false => compare_batches(source, here, &mut at, progress).await,
+            true => compare_records(source, destination, &mut at, &mut shadowed, progress).await,
+            false => compare_batches(source, destination, &mut at, progress).await,
         };
         if matches!(ended, Ok(None)) {
-            let rest = range.end..bounds.source_end.max(bounds.end_here).max(range.end);
-            let rest = if bounds.source_end > bounds.end_here {
+            let rest = range.end..bounds.source_end.max(bounds.destination_end).max(range.end);
+            let rest = if bounds.source_end > bounds.destination_end {
                 read_source(rest)
             } else {
-                read_here(rest)
+                read_at_destination(rest)
             };
             ended = find_later(rest, &mut shadowed).await.map(|()| None);
         }
@@ -263,13 +267,13 @@ fn finish(
 /// Compares batch by batch. `at` is the first offset that has not been compared.
 async fn compare_batches(
     mut source: Side,
-    mut here: Side,
+    mut destination: Side,
     at: &mut i64,
     progress: &mut Reporter<'_>,
 ) -> crate::Result<Option<Difference>> {
     loop {
         let theirs = source.batch().await?;
-        let ours = here.batch().await?;
+        let ours = destination.batch().await?;
         if let Some(difference) = Difference::of_batches(theirs, ours) {
             return Ok(Some(difference));
         }
@@ -277,21 +281,21 @@ async fn compare_batches(
         *at = batch.header.next_offset().0;
         progress.advance_to(*at);
         source.skip_batch();
-        here.skip_batch();
+        destination.skip_batch();
     }
 }
 
 /// Compares record by record, and collects those that only one side has.
 async fn compare_records(
     mut source: Side,
-    mut here: Side,
+    mut destination: Side,
     at: &mut i64,
     shadowed: &mut Shadowed,
     progress: &mut Reporter<'_>,
 ) -> crate::Result<Option<Difference>> {
     loop {
         let theirs = source.record().await?;
-        let ours = here.record().await?;
+        let ours = destination.record().await?;
         let offsets = theirs.iter().chain(&ours).map(|record| record.offset.0);
         let Some(offset) = offsets.min() else { return Ok(None) };
         let theirs = theirs.filter(|record| record.offset.0 == offset);
@@ -312,7 +316,7 @@ async fn compare_records(
             source.skip_record();
         }
         if is_here {
-            here.skip_record();
+            destination.skip_record();
         }
         *at = offset + 1;
         progress.advance_to(*at);
@@ -331,8 +335,8 @@ impl Findings {
 
     /// Records which offsets the source has before and after the copy.
     fn note_uncopied(&mut self, bounds: Bounds) {
-        let before = bounds.source_start..bounds.start_here.min(bounds.source_end);
-        let after = bounds.end_here.max(bounds.source_start)..bounds.source_end;
+        let before = bounds.source_start..bounds.destination_start.min(bounds.source_end);
+        let after = bounds.destination_end.max(bounds.source_start)..bounds.source_end;
         self.behind = (after.end - after.start).max(0);
         self.starts_later = !before.is_empty();
         self.not_copied = [before, after].into_iter().find(|range| !range.is_empty());

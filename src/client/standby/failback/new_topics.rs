@@ -82,8 +82,8 @@ impl NewTopics {
                 found.returning.insert(rows[0].topic.clone(), true);
             }
         }
-        let here = Admin::new(admin.client().clone(), TIMEOUT);
-        let mut topics = here.all_topics().await?;
+        let destination = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut topics = destination.all_topics().await?;
         if let Some(unknown) = taken_along.iter().find(|name| find(&topics, name).is_none()) {
             return Err(Error::Failed(format!("the standby has no topic {unknown}")));
         }
@@ -95,7 +95,8 @@ impl NewTopics {
                 && !left_behind.contains(&topic.name)
         });
         let stop_times = stopped.iter().filter_map(|row| row.stop.failover.time_ms);
-        let changed = topic_names(&Box::pin(changed_since(&here, &topics, stop_times)).await?);
+        let changed =
+            topic_names(&Box::pin(changed_since(&destination, &topics, stop_times)).await?);
         let mut patterns = settings.list(INCLUDE);
         patterns.extend_from_slice(&stopped[0].mirror_status.stopped_patterns);
         let included = PatternSet::new(&patterns)?;
@@ -140,12 +141,12 @@ impl NewTopics {
         if self.returning.is_empty() {
             return Ok(creation);
         }
-        let here = Admin::new(admin.client().clone(), TIMEOUT);
-        let mut settings = here.topic_settings(&self.names()).await?;
+        let destination = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut settings = destination.topic_settings(&self.names()).await?;
         let at_source = source.all_topics().await?;
         let replicas = usual_replicas(mirrored.iter().filter_map(|name| find(&at_source, name)));
-        let topics = here.topics(&self.names()).await?;
-        creation.records_max = Box::pin(count_offsets(&here, &topics)).await?;
+        let topics = destination.topics(&self.names()).await?;
+        creation.records_max = Box::pin(count_offsets(&destination, &topics)).await?;
         for topic in topics {
             let settings = settings.remove(&topic.name).unwrap_or_default();
             let definition = definition(&topic, &settings, replicas);
@@ -230,10 +231,10 @@ pub(super) fn is_only_attached(row: &PartitionRow) -> bool {
         && row.backfill.is_none()
 }
 
-async fn count_offsets(here: &Admin, topics: &[TopicDescription]) -> Result<i64> {
+async fn count_offsets(destination: &Admin, topics: &[TopicDescription]) -> Result<i64> {
     let ids = Vec::from_iter(topics.iter().flat_map(TopicDescription::topic_partitions));
-    let starts = here.offsets(&ids, OffsetSpec::Earliest).await?;
-    let ends = here.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    let starts = destination.offsets(&ids, OffsetSpec::Earliest).await?;
+    let ends = destination.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
     Ok(ends.iter().map(|(id, end)| end - starts.get(id).unwrap_or(&0)).sum())
 }
 

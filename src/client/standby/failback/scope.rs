@@ -282,7 +282,7 @@ fn route(settings: &StoredSettings, turns_port: bool) -> Route {
 /// Whether the mirror of these rows has a bootstrap port that sends clients to the standby.
 pub(super) fn port_leads_to_standby(rows: &[PartitionRow]) -> bool {
     let mut ports = rows.iter().flat_map(|row| &row.mirror_status.bootstrap);
-    ports.any(|port| port.leads_to == BootstrapTarget::Here)
+    ports.any(|port| port.leads_to == BootstrapTarget::Destination)
 }
 
 /// Describes the mirror, once the partitions that an earlier run has started have compared their

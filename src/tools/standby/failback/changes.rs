@@ -73,11 +73,11 @@ struct Clusters {
 
 impl Clusters {
     async fn users(&self) -> Result<Vec<String>> {
-        let here = inventory::users(&self.standby).await?;
-        if here.is_empty() {
+        let on_standby = inventory::users(&self.standby).await?;
+        if on_standby.is_empty() {
             return Ok(Vec::new());
         }
-        let added = &here - &inventory::users(&self.kafka).await?;
+        let added = &on_standby - &inventory::users(&self.kafka).await?;
         Ok(added.iter().map(|user| format!("Only the standby has the user {user}.")).collect())
     }
 
@@ -93,26 +93,28 @@ impl Clusters {
         {
             return Ok(Vec::new());
         }
-        let here = acls::admin::summaries(&self.standby, own_principal.as_deref()).await?;
+        let on_standby = acls::admin::summaries(&self.standby, own_principal.as_deref()).await?;
         let on_kafka = acls::admin::summaries(&self.kafka, own_principal.as_deref()).await?;
-        let added = here.difference(&on_kafka);
+        let added = on_standby.difference(&on_kafka);
         let mut changes = Vec::from_iter(added.map(|acl| format!("Only the standby has {acl}.")));
         // Unless ACLs are copied, the standby has never had Kafka's.
         let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?;
         if !settings.list(ACL_INCLUDE).is_empty() {
-            changes.extend(on_kafka.difference(&here).map(|acl| format!("Only Kafka has {acl}.")));
+            changes.extend(
+                on_kafka.difference(&on_standby).map(|acl| format!("Only Kafka has {acl}.")),
+            );
         }
         Ok(changes)
     }
 
     async fn quotas(&self) -> Result<Vec<String>> {
-        let here = quotas::describe(&self.standby, &[]).await?;
-        if here.is_empty() {
+        let on_standby = quotas::describe(&self.standby, &[]).await?;
+        if on_standby.is_empty() {
             return Ok(Vec::new());
         }
         let on_kafka = quotas::describe(&self.kafka, &[]).await?;
         let on_kafka = BTreeSet::from_iter(on_kafka.lines());
-        let changed = here.lines().filter(|line| !on_kafka.contains(line));
+        let changed = on_standby.lines().filter(|line| !on_kafka.contains(line));
         Ok(changed.map(|line| format!("{line} on the standby.")).collect())
     }
 

@@ -85,7 +85,7 @@ fn conflict_json(conflict: &OffsetConflict) -> Value {
         "group": conflict.group,
         "topic": conflict.partition.topic.as_str(),
         "partition": conflict.partition.partition.0,
-        "offset": conflict.here,
+        "offset": conflict.destination,
         "sourceOffset": conflict.at_source,
     })
 }

@@ -197,8 +197,8 @@ class RoundTrip:
         records of a stop get no filler there."""
         assert self.read(self.kafka) == self.read(self.standby)
         ours = ends(self.standby, self.topic, self.partitions)
-        for index, (there, here) in enumerate(zip(self.ends(), ours)):
-            assert there == here or (there, here) == self.stop_ends.get(index), index
+        for index, (at_source, at_destination) in enumerate(zip(self.ends(), ours)):
+            assert at_source == at_destination or (at_source, at_destination) == self.stop_ends.get(index), index
 
     def assert_shifted(self, own=()):
         """Besides its `own`, Kafka has the same records in the same order."""
@@ -227,12 +227,12 @@ class RoundTrip:
         """Each group has the same records left to read on Kafka as on the standby."""
         def left(records, offset):
             return [it[2:5] for it in records if it.partition == 0 and it.offset >= offset]
-        here, there = self.read(self.standby), self.read(self.kafka)
+        at_destination, at_source = self.read(self.standby), self.read(self.kafka)
         for group, offset in self.groups.items():
             moved = self.position(group)
             assert 0 <= moved.offset <= self.ends()[0], group
             assert (moved.leader_epoch, moved.metadata) == (None, "a note"), group
-            assert left(there, moved.offset) == left(here, offset), group
+            assert left(at_source, moved.offset) == left(at_destination, offset), group
 
     def assert_standby_again(self, *options):
         self.must("--start", "--wait", *options)

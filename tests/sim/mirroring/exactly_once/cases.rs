@@ -87,7 +87,7 @@ async fn expect(site: &Site, numbers: &[u64]) {
 }
 
 #[test]
-fn offsets_are_checked_here_and_acknowledged_once_the_source_has_them() {
+fn offsets_are_checked_locally_and_acknowledged_once_the_source_has_them() {
     run(async |clusters, mut producer| {
         let unknown = Member { id: "unknown".to_owned(), epoch: 7 };
         producer.send_offsets(Some(&unknown), &[(input(), 9)]).await.unwrap_err();

@@ -108,7 +108,7 @@ fn only_matching_topics_are_created_at_the_source_and_are_mirrored_before_the_re
 }
 
 #[test]
-fn creation_waits_while_the_source_is_down_and_succeeds_here_after_a_failover() {
+fn creation_waits_while_the_source_is_down_and_succeeds_locally_after_a_failover() {
     run(async |pair| {
         pair.standby.cluster.to_source.cut();
         assert_eq!(create(&pair.standby, creation(&["new"])).await, [ErrorCode::RequestTimedOut]);
@@ -143,7 +143,7 @@ fn partitions_are_added_at_the_source_and_are_mirrored_before_the_response() {
 }
 
 #[test]
-fn source_deletes_only_copied_records_and_the_deletion_delay_keeps_them_here() {
+fn source_deletes_only_copied_records_and_the_deletion_delay_keeps_them_locally() {
     run(async |pair| {
         pair.write(5).await;
         let copied = pair.converge().await;

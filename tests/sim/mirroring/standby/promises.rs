@@ -53,7 +53,7 @@ impl RoundTrip<'_> {
 
     /// The standby is in charge, with all that was written and read while Kafka was mirrored.
     pub async fn check_failed_over(&self) {
-        self.check_rows(&self.rows().await, MirroringState::Stopped, BootstrapTarget::Here);
+        self.check_rows(&self.rows().await, MirroringState::Stopped, BootstrapTarget::Destination);
         for partition in self.pair.partitions() {
             self.mirrored.check(partition, &settled_records(&self.pair.standby, partition).await);
         }

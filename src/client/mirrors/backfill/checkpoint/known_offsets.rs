@@ -44,7 +44,7 @@ impl LostOffsets {
 pub struct Position<'a> {
     pub group: &'a str,
     pub is_share: bool,
-    pub here: i64,
+    pub destination: i64,
     pub origin: OffsetOrigin,
     pub at_source: i64,
     /// The highest offset that a forwarded transaction can have committed, if there were any.
@@ -80,7 +80,8 @@ impl KnownOffsets {
 
     /// The cluster whose offset counts; `None` if the operator has to choose.
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
-        let &Position { group, is_share, here, origin, at_source, forwarded_max } = position;
+        let &Position { group, is_share, destination, origin, at_source, forwarded_max } =
+            position;
         let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
         if is_lost || self.moved.contains(&hash(group, at_source)) {
             return Some(Cluster::Standby);
@@ -94,9 +95,10 @@ impl KnownOffsets {
             at_source == origin.copied_offset || (is_share && at_source < origin.copied_offset);
         // A forwarded transaction commits its offsets on both clusters, and they are not copied.
         let was_forwarded = origin.author == OffsetAuthor::MovedClient
-            && forwarded_max
-                .is_some_and(|max| (origin.copied_offset..=here.min(max)).contains(&at_source));
-        if is_unchanged || was_forwarded || at_source == here {
+            && forwarded_max.is_some_and(|max| {
+                (origin.copied_offset..=destination.min(max)).contains(&at_source)
+            });
+        if is_unchanged || was_forwarded || at_source == destination {
             return Some(Cluster::Standby);
         }
         preferred.or(self.is_moving.then_some(Cluster::Standby))
@@ -120,7 +122,7 @@ mod tests {
         Position {
             group: "g",
             is_share: false,
-            here: 50,
+            destination: 50,
             origin,
             at_source,
             forwarded_max: Some(30),

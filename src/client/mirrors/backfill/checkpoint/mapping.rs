@@ -28,21 +28,21 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     if checkpoint.has_equal_offsets() {
         return Vec::new();
     }
-    let &Checkpoint { equal_end, after_last, after_last_here, .. } = checkpoint;
+    let &Checkpoint { equal_end, after_last, after_last_at_destination, .. } = checkpoint;
     let shifted = checkpoint.records - checkpoint.records_below_equal_end();
     let source_first = equal_end.max(checkpoint.origin) + checkpoint.stranded_records;
     // Counting back would skip records if the source had anything else between them.
     let counted = if after_last - source_first == shifted { shifted } else { 0 };
-    let first_counted = after_last_here - counted;
+    let first_counted = after_last_at_destination - counted;
     let ranges = [
         MappedRange::collapsed(equal_end, first_counted - 1, source_first),
         MappedRange {
             first: first_counted,
-            last: after_last_here - 1,
+            last: after_last_at_destination - 1,
             source_first,
             source_last: after_last - 1,
         },
-        MappedRange::collapsed(after_last_here, checkpoint.next, checkpoint.source_end),
+        MappedRange::collapsed(after_last_at_destination, checkpoint.next, checkpoint.source_end),
     ];
     ranges.into_iter().filter(|range| range.first <= range.last).collect()
 }
@@ -57,9 +57,9 @@ mod tests {
         if let Some(&(first @ ..10, _)) = records.first() {
             checkpoint.begin_with_stranded(first);
         }
-        for &(here, there) in records {
-            checkpoint.plan([here]);
-            checkpoint.advance(1, there, there + 1);
+        for &(destination, source) in records {
+            checkpoint.plan([destination]);
+            checkpoint.advance(1, source, source + 1);
         }
         checkpoint.next = end;
         let bounds =

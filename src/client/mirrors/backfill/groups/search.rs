@@ -46,7 +46,7 @@ impl Backfill<'_> {
             backfilled: self.partitions.iter().map(|partition| &partition.id).collect(),
             active_at_source: active_at_source.map(|listing| listing.id).collect(),
         };
-        let listings = self.here.groups().await?;
+        let listings = self.destination.groups().await?;
         let groups = listings.iter().map(|listing| self.examine_group(listing, &search));
         Ok(concurrently(groups).await?.into_iter().flatten().collect())
     }
@@ -64,12 +64,12 @@ impl Backfill<'_> {
         listing: &GroupListing,
         search: &Search<'_>,
     ) -> Result<Option<Group>> {
-        let here = self.here.group(&listing.id).of_type(&listing.group_type);
-        let description = if listing.has_members() { here.describe().await? } else { None };
+        let destination = self.destination.group(&listing.id).of_type(&listing.group_type);
+        let description = if listing.has_members() { destination.describe().await? } else { None };
         let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
-        let (mut commits, metadata) = here.committed_with_metadata(requires_stable).await?;
+        let (mut commits, metadata) = destination.committed_with_metadata(requires_stable).await?;
         commits.retain(|id, _| search.backfilled.contains(id));
-        let is_reading_here = description.is_some_and(|description| {
+        let is_reading_at_destination = description.is_some_and(|description| {
             let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
             // During a rebalance, the assignments do not show what the group reads.
             let is_rebalancing = description.state != "Stable";
@@ -89,13 +89,13 @@ impl Backfill<'_> {
             && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
         let is_active_at_source = search.active_at_source.contains(&group.id);
         let stays_at_source =
-            is_active_at_source && has_only_copies(&here, &group.commits).await?;
+            is_active_at_source && has_only_copies(&destination, &group.commits).await?;
         group.obstacle = if !search.patterns.matches(&group.id) {
             Some(Obstacle::Excluded)
         } else if is_unsupported {
             Some(Obstacle::Unsupported)
-        } else if is_reading_here {
-            Some(Obstacle::MembersHere)
+        } else if is_reading_at_destination {
+            Some(Obstacle::MembersAtDestination)
         } else if stays_at_source {
             Some(Obstacle::StaysAtSource)
         } else if is_active_at_source {
@@ -103,7 +103,7 @@ impl Backfill<'_> {
         } else {
             None
         };
-        Ok((is_reading_here || !group.commits.is_empty()).then_some(group))
+        Ok((is_reading_at_destination || !group.commits.is_empty()).then_some(group))
     }
 
     /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown

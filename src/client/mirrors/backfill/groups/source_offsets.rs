@@ -66,7 +66,7 @@ impl Backfill<'_> {
         let unstable = Some(ErrorCode::UnstableOffsetCommit);
         let moving = groups
             .iter()
-            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersHere)));
+            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
         let waits = moving.map(async |group| {
             loop {
                 // Each call retries for a while by itself.
@@ -81,7 +81,8 @@ impl Backfill<'_> {
     }
 
     async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
-        let origins = self.here.group(&group.id).of_type(&group.group_type).origins().await?;
+        let origins =
+            self.destination.group(&group.id).of_type(&group.group_type).origins().await?;
         let at_source = match self.group_at_source(group).committed(false).await {
             Ok(commits) => commits,
             // The plan reports this missing permission together with the others.
@@ -143,7 +144,7 @@ fn choose_offsets(
         let position = Position {
             group: &group.id,
             is_share: group.is_share_group(),
-            here: ours.offset,
+            destination: ours.offset,
             origin: comparison.origins.get(id).copied().unwrap_or_default(),
             at_source: theirs.offset,
             forwarded_max: forwards_transactions.then_some(checkpoints[id].start),
@@ -157,7 +158,7 @@ fn choose_offsets(
                 conflict = Some(OffsetConflict {
                     group: group.id.clone(),
                     partition: id.clone(),
-                    here: ours.offset,
+                    destination: ours.offset,
                     at_source: theirs.offset,
                 });
             }

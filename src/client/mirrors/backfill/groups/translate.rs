@@ -91,15 +91,16 @@ pub async fn translate(
 /// A group at such an offset has caught up, so it also skips the records that only the source has,
 /// and the second copies of stranded records.
 async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Result<i64> {
-    let here = &partition.topic.here;
+    let destination = &partition.topic.destination;
     let index = partition.index();
     let mut caught_up = partition.checkpoint.start;
     if partition.checkpoint.exported_end == 0 && partition.checkpoint.first_stranded.is_none() {
         return Ok(caught_up);
     }
     for &offset in offsets.range(..partition.checkpoint.start).rev() {
-        let unread = PartitionReader::new(here, index, offset..caught_up, Isolation::Committed);
-        if offset < here.start(index).await?
+        let unread =
+            PartitionReader::new(destination, index, offset..caught_up, Isolation::Committed);
+        if offset < destination.start(index).await?
             || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
         {
             break;
@@ -122,8 +123,9 @@ async fn look_up(
     let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
     // Only a count of all shifted records shows whether compaction has removed some since.
     let from = if topic.is_compacted { partition.checkpoint.equal_end } else { lowest };
-    let from = from.max(topic.here.start(partition.index()).await?);
-    let LocalScan { positions, records_read } = scan_here(partition, from, offsets).await?;
+    let from = from.max(topic.destination.start(partition.index()).await?);
+    let LocalScan { positions, records_read } =
+        scan_at_destination(partition, from, offsets).await?;
     let source = SourceLog { partition, log_start: topic.source.start(partition.index()).await? };
     let searches = positions.into_iter().map(async |position| {
         let next = source.find_next(&position, records_read).await?;
@@ -139,9 +141,13 @@ async fn look_up(
 }
 
 /// Reads the backfilled records here from the offset `from` on, and locates `offsets` among them.
-async fn scan_here(partition: &Partition, from: i64, offsets: BTreeSet<i64>) -> Result<LocalScan> {
+async fn scan_at_destination(
+    partition: &Partition,
+    from: i64,
+    offsets: BTreeSet<i64>,
+) -> Result<LocalScan> {
     let backfilled = from..partition.checkpoint.next;
-    let mut chunks = Chunks::new(&partition.topic.here, partition.index(), backfilled);
+    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), backfilled);
     let mut offsets = offsets.into_iter().peekable();
     let mut positions = Vec::new();
     let mut records_read = 0;
@@ -174,11 +180,12 @@ fn detached(record: &Record) -> Record {
 
 /// How many of these offsets have neither a record nor a marker here any more.
 async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
-    let here = &partition.topic.here;
+    let destination = &partition.topic.destination;
     let index = partition.index();
-    let kept = offsets.start.max(here.start(index).await?)..offsets.end;
-    let mut reader = PartitionReader::new(here, index, kept.clone(), Isolation::Uncommitted)
-        .with_fetch_bytes(FETCH_BYTES);
+    let kept = offsets.start.max(destination.start(index).await?)..offsets.end;
+    let mut reader =
+        PartitionReader::new(destination, index, kept.clone(), Isolation::Uncommitted)
+            .with_fetch_bytes(FETCH_BYTES);
     let mut removed = offsets.end - offsets.start;
     while let Some(batch) = reader.next().await? {
         for record in batch.records()? {
@@ -228,7 +235,8 @@ impl SourceLog<'_> {
             return Ok(next.translation);
         }
         let next_record = position.next_record.as_ref();
-        let end = next_record.map_or(checkpoint.after_last_here, |record| record.offset.0);
+        let end =
+            next_record.map_or(checkpoint.after_last_at_destination, |record| record.offset.0);
         let removed = removed_offsets(self.partition, position.offset..end).await?;
         if removed == 0 {
             return Ok(next.translation);

@@ -83,7 +83,9 @@ impl Backfill<'_> {
     async fn export_added_partitions(&self, sink: &mut dyn Sink) -> Result<u64> {
         let mut records = 0;
         for topic in topics::of(&self.partitions) {
-            for &added in topic.source.listed_partitions().iter().skip(topic.partitions_here()) {
+            for &added in
+                topic.source.listed_partitions().iter().skip(topic.destination_partitions())
+            {
                 let end = topic.source.end(added, Isolation::Uncommitted).await?;
                 let whole_log = Tail::open(&topic.source, added, 0..end).await?;
                 records += whole_log.save(|_, _| true, sink).await?;

@@ -46,6 +46,6 @@ impl StayingTopics {
 pub struct OffsetConflict {
     pub group: String,
     pub partition: TopicPartition,
-    pub here: i64,
+    pub destination: i64,
     pub at_source: i64,
 }

@@ -28,7 +28,7 @@ pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
     let mut end = partition.mirrored_end.min(source_end);
     // This cluster may have lost mirrored records too, and have written others in their place.
     if epoch >= 0
-        && let Some((_, our_end)) = topic.here.epoch_end(index, epoch).await?
+        && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
     {
         end = end.min(our_end);
     }
@@ -46,7 +46,8 @@ pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
         }
         // The source lacks this epoch, so continue with the latest one that both may have.
         epoch = their_epoch;
-        if let Some((our_epoch, our_end)) = topic.here.epoch_end(index, their_epoch).await? {
+        if let Some((our_epoch, our_end)) = topic.destination.epoch_end(index, their_epoch).await?
+        {
             epoch = epoch.min(our_epoch);
             end = end.min(our_end);
         }

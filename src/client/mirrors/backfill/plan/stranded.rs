@@ -46,7 +46,8 @@ impl SpanningTransactions {
         if offsets.is_empty() {
             return Ok(SpanningTransactions { divergence, ..Self::default() });
         }
-        let finding = LostRecords::find(&partition.topic.here, partition.index(), offsets, |_| {});
+        let finding =
+            LostRecords::find(&partition.topic.destination, partition.index(), offsets, |_| {});
         let tail = Box::pin(finding).await?;
         let first_read = tail.range.start;
         let has_deleted_records =
@@ -87,7 +88,7 @@ impl SpanningTransactions {
 /// source's last stable offset. Only a dry run can have records beyond it, and counts them as
 /// stranded.
 pub async fn find(partition: &Partition, source_stable_end: i64) -> Result<BTreeSet<i64>> {
-    let mut stranded = Box::pin(committed_here(partition)).await?;
+    let mut stranded = Box::pin(committed_at_destination(partition)).await?;
     let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
         return Ok(stranded);
     };
@@ -107,14 +108,14 @@ pub async fn find(partition: &Partition, source_stable_end: i64) -> Result<BTree
     Ok(stranded)
 }
 
-async fn committed_here(partition: &Partition) -> Result<BTreeSet<i64>> {
+async fn committed_at_destination(partition: &Partition) -> Result<BTreeSet<i64>> {
     let Partition { topic, spanning, .. } = partition;
     let mut offsets = spanning.offsets();
     if partition.is_stored() {
         offsets.start = offsets.start.max(partition.checkpoint.next);
     }
     let mut reader = PartitionReader::new(
-        &topic.here,
+        &topic.destination,
         partition.index(),
         offsets.clone(),
         Isolation::Committed,

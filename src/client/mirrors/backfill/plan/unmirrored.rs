@@ -36,7 +36,7 @@ pub fn unselected(
 /// The partitions of `topics` that were written or created since the earliest of the `stop_times`,
 /// or may have been. Times are in ms since 1970.
 pub async fn changed_since(
-    here: &Admin,
+    destination: &Admin,
     topics: &[TopicDescription],
     stop_times: impl Iterator<Item = i64>,
 ) -> crate::Result<Vec<TopicPartition>> {
@@ -45,7 +45,7 @@ pub async fn changed_since(
         return Ok(ids);
     }
     let stop_ms = stop_times.min().unwrap_or(0);
-    let last_writes = here.offsets(&ids, OffsetSpec::LastWrite).await?;
+    let last_writes = destination.offsets(&ids, OffsetSpec::LastWrite).await?;
     ids.retain(|id| last_writes.get(id).is_none_or(|&time| time < 0 || time >= stop_ms));
     Ok(ids)
 }
@@ -89,17 +89,18 @@ impl Backfill<'_> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let ends = self.here.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+        let ends =
+            self.destination.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
         ids.retain(|id| ends.get(id).is_none_or(|end| *end > self.unselected[id]));
         Ok(topic_names(&ids))
     }
 
     async fn unmirrored_topics(&mut self) -> Result<Vec<TopicDescription>> {
-        let mut topics = self.here.all_topics().await?;
+        let mut topics = self.destination.all_topics().await?;
         topics.retain(|topic| !topic.is_internal);
         // The result is cached: a drain needs it in every round, and the response can be large.
         if topics.iter().any(|topic| !self.is_mirrored.contains_key(&topic.id)) {
-            let rows = self.here.retry(|| self.admin.describe(None)).await?;
+            let rows = self.destination.retry(|| self.admin.describe(None)).await?;
             let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
             let found = topics.iter().map(|topic| (topic.id, mirrored.contains(&topic.name)));
             self.is_mirrored = found.collect();
@@ -113,13 +114,13 @@ impl Backfill<'_> {
     async fn changed_since_stop(&self, topics: &[TopicDescription]) -> Result<Vec<String>> {
         let partitions = self.partitions.iter().chain(&self.finished);
         let stop_times = partitions.filter_map(|partition| partition.failover.time_ms);
-        let mut ids = Box::pin(changed_since(&self.here, topics, stop_times)).await?;
+        let mut ids = Box::pin(changed_since(&self.destination, topics, stop_times)).await?;
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let starts = Box::pin(self.here.offsets(&ids, OffsetSpec::Earliest)).await?;
+        let starts = Box::pin(self.destination.offsets(&ids, OffsetSpec::Earliest)).await?;
         let latest = OffsetSpec::Latest(Isolation::Uncommitted);
-        let ends = Box::pin(self.here.offsets(&ids, latest)).await?;
+        let ends = Box::pin(self.destination.offsets(&ids, latest)).await?;
         let is_empty =
             |id: &TopicPartition| ends.contains_key(id) && starts.get(id) == ends.get(id);
         let mut at_source = BTreeSet::new();

@@ -79,7 +79,8 @@ impl Backfill<'_> {
 
     /// Finds the partitions whose leader has more than was backfilled, or is not in our phase yet.
     async fn unsettled_partitions(&self) -> Result<Option<Activity>> {
-        let rows = self.here.retry(|| self.admin.describe(Some(&self.options.mirror))).await?;
+        let rows =
+            self.destination.retry(|| self.admin.describe(Some(&self.options.mirror))).await?;
         let known: BTreeMap<_, _> =
             self.partitions.iter().map(|partition| (&partition.id, partition)).collect();
         let topics: BTreeSet<&str> = known.keys().map(|id| id.topic.as_str()).collect();

@@ -17,7 +17,10 @@ impl Backfill<'_> {
     /// Backfills what is committed now, and returns whether there was anything.
     pub(crate) async fn backfill_all(&mut self) -> Result<bool> {
         let ends = self.committed_ends().await?;
-        self.check_logs_here(|partition| ends[&partition.id] < partition.checkpoint.next).await?;
+        self.check_logs_at_destination(|partition| {
+            ends[&partition.id] < partition.checkpoint.next
+        })
+        .await?;
         let backlog = self.backlog(&ends);
         if backlog > 0 {
             // Records can be positions too, as in Kafka Connect's topic of offsets.
@@ -75,14 +78,14 @@ impl Backfill<'_> {
 
     /// Fails if one of the `selected` partitions has lost records here that a run has read. Other
     /// records may have their offsets now, and would never be backfilled.
-    pub(crate) async fn check_logs_here(
+    pub(crate) async fn check_logs_at_destination(
         &self,
         selected: impl Fn(&Partition) -> bool,
     ) -> Result<()> {
         let partitions = self.partitions.iter().filter(|partition| selected(partition));
         let checks = partitions.map(async |partition| {
             let Some(read) = partition.checkpoint.read else { return Ok(()) };
-            if partition.topic.here.has_kept(partition.index(), read).await? {
+            if partition.topic.destination.has_kept(partition.index(), read).await? {
                 return Ok(());
             }
             Err(Error::StandbyLostRecords.in_partition(&partition.id))
@@ -92,7 +95,7 @@ impl Backfill<'_> {
     }
 
     async fn committed_ends(&self) -> Result<Offsets> {
-        log_offsets(&self.here, &self.ids(), OffsetSpec::Latest(Isolation::Committed)).await
+        log_offsets(&self.destination, &self.ids(), OffsetSpec::Latest(Isolation::Committed)).await
     }
 
     fn backlog(&self, ends: &Offsets) -> i64 {

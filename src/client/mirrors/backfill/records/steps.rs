@@ -56,11 +56,11 @@ impl Steps {
             // Wait for the slot first, because the log's start may move during this wait.
             slot.acquire().await;
         }
-        let log_start = partition.topic.here.start(partition.index()).await?;
+        let log_start = partition.topic.destination.start(partition.index()).await?;
         partition.checkpoint.expired += partition.backlog(log_start);
         partition.checkpoint.next = partition.checkpoint.next.max(log_start);
         let offsets = partition.checkpoint.next..end;
-        let chunks = Chunks::new(&partition.topic.here, partition.index(), offsets)
+        let chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
             .with_slot(slot)
             .with_stranded(partition.checkpoint.start, &partition.stranded)
             .after(partition.checkpoint.read);
@@ -164,7 +164,7 @@ fn fill_towards(partition: &mut Partition, offset: i64) -> Option<WriteStep<'sta
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.
 pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
-    let slot = partition.topic.here.read_slot();
+    let slot = partition.topic.destination.read_slot();
     let mut steps = Steps::open(partition, end, &slot).await?;
     while let Some(step) = steps.next(partition, Unconfirmed::NONE).await? {
         match step {

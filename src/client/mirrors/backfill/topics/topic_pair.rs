@@ -22,7 +22,7 @@ const COMPARED_KEYS: [&str; 4] =
 
 /// A topic on both clusters.
 pub struct TopicPair {
-    pub here: Topic,
+    pub destination: Topic,
     pub source: Topic,
     /// Whether this cluster compacts it.
     pub is_compacted: bool,
@@ -48,27 +48,27 @@ pub struct Side {
 }
 
 impl TopicPair {
-    pub fn new(here: Side, source: Side, now: TimestampMs) -> TopicPair {
+    pub fn new(destination: Side, source: Side, now: TimestampMs) -> TopicPair {
         let age_max = source.value("message.timestamp.before.max.ms").parse().unwrap_or(i64::MAX);
         let lead_max = source.value("message.timestamp.after.max.ms").parse().unwrap_or(i64::MAX);
-        let differs = |key: &&str| here.value(key) != source.value(key);
+        let differs = |key: &&str| destination.value(key) != source.value(key);
         TopicPair {
-            is_compacted: here.is_compacted(),
+            is_compacted: destination.is_compacted(),
             has_append_time: source.value("message.timestamp.type") == "LogAppendTime",
             batch_bytes_max: source.batch_bytes_max(),
-            fillers: if here.is_compacted() { Fillers::Limited } else { Fillers::Always },
+            fillers: if destination.is_compacted() { Fillers::Limited } else { Fillers::Always },
             different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
             timestamp_min: now.0.saturating_sub(age_max),
             timestamp_max: now.0.saturating_add(lead_max),
             opened_at: Instant::now(),
             requires_keys: source.is_compacted(),
-            here: here.topic,
+            destination: destination.topic,
             source: source.topic,
         }
     }
 
     pub fn name(&self) -> &str {
-        self.here.name()
+        self.destination.name()
     }
 
     /// Fails if the source would refuse the record. With this check, a dry run finds such a record
@@ -100,12 +100,12 @@ impl TopicPair {
 
     /// Whether partitions were added here.
     pub fn has_grown(&self) -> bool {
-        self.partitions_here() > self.partitions_at_source()
+        self.destination_partitions() > self.partitions_at_source()
     }
 
     /// The number of partitions here when the topic was opened.
-    pub fn partitions_here(&self) -> usize {
-        self.here.listed_partitions().len()
+    pub fn destination_partitions(&self) -> usize {
+        self.destination.listed_partitions().len()
     }
 
     /// The number of partitions at the source when the topic was opened.

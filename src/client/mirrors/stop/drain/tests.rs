@@ -49,10 +49,10 @@ fn active_after(change: Change) -> [Vec<Activity>; 3] {
 #[test]
 fn writes_and_commits_restart_the_quiet_period() {
     assert_eq!(active_after(|_, _| {}), [vec![quiet(1, &[])], vec![], vec![]]);
-    let written = active_after(|status, here| {
-        let there = &mut status.partitions[0];
-        (there.high_watermark, there.last_stable_offset) = (101, 101);
-        here.destination.high_watermark = Some(101);
+    let written = active_after(|status, at_destination| {
+        let source = &mut status.partitions[0];
+        (source.high_watermark, source.last_stable_offset) = (101, 101);
+        at_destination.destination.high_watermark = Some(101);
     });
     assert_eq!(
         written[1..],
@@ -63,10 +63,13 @@ fn writes_and_commits_restart_the_quiet_period() {
 }
 
 /// Lets the source run ahead by a forwarded record.
-fn forward<'a>(status: &mut SourceStatus, here: &'a mut PartitionRow) -> &'a mut ForwardingStatus {
+fn forward<'a>(
+    status: &mut SourceStatus,
+    at_destination: &'a mut PartitionRow,
+) -> &'a mut ForwardingStatus {
     status.partitions[0].high_watermark = 101;
     let (forwarded_records, observed_ms) = (1, 60_000);
-    here.forwarding.insert(ForwardingStatus {
+    at_destination.forwarding.insert(ForwardingStatus {
         forwarded_records,
         observed_ms,
         ..Default::default()
@@ -75,9 +78,13 @@ fn forward<'a>(status: &mut SourceStatus, here: &'a mut PartitionRow) -> &'a mut
 
 #[test]
 fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
-    assert_eq!(active_after(|status, here| forward(status, here).pending_writes = 1)[1], []);
-    let direct: Change = |status, here| {
-        let seen = forward(status, here);
+    assert_eq!(
+        active_after(|status, at_destination| forward(status, at_destination).pending_writes = 1)
+            [1],
+        []
+    );
+    let direct: Change = |status, at_destination| {
+        let seen = forward(status, at_destination);
         seen.direct_gap_ms = 3_000;
         seen.direct_producers = [(7, 5_999), (8, 6_000)]
             .map(|(producer_id, age_ms)| DirectProducer { producer_id, records: 1, age_ms })
@@ -91,11 +98,13 @@ fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
     assert_eq!(active_after(direct)[2], expected);
     let cases: [(Change, Activity); 2] = [
         (
-            |status, here| forward(status, here).observed_ms = 10,
+            |status, at_destination| forward(status, at_destination).observed_ms = 10,
             partition(0, PartitionActivity::NewLeader),
         ),
         (
-            |status, here| here.lag_ms = Some(forward(status, here).observed_ms),
+            |status, at_destination| {
+                at_destination.lag_ms = Some(forward(status, at_destination).observed_ms)
+            },
             partition(0, PartitionActivity::Behind),
         ),
     ];
@@ -109,12 +118,12 @@ fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
 fn held_partition_settles_only_without_pending_writes_and_at_the_sources_end() {
     let is_settled = |(is_held, pending_writes, end)| {
         let forwarding = Some(ForwardingStatus { is_held, pending_writes, ..Default::default() });
-        let there = SourcePartitionStatus {
+        let source = SourcePartitionStatus {
             high_watermark: end,
             last_stable_offset: end,
             ..Default::default()
         };
-        held_activity(&there, &PartitionRow { forwarding, ..row("a", 0, 0) }).is_none()
+        held_activity(&source, &PartitionRow { forwarding, ..row("a", 0, 0) }).is_none()
     };
     let cases = [(true, 0, 100), (false, 0, 100), (true, 1, 100), (true, 0, 101)];
     assert_eq!(cases.map(is_settled), [true, false, false, false]);
@@ -148,14 +157,18 @@ fn anything_active_or_unknown_outlasts_the_quiet_period() {
             |status, _| status.partitions[0].log_end_offset = 101,
             partition(0, PartitionActivity::SourceFollowersBehind),
         ),
-        (|_, here| here.destination.write_gap_ms = Some(3_000), quiet(6, &[0])),
+        (
+            |_, at_destination| at_destination.destination.write_gap_ms = Some(3_000),
+            quiet(6, &[0]),
+        ),
         (
             |status, _| (status.groups[0].has_members, status.groups[0].offset_sum) = (true, -1),
             group(GroupActivity::MembersWithoutOffsets),
         ),
         (
-            |_, here| {
-                (here.state, here.reason) = ("FAILED".into(), Some(Problem::other("deleted")))
+            |_, at_destination| {
+                (at_destination.state, at_destination.reason) =
+                    ("FAILED".into(), Some(Problem::other("deleted")))
             },
             not_mirroring("FAILED", Some("deleted")),
         ),
@@ -178,10 +191,13 @@ fn anything_active_or_unknown_outlasts_the_quiet_period() {
         ),
         (|status, _| status.groups[0].has_members = true, group(GroupActivity::Members)),
         (
-            |_, here| here.destination.high_watermark = Some(99),
+            |_, at_destination| at_destination.destination.high_watermark = Some(99),
             partition(0, PartitionActivity::Behind),
         ),
-        (|_, here| here.state = "PAUSED".into(), not_mirroring("PAUSED", None)),
+        (
+            |_, at_destination| at_destination.state = "PAUSED".into(),
+            not_mirroring("PAUSED", None),
+        ),
         (
             |status, _| {
                 let new = UnmirroredTopic { topic_name: "b".to_owned(), awaits_discovery: true };
