@@ -4,8 +4,6 @@
 
 pub(crate) mod handle;
 pub(crate) mod services;
-pub(crate) mod source_admin;
-pub(crate) mod source_check;
 mod source_offsets;
 
 pub(crate) mod mirror;
@@ -13,10 +11,11 @@ mod mirror_fetcher;
 
 mod automatic_failover;
 pub(crate) mod batches;
+pub(crate) mod check;
 pub(crate) mod error;
-mod forwarder;
+pub(crate) mod forwarding;
 mod history;
-mod offset_changes;
+pub(crate) mod offsets;
 pub(crate) mod shared;
 mod shared_budget;
 pub(crate) mod source;
@@ -24,9 +23,7 @@ pub(crate) mod start_parts;
 pub(crate) mod sync;
 pub mod sync_status;
 pub(crate) mod throttled;
-pub(crate) mod transactions;
 pub(crate) mod unmirrored;
-pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

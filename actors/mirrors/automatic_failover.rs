@@ -20,10 +20,10 @@ use protocol::messages::{
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
+use super::check::source_check::SourceChecker;
+use super::check::watch;
 use super::shared::MirrorShared;
-use super::source_check::SourceChecker;
 use super::sync_status::UncopiedOffsets;
-use super::watch;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
 use crate::partition::min_isr::is_under_min_isr;

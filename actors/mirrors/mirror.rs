@@ -32,7 +32,7 @@ use self::fetching::Fetching;
 pub use self::scans::EpochQuery;
 use self::scans::{Query, Scans};
 use super::error::Error;
-use super::forwarder;
+use super::forwarding::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
@@ -246,7 +246,7 @@ impl Supervisor for MirrorState {
         state.schedule_refresh();
         state.schedule_offset_copy();
         state.restart_automatic_failover();
-        state.spawn(super::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
+        state.spawn(super::check::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
         Ok(state)
     }
 

@@ -5,32 +5,17 @@
 //! The steps run one after another, and one that fails stops no other. Only topics that are active
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
-mod acls;
-pub(crate) mod behind_start;
-pub(crate) mod comparison;
+pub(super) mod acls;
 pub(crate) mod delayed_settings;
 mod epochs;
-mod expiry;
-pub(super) mod expiry_state;
-pub(super) mod group_parts;
-mod group_settings;
-pub(super) mod groups;
-mod locate;
-mod offset_copy;
-mod offsets;
-mod origins;
+pub(super) mod group_settings;
 mod partitions;
-mod quotas;
-pub(crate) mod rewinds;
-pub(super) mod rounds;
+pub(super) mod quotas;
 pub(crate) mod settings;
-pub(super) mod share_groups;
 mod topic_ids;
 mod topics;
 pub(crate) mod write_permissions;
 pub(crate) mod write_rules;
-
-pub use offset_copy::copy_offsets;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +29,8 @@ use protocol::api::Response;
 
 use self::group_settings::Report;
 use super::error::Error;
+use super::offsets::copy::copy_offsets;
+use super::offsets::{expiry, locate};
 use super::shared::MirrorShared;
 use super::source::scan::MetadataScan;
 use super::source::{self, ScanPlan, check_cluster};
@@ -53,10 +40,10 @@ use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
 
 /// Timeout for one request to the source.
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout for one request within the cluster.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What every step works with.
 pub struct SyncContext {
@@ -68,12 +55,12 @@ pub struct SyncContext {
 }
 
 impl SyncContext {
-    fn mirror(&self) -> &str {
+    pub(super) fn mirror(&self) -> &str {
         &self.shared.name
     }
 
     /// Whether an operator is draining a topic of the mirror.
-    fn is_draining(&self) -> bool {
+    pub(super) fn is_draining(&self) -> bool {
         let image = self.host.image();
         image.mirror_topics(self.mirror()).any(|topic| self.host.drains.is_draining(topic.id))
     }
@@ -174,7 +161,9 @@ async fn scan_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataSca
     Ok((config, scan))
 }
 
-async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, MetadataScan), Error> {
+pub(super) async fn list_source(
+    context: &SyncContext,
+) -> Result<(MirrorConfig, MetadataScan), Error> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror())?;
     let everything = ScanPlan { topics: None, mirrors_of: None };
@@ -214,7 +203,7 @@ fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
 }
 
 /// Combines the errors of single items into the result of their step.
-fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
+pub(super) fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
     Problem::several(errors.iter().map(Error::problem)).map_or(Ok(()), |all| Err(all.into()))
 }
 

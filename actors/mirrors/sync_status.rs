@@ -11,11 +11,11 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
 
 use super::error::Error;
-use super::offset_changes::OffsetChanges;
+use super::offsets::changes::OffsetChanges;
+use super::offsets::expiry_state::Expiry;
+use super::offsets::rounds::Round;
+use super::offsets::share_groups::Floors;
 use super::sync::delayed_settings::DelayedSettings;
-use super::sync::expiry_state::Expiry;
-use super::sync::rounds::Round;
-use super::sync::share_groups::Floors;
 
 /// The results of a step so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

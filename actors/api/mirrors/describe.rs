@@ -34,7 +34,7 @@ use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
 use crate::host::leader_client;
 use crate::mirrors::MirrorHandle;
-use crate::mirrors::sync::comparison;
+use crate::mirrors::check::comparison;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
 use crate::partition::min_isr::MinIsr;

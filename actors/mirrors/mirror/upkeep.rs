@@ -18,6 +18,7 @@ use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::automatic_failover;
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::copy::copy_offsets;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::sync::{self, SyncContext};
@@ -244,7 +245,7 @@ impl MirrorState {
             self.offset_copy = Some(self.spawn(async move {
                 let began_at = Instant::now();
                 if let Some(context) = copy {
-                    drop(sync::copy_offsets(&context, &CopyPurpose::Periodic).await);
+                    drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
                     let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
                     tokio::time::sleep(pause.min(sync_interval)).await;
                 }

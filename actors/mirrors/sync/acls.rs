@@ -25,12 +25,12 @@ const ANY: i8 = 1;
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
 /// What a mirror's rules make of the source's ACLs.
-pub(super) struct Selection {
-    pub(super) selected: Vec<SourceAcl>,
+pub(in crate::mirrors) struct Selection {
+    pub(in crate::mirrors) selected: Vec<SourceAcl>,
     /// The denials that the rules leave out.
     omitted: Vec<Acl>,
     /// The number of ACLs that are invalid on this cluster.
-    pub(super) invalid: usize,
+    pub(in crate::mirrors) invalid: usize,
 }
 
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
@@ -100,7 +100,9 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     Ok(Problem::several(notes.into_iter().flatten()))
 }
 
-pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, Error> {
+pub(in crate::mirrors) async fn describe(
+    context: &SyncContext,
+) -> Result<DescribeAclsResponse, Error> {
     let all = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -121,7 +123,7 @@ pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsRespon
 }
 
 /// Applies a mirror's rules to the source's ACLs.
-pub(super) fn select(
+pub(in crate::mirrors) fn select(
     response: DescribeAclsResponse,
     rules: &AclRules,
 ) -> Result<Selection, Error> {

@@ -17,11 +17,11 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
-use super::groups::SourceGroups;
-use super::offsets::GroupQuery;
 use super::settings::{self, SET};
-use super::{SOURCE_TIMEOUT, SyncContext, expect, join_errors, offsets};
+use super::{SOURCE_TIMEOUT, SyncContext, expect, join_errors};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::groups::SourceGroups;
+use crate::mirrors::offsets::stored::{self, GroupQuery};
 use crate::mirrors::sync_status::StepResult;
 
 /// The maximum number of groups in one request.
@@ -43,10 +43,10 @@ pub(super) enum Report {
 }
 
 /// One group's settings at the source.
-pub(super) struct SourceGroupSettings {
-    pub(super) group: String,
+pub(in crate::mirrors) struct SourceGroupSettings {
+    pub(in crate::mirrors) group: String,
     /// The explicit `share.*` settings that are valid here, or why they cannot be read.
-    pub(super) settings: Result<ExplicitSettings, Error>,
+    pub(in crate::mirrors) settings: Result<ExplicitSettings, Error>,
 }
 
 /// What there is to copy for one group.
@@ -79,7 +79,7 @@ impl CopyPlan {
 
 /// Remembers the share groups that the offset sync has found at the source, and copies the
 /// settings of the groups that are new.
-pub(super) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
+pub(in crate::mirrors) async fn note_readers(context: &SyncContext, source: &SourceGroups) {
     let mut new_groups = Vec::new();
     {
         let mut known = context.shared.syncs.share_readers.lock();
@@ -162,7 +162,7 @@ async fn changeable_groups(
         return BTreeSet::new();
     }
     let queries: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
-    let mut start_offsets = offsets::load_offsets(context, &queries, errors).await;
+    let mut start_offsets = stored::load_offsets(context, &queries, errors).await;
     let image = context.host.image();
     let mirror = context.mirror();
     let mirrored: BTreeSet<_> = image.mirror_topics(mirror).map(|topic| topic.id).collect();
@@ -200,7 +200,7 @@ fn merged(
 }
 
 /// Reads the settings of groups from the source.
-pub(super) async fn read(
+pub(in crate::mirrors) async fn read(
     context: &SyncContext,
     names: &[String],
 ) -> Result<Vec<SourceGroupSettings>, Error> {
@@ -244,7 +244,7 @@ fn share_settings(result: DescribeConfigsResult) -> Result<ExplicitSettings, Err
 
 /// Describes each [`DECISIVE`] setting that differs from the source's, and each value that this
 /// broker's limits forbid. With `after_copy`, the missing settings count as already copied.
-pub(super) fn differences(
+pub(in crate::mirrors) fn differences(
     context: &SyncContext,
     group: &str,
     at_source: &ExplicitSettings,

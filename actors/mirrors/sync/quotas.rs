@@ -66,12 +66,14 @@ pub(super) fn matches(patterns: &PatternSet, quota: &SourceQuota) -> bool {
 }
 
 /// The user, client id or address in one part of a quota's entity.
-pub(super) fn name(part: &SourceEntity) -> &str {
+pub(in crate::mirrors) fn name(part: &SourceEntity) -> &str {
     part.entity_name.as_deref().unwrap_or("<default>")
 }
 
 /// Reads all quotas of the source.
-pub(super) async fn describe(context: &SyncContext) -> Result<Vec<SourceQuota>, Error> {
+pub(in crate::mirrors) async fn describe(
+    context: &SyncContext,
+) -> Result<Vec<SourceQuota>, Error> {
     let all = DescribeClientQuotasRequest::default();
     let response: DescribeClientQuotasResponse =
         expect(context.client.call_any(all, SOURCE_TIMEOUT).await)?;

@@ -15,10 +15,10 @@ use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigs
 use raft::{ExplicitSettings, ResourceKind};
 
 use super::delayed_settings::{Delay, DelayedSettings};
-use super::locate::CopiedTopics;
 use super::write_rules::refuses_more;
 use super::{SOURCE_TIMEOUT, SyncContext, join_errors, refusal, send_to_controller};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::locate::CopiedTopics;
 use crate::mirrors::source::{self, SourceSettings};
 
 /// `ConfigOperation`: set.

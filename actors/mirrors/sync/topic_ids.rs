@@ -7,8 +7,8 @@ use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::record_mirror_status_request::SourceTopicId;
 
 use super::SyncContext;
+use crate::mirrors::check::watch;
 use crate::mirrors::source::scan::MetadataScan;
-use crate::mirrors::watch;
 
 /// The maximum number of ids in one request. The next sync records the rest.
 const IDS_MAX: usize = 5_000;

@@ -15,18 +15,18 @@ use crate::mirrors::source::scan::metadata_request;
 
 /// What the mirror's user may do at the source with each topic that forwards writes.
 #[derive(Default)]
-pub(super) struct TopicPermissions(Vec<(String, i32)>);
+pub(in crate::mirrors) struct TopicPermissions(Vec<(String, i32)>);
 
 impl TopicPermissions {
     /// The topics on which it lacks a permission.
-    pub(super) fn denied(&self, operation: Operation) -> impl Iterator<Item = &str> {
+    pub(in crate::mirrors) fn denied(&self, operation: Operation) -> impl Iterator<Item = &str> {
         let denied = self.0.iter().filter(move |(_, bits)| !includes(*bits, operation));
         denied.map(|(topic, _)| topic.as_str())
     }
 }
 
 /// Whether a response's authorized operations include this one.
-pub(super) fn includes(bits: i32, operation: Operation) -> bool {
+pub(in crate::mirrors) fn includes(bits: i32, operation: Operation) -> bool {
     bits & (1 << operation.code()) != 0
 }
 
@@ -47,7 +47,7 @@ pub(in crate::mirrors) async fn is_allowed_on_cluster(
     Ok(includes(response.cluster_authorized_operations, operation))
 }
 
-pub(super) async fn read(context: &SyncContext) -> Result<TopicPermissions, Error> {
+pub(in crate::mirrors) async fn read(context: &SyncContext) -> Result<TopicPermissions, Error> {
     let image = context.host.image();
     let topics =
         image.mirror_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));

@@ -11,8 +11,8 @@ use raft::{MetadataImage, MirrorDesired, ResourceKind};
 use crate::api::mirrors::automatic_failover;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
-use crate::mirrors::sync::comparison::{self, security};
-use crate::mirrors::watch;
+use crate::mirrors::check::comparison::{self, security};
+use crate::mirrors::check::watch;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::request::broker::Broker;
 

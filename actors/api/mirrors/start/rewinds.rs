@@ -9,8 +9,8 @@ use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPrevie
 use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
+use crate::mirrors::offsets::rewinds::{self, PlannedStart, Rewinds};
 use crate::mirrors::sync::SyncContext;
-use crate::mirrors::sync::rewinds::{self, PlannedStart, Rewinds};
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.

@@ -23,11 +23,11 @@ use tokio::time::{Instant, sleep};
 
 use super::groups::SourceGroups;
 use super::locate::{self, Located};
-use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_TIMEOUT, SyncContext};
+use super::stored::{GroupOffsets, SourceOffset};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, ScanPlan};
+use crate::mirrors::sync::{SOURCE_TIMEOUT, SyncContext};
 use crate::mirrors::sync_status::CopyPurpose;
 use crate::partition::mirror::services::SourcePartition;
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::{Offset, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 
-use super::SyncContext;
 use super::locate::{START, locate_offsets};
-use super::offsets::{self, GroupOffsets};
+use super::stored::{self, GroupOffsets};
+use crate::mirrors::sync::SyncContext;
 
 /// A group's offset at the source that is below the log start on this cluster.
 struct Shortfall<'a> {
@@ -45,7 +45,7 @@ pub(super) async fn note(context: &SyncContext, image: &MetadataImage, groups: &
         }
     }
     let names: BTreeSet<_> = shortfalls.iter().map(|shortfall| shortfall.group.clone()).collect();
-    let stored = offsets::stored(context, &names).await;
+    let stored = stored::current_offsets(context, &names).await;
     let mut missing_by_topic: BTreeMap<TopicId, BTreeMap<String, i64>> = BTreeMap::new();
     for Shortfall { group, id, source_offset, log_start } in shortfalls {
         // A group that has moved to this cluster no longer updates its offset at the source. It is

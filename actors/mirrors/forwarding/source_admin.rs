@@ -13,13 +13,13 @@ use protocol::ids::{Offset, TopicName, TopicPartition};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, MetadataRequest};
 
-use super::RunningMirrors;
-use super::error::Error;
-use super::source::check_cluster;
-use super::source::scan::{MetadataScan, metadata_request};
-use super::sync::{self, SyncContext, expect};
-use super::unmirrored::is_forwarding;
 use crate::host::Host;
+use crate::mirrors::RunningMirrors;
+use crate::mirrors::error::Error;
+use crate::mirrors::source::check_cluster;
+use crate::mirrors::source::scan::{MetadataScan, metadata_request};
+use crate::mirrors::sync::{self, SyncContext, expect};
+use crate::mirrors::unmirrored::is_forwarding;
 use crate::partition::mirror::services::SourcePartition;
 
 /// Kafka handles one request of a connection at a time, and these two kinds can be slow.

@@ -15,8 +15,7 @@ use raft::acl::Operation;
 use super::{Comparer, Findings, or_ok, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::scan::metadata_request;
-use crate::mirrors::sync::write_permissions;
-use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect};
+use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, write_permissions};
 
 /// A transactional id and a group that no application uses.
 const PROBE: &str = "heliograph-check";

@@ -25,10 +25,11 @@ use protocol::messages::{
 };
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
-use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_TIMEOUT, expect, share_groups};
+use super::share_groups;
+use super::stored::{GroupOffsets, SourceOffset};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
+use crate::mirrors::sync::{SOURCE_TIMEOUT, expect};
 
 /// Brokers that are queried at a time.
 const BROKERS_IN_FLIGHT: usize = 64;
@@ -48,14 +49,14 @@ pub(in crate::mirrors) type TopicFilter<'a> =
 
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
-pub(super) struct SourceGroups {
+pub(in crate::mirrors) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
     /// The share groups. What they have in `offsets` are their start offsets.
-    pub(super) shares: BTreeSet<String>,
+    pub(in crate::mirrors) shares: BTreeSet<String>,
     /// Those of them that read the topics, even if they have no start offset yet.
-    pub(super) share_readers: BTreeSet<String>,
+    pub(in crate::mirrors) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<Error>,
     /// The groups whose error is a missing permission.

@@ -52,7 +52,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The connection for a batch: always the same for a producer's writes to a partition.
-pub(super) fn lane_of(batch: &ForwardedBatch) -> u16 {
+pub(in crate::mirrors) fn lane_of(batch: &ForwardedBatch) -> u16 {
     let key = match batch.header.has_producer_id() {
         true => batch.header.producer_id.0,
         false => i64::from(batch.partition.partition.0),
@@ -65,7 +65,7 @@ pub(super) fn lane_of(batch: &ForwardedBatch) -> u16 {
 }
 
 /// Runs until the sender is dropped. Each batch in the channel has had an append permit.
-pub(super) async fn run(
+pub(in crate::mirrors) async fn run(
     link: Arc<Reconnecting>,
     mut arrivals: mpsc::UnboundedReceiver<ForwardedBatch>,
 ) {

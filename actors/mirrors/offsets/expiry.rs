@@ -21,12 +21,13 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::expiry_state::{Expiry, MissingOffsets};
-use super::offsets::{self, Committed, GroupOffsets, GroupQuery};
 use super::origins::Origins;
-use super::{SyncContext, groups, join_errors, rewinds};
+use super::stored::{self, Committed, GroupOffsets, GroupQuery};
+use super::{groups, rewinds};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::sync::{SyncContext, join_errors};
 
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
@@ -35,7 +36,11 @@ const CHECKS_PER_RETENTION: u32 = 100;
 type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
 
 /// Notes that the source is reachable, and checks the copied offsets if that is due.
-pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig, scan: &MetadataScan) {
+pub(in crate::mirrors) async fn sync(
+    context: &SyncContext,
+    config: &MirrorConfig,
+    scan: &MetadataScan,
+) {
     let settings = &context.host.config;
     let previous = {
         let mut expiry = context.shared.syncs.expiry.lock();
@@ -80,7 +85,7 @@ pub(super) async fn reset_returned(
             commits.push((group, request));
         }
     }
-    offsets::send_all(context, commits, &BTreeSet::new(), &mut Committed::default()).await;
+    stored::send_all(context, commits, &BTreeSet::new(), &mut Committed::default()).await;
 }
 
 /// Adds the time since the `previous` check to the offsets that were missing then and still are.
@@ -129,7 +134,7 @@ async fn check(
         }
     }
     context.shared.syncs.expiry.lock().missing = missing;
-    offsets::send_all(context, commits, &BTreeSet::new(), &mut results).await;
+    stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
     join_errors(results.errors)
 }
 
@@ -147,7 +152,7 @@ async fn load_copies(
     if queries.is_empty() || topics.is_empty() {
         return Ok(Copies::new());
     }
-    let mut copies = offsets::load_stored(context, &queries, errors).await.origins.into_groups();
+    let mut copies = stored::load_stored(context, &queries, errors).await.origins.into_groups();
     let topic_ids: BTreeSet<_> = topics.values().collect();
     copies.retain(|_, origins| {
         origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));

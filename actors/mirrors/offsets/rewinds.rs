@@ -12,11 +12,12 @@ use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::{MetadataImage, ResourceKind};
 
-use super::offsets::{self, GroupOffsets, GroupQuery, StoredOffsets};
-use super::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect, groups};
+use super::groups;
+use super::stored::{self, GroupOffsets, GroupQuery, StoredOffsets};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
+use crate::mirrors::sync::{CALL_TIMEOUT, SOURCE_TIMEOUT, SyncContext, expect};
 
 /// The existing topics that a mirror's start would affect, and where it would truncate them.
 #[derive(Default)]
@@ -103,7 +104,7 @@ async fn local_offsets(
     }
     let queries: Vec<_> = listed.iter().map(GroupQuery::of).collect();
     let mut errors = Vec::new();
-    let stored = offsets::load_stored(context, &queries, &mut errors).await;
+    let stored = stored::load_stored(context, &queries, &mut errors).await;
     // Leave out the details: they may name groups that the caller is not allowed to see.
     if !errors.is_empty() {
         return Err(Problem::LocalOffsetsIncomplete.into());

@@ -30,10 +30,10 @@ use tokio::time::timeout_at;
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::group_parts::keep_listed;
+use crate::mirrors::offsets::groups::fetch;
+use crate::mirrors::offsets::share_groups;
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::sync::group_parts::keep_listed;
-use crate::mirrors::sync::groups::fetch;
-use crate::mirrors::sync::share_groups;
 
 /// The protocol type of the workers of a Kafka Connect cluster.
 const CONNECT: &str = "connect";

@@ -14,9 +14,9 @@ use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use raft::{MetadataImage, TopicImage};
 
-use super::{CALL_TIMEOUT, SyncContext, expect};
 use crate::host::leader_client;
 use crate::mirrors::error::Error;
+use crate::mirrors::sync::{CALL_TIMEOUT, SyncContext, expect};
 
 /// Offsets that are located at a log's start, and at its high watermark.
 pub(super) const START: i64 = 0;
@@ -41,16 +41,16 @@ pub(super) struct Located {
 }
 
 /// Active topics, by what is true of all their partitions.
-pub(super) struct CopiedTopics {
+pub(in crate::mirrors) struct CopiedTopics {
     /// They are copies.
-    pub(super) all: BTreeSet<TopicId>,
+    pub(in crate::mirrors) all: BTreeSet<TopicId>,
     /// They are also MIRRORING.
-    pub(super) mirroring: BTreeSet<TopicId>,
+    pub(in crate::mirrors) mirroring: BTreeSet<TopicId>,
 }
 
 /// The active topics all of whose partitions are copies. Others may have records of their own,
 /// which settings from the source could delete.
-pub(super) async fn copied_topics(context: &SyncContext) -> CopiedTopics {
+pub(in crate::mirrors) async fn copied_topics(context: &SyncContext) -> CopiedTopics {
     let image = context.host.image();
     let topics: BTreeMap<TopicId, Vec<TopicIdPartition>> =
         image.active_topics(context.mirror()).map(|topic| (topic.id, ids(topic))).collect();

@@ -11,13 +11,14 @@ use mirror::sync_step::SyncStep;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
+use super::commit::commit;
 use super::groups::{self, SourceGroups};
-use super::offsets::{self, Committed};
 use super::rounds::{self, Release};
-use super::{SOURCE_TIMEOUT, SyncContext, group_settings, join_errors};
+use super::stored::{self, Committed};
 use crate::mirrors::error::Error;
 use crate::mirrors::history;
 use crate::mirrors::source::{CallError, check_cluster};
+use crate::mirrors::sync::{SOURCE_TIMEOUT, SyncContext, group_settings, join_errors};
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
@@ -87,8 +88,7 @@ async fn copy(
         None
     };
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
-    let committed =
-        offsets::commit(context, &source.offsets, &source.shares, release.as_ref()).await;
+    let committed = commit(context, &source.offsets, &source.shares, release.as_ref()).await;
     note_groups_at_log_start(context, image, &committed, source.errors.is_empty());
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
@@ -203,7 +203,7 @@ async fn note_vanished(
     });
     let missing: BTreeMap<_, _> = missing.collect();
     let names = missing.values().flatten().cloned().collect();
-    let stored = offsets::stored(context, &names).await;
+    let stored = stored::current_offsets(context, &names).await;
     let mut topics: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (id, groups) in missing {
         let (groups, removed): (BTreeSet<_>, BTreeSet<_>) = groups

@@ -19,14 +19,15 @@ use protocol::ids::TopicName;
 use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
-use super::group_settings::SourceGroupSettings;
-use super::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
-use super::{
-    SOURCE_TIMEOUT, SyncContext, group_settings, groups, join_errors, list_source, settings,
-};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::groups;
 use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::source::{self, SourceSettings};
+use crate::mirrors::sync::group_settings::SourceGroupSettings;
+use crate::mirrors::sync::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
+use crate::mirrors::sync::{
+    SOURCE_TIMEOUT, SyncContext, group_settings, join_errors, list_source, settings,
+};
 
 /// The findings on one subject, or why the source did not show it.
 type Findings = Result<Vec<Finding>, Error>;

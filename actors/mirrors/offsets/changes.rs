@@ -1,7 +1,7 @@
 //! Decides when a copied offset may move backwards: at the first copy after a start, which undoes
 //! what a drill has left behind, and when the source's offset changes. An idle source never
 //! rewinds consumers that have moved here, and in a mirror that forwards writes, neither does a
-//! start (`sync/origins.rs`).
+//! start (`offsets/origins.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ const MEMORY_MS: i64 = 60 * 60 * 1_000;
 
 /// The source's offsets as of their last copy by this broker.
 #[derive(Debug, Default)]
-pub(super) struct OffsetChanges {
+pub(in crate::mirrors) struct OffsetChanges {
     partitions: BTreeMap<TopicIdPartition, PartitionOffsets>,
 }
 
@@ -36,7 +36,12 @@ struct PartitionOffsets {
 
 impl OffsetChanges {
     /// Includes a partition in a copy, which may be the first one since its start.
-    pub(super) fn begin(&mut self, id: TopicIdPartition, stopped_at: TimestampMs, is_first: bool) {
+    pub(in crate::mirrors) fn begin(
+        &mut self,
+        id: TopicIdPartition,
+        stopped_at: TimestampMs,
+        is_first: bool,
+    ) {
         if self.partitions.get(&id).is_none_or(|known| known.stopped_at != stopped_at) {
             let new = PartitionOffsets {
                 stopped_at,
@@ -51,14 +56,24 @@ impl OffsetChanges {
     }
 
     /// Whether this offset of the source replaces a higher one here.
-    pub(super) fn may_rewind(&self, id: TopicIdPartition, group: &str, offset: i64) -> bool {
+    pub(in crate::mirrors) fn may_rewind(
+        &self,
+        id: TopicIdPartition,
+        group: &str,
+        offset: i64,
+    ) -> bool {
         self.partitions.get(&id).is_some_and(|known| {
             known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| *last != offset)
         })
     }
 
     /// Whether this broker has seen another offset of the group at the source since the start.
-    pub(super) fn has_changed(&self, id: TopicIdPartition, group: &str, offset: i64) -> bool {
+    pub(in crate::mirrors) fn has_changed(
+        &self,
+        id: TopicIdPartition,
+        group: &str,
+        offset: i64,
+    ) -> bool {
         let last = self.partitions.get(&id).and_then(|known| known.groups.get(group));
         last.is_some_and(|(last, _)| *last != offset)
     }
@@ -66,7 +81,7 @@ impl OffsetChanges {
     /// Members kept a group at `at_destination`, above the source's `offset`, which is yet to be
     /// noted. After a start, or a reset at the source, the rewind stays due unless they keep
     /// consuming: their sessions may simply not have expired yet.
-    pub(super) fn defer(
+    pub(in crate::mirrors) fn defer(
         &mut self,
         id: TopicIdPartition,
         group: &str,
@@ -81,12 +96,12 @@ impl OffsetChanges {
     }
 
     /// Whether a rewind of some group is still due.
-    pub(super) fn has_deferrals(&self, id: TopicIdPartition) -> bool {
+    pub(in crate::mirrors) fn has_deferrals(&self, id: TopicIdPartition) -> bool {
         self.partitions.get(&id).is_some_and(|known| !known.deferred.is_empty())
     }
 
     /// Whether a deferred rewind applies to a group that is at the offset `at_destination`.
-    pub(super) fn is_deferred(
+    pub(in crate::mirrors) fn is_deferred(
         &self,
         id: TopicIdPartition,
         group: &str,
@@ -97,14 +112,14 @@ impl OffsetChanges {
     }
 
     /// A group's offset was copied, or needs no copy.
-    pub(super) fn end_deferral(&mut self, id: TopicIdPartition, group: &str) {
+    pub(in crate::mirrors) fn end_deferral(&mut self, id: TopicIdPartition, group: &str) {
         if let Some(known) = self.partitions.get_mut(&id) {
             known.deferred.remove(group);
         }
     }
 
     /// An offset was copied, or left alone on purpose.
-    pub(super) fn note(
+    pub(in crate::mirrors) fn note(
         &mut self,
         id: TopicIdPartition,
         group: &str,
@@ -117,7 +132,11 @@ impl OffsetChanges {
     }
 
     /// All offsets of these partitions were noted, so any other one is new at the source.
-    pub(super) fn complete(&mut self, ids: &BTreeSet<TopicIdPartition>, now: TimestampMs) {
+    pub(in crate::mirrors) fn complete(
+        &mut self,
+        ids: &BTreeSet<TopicIdPartition>,
+        now: TimestampMs,
+    ) {
         for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
             (known.rewinds_new_groups, known.is_first) = (true, false);
             known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
@@ -126,7 +145,7 @@ impl OffsetChanges {
     }
 
     /// The groups that were copied earlier, and that a complete read of the source lacks.
-    pub(super) fn vanished(
+    pub(in crate::mirrors) fn vanished(
         &self,
         id: TopicIdPartition,
         is_at_source: impl Fn(&str) -> bool,
@@ -137,14 +156,22 @@ impl OffsetChanges {
     }
 
     /// Remembers these groups, also after their offsets at the source are forgotten.
-    pub(super) fn set_vanished(&mut self, id: TopicIdPartition, groups: BTreeSet<String>) {
+    pub(in crate::mirrors) fn set_vanished(
+        &mut self,
+        id: TopicIdPartition,
+        groups: BTreeSet<String>,
+    ) {
         if let Some(known) = self.partitions.get_mut(&id) {
             known.vanished = groups;
         }
     }
 
     /// Forgets the vanished groups whose offsets have now expired or been deleted here too.
-    pub(super) fn forget_vanished(&mut self, id: TopicIdPartition, removed: &BTreeSet<String>) {
+    pub(in crate::mirrors) fn forget_vanished(
+        &mut self,
+        id: TopicIdPartition,
+        removed: &BTreeSet<String>,
+    ) {
         if let Some(known) = self.partitions.get_mut(&id) {
             for group in removed.intersection(&known.vanished) {
                 known.groups.remove(group);
@@ -152,7 +179,7 @@ impl OffsetChanges {
         }
     }
 
-    pub(super) fn retain_topics(&mut self, is_member: impl Fn(TopicId) -> bool) {
+    pub(in crate::mirrors) fn retain_topics(&mut self, is_member: impl Fn(TopicId) -> bool) {
         self.partitions.retain(|id, _| is_member(id.topic_id));
     }
 }

@@ -20,9 +20,9 @@ use protocol::messages::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::shared::MirrorShared;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
+use crate::mirrors::shared::MirrorShared;
 
 /// The pause between observations right after a change. It doubles up to the sync interval.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl SourceEnd {
 }
 
 /// Runs as long as the mirror's actor.
-pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
+pub(in crate::mirrors) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
     let interval = host.config.mirror.metadata_refresh_interval.max(PAUSE_MIN);
     let mut watcher = Watcher { host, shared, source_ends: BTreeMap::new(), backfill_updates: 0 };
     let mut pause = PAUSE_MIN;
@@ -196,7 +196,7 @@ impl Watcher {
 }
 
 /// The state of a mirror as a tool would see it now.
-pub(super) async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
+pub(in crate::mirrors) async fn protection(host: &Host, mirror: &str) -> Option<Protection> {
     let request = DescribeMirrorDetailsRequest {
         mirror_names: vec![mirror.to_owned()],
         only_protection: true,

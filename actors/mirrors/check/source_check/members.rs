@@ -11,8 +11,8 @@ use tokio::time::timeout_at;
 use super::groups::PROTOCOL_TYPES;
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::groups::{are_groups_hidden, fetch};
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::sync::groups::{are_groups_hidden, fetch};
 use crate::mirrors::sync::write_permissions::is_allowed_on_cluster;
 
 impl SourceChecker<'_> {

@@ -15,11 +15,11 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::RunningMirrors;
-use super::source::check_cluster;
 use crate::coordinators::forwarding::{SourceCall, SourceCoordinators};
 use crate::host::Host;
 use crate::limits::log_limit::Shortened;
+use crate::mirrors::RunningMirrors;
+use crate::mirrors::source::check_cluster;
 use crate::runtime::retries::Retries;
 
 /// Connections to each broker, opened on demand. Kafka handles one request of each at a time.

@@ -24,16 +24,16 @@ use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataRespon
 use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::{Instant, timeout_at};
 
-use self::min_isr::Shortfall;
-use super::error::Error;
-use super::shared::MirrorShared;
-use super::source::scan::{MetadataScan, TopicListing, metadata_request};
-use super::source::{check_cluster, loops};
-use super::sync::expect;
-use super::sync_status::UncopiedOffsets;
-use super::unmirrored;
+use super::source_check::min_isr::Shortfall;
 use crate::coordinators::unfinished::check_everywhere;
 use crate::host::Host;
+use crate::mirrors::error::Error;
+use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::source::scan::{MetadataScan, TopicListing, metadata_request};
+use crate::mirrors::source::{check_cluster, loops};
+use crate::mirrors::sync::expect;
+use crate::mirrors::sync_status::UncopiedOffsets;
+use crate::mirrors::unmirrored;
 
 /// The kind of caller of ListOffsets, which decides where a log seems to end.
 #[derive(Clone, Copy)]

@@ -1,0 +1,5 @@
+//! Collects facts about a mirror and its source. Rates none of them: `src/mirror/verdict.rs` does.
+
+pub(crate) mod comparison;
+pub(crate) mod source_check;
+pub(crate) mod watch;

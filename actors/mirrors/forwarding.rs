@@ -1,0 +1,6 @@
+//! Sends to a mirror's source what clients ask of a mirror that forwards: writes, transactions and
+//! changes of topics.
+
+pub(super) mod forwarder;
+pub(crate) mod source_admin;
+pub(crate) mod transactions;

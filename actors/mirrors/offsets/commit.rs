@@ -1,0 +1,247 @@
+//! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
+//! that has been copied, and gets the epoch of the record before it. It is rewound only when
+//! `offsets/changes.rs` allows that. A group with members here is left alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::OffsetCommitRequest;
+use protocol::messages::locate_offsets_response::LocatedOffset;
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+
+use super::expiry;
+use super::locate::{START, locate_offsets};
+use super::origins::Origins;
+use super::rounds::Release;
+use super::stored::{
+    Committed, GroupOffsets, GroupQuery, LocalOffsets, SourceOffset, StoredOffsets, load_stored,
+    send_all,
+};
+use crate::mirrors::sync::SyncContext;
+
+/// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
+/// move forward only as far as that allows.
+pub(super) async fn commit(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    shares: &BTreeSet<String>,
+    release: Option<&Release>,
+) -> Committed {
+    let mut committed = Committed::default();
+    if groups.is_empty() {
+        return committed;
+    }
+    let names: Vec<_> =
+        groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
+    let StoredOffsets { offsets: mut known, origins } =
+        load_stored(context, &names, &mut committed.errors).await;
+    Box::pin(expiry::reset_returned(context, groups, &origins)).await;
+    let image = context.host.image();
+    let is_awaited = |group: &str, id| origins.awaits_backfilled_offset(&image, group, id);
+    for (group, offsets) in &mut known {
+        offsets.retain(|id, _| !is_awaited(group, *id));
+    }
+    let mut due = due_offsets(context, groups, &known, &origins);
+    if let Some(release) = release {
+        committed.at_log_start = hold_back(&mut due, &known, release, is_awaited);
+    }
+    let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
+    for (id, found) in due.values().flatten() {
+        wanted.entry(*id).or_default().push(found.offset);
+    }
+    let located = locate_offsets(context, wanted).await;
+    committed.errors.extend(located.errors);
+    let mut ready = due.clone();
+    for (group, offsets) in &mut ready {
+        // Consumers begin as soon as an awaited offset is stored, so it must be the final one.
+        offsets.retain(|id, found| {
+            let is_released = release.is_none_or(|release| release.offset(group, *id).is_some());
+            let at_destination = located.offsets.get(&(*id, found.offset));
+            at_destination.is_some_and(|at_destination| {
+                !is_awaited(group, *id) || (is_released && at_destination.offset >= found.offset)
+            })
+        });
+    }
+    let commits = ready
+        .iter()
+        .filter_map(|(group, offsets)| {
+            let request = commit_request(group, offsets, &known[group], &located.offsets);
+            (!request.topics.is_empty()).then_some((group, request))
+        })
+        .collect();
+    let failed = send_all(context, commits, shares, &mut committed).await;
+    let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
+    ready.retain(|group, _| !failed.contains(group));
+    note_results(context, groups, &known, (&due, &ready), &mut committed);
+    committed
+}
+
+/// Remembers which of the source's offsets are dealt with: those that were not `due`, and those
+/// that were `sent` without an error.
+fn note_results(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    known: &LocalOffsets,
+    (due, sent): (&GroupOffsets, &GroupOffsets),
+    committed: &mut Committed,
+) {
+    let mut changes = context.shared.syncs.offset_changes.lock();
+    let now = context.host.clock.now();
+    for (group, offsets) in groups {
+        let is_in_use = committed.in_use.contains(group);
+        for (id, found) in offsets {
+            let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
+            if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
+                let is_refused = is_in_use && due[group].contains_key(id);
+                match known[group]
+                    .get(id)
+                    .filter(|at_destination| is_refused && **at_destination > found.offset)
+                {
+                    Some(at_destination) => {
+                        changes.defer(*id, group, found.offset, *at_destination)
+                    }
+                    None => changes.end_deferral(*id, group),
+                }
+                changes.note(*id, group, found.offset, now);
+                let is_ahead = known[group]
+                    .get(id)
+                    .is_some_and(|at_destination| *at_destination > found.offset);
+                if is_ahead && !due[group].contains_key(id) {
+                    committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
+                }
+            } else {
+                committed.incomplete.insert(*id);
+            }
+        }
+    }
+}
+
+/// The source's offsets that replace those here, for each group whose offsets here are known.
+fn due_offsets(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    known: &LocalOffsets,
+    origins: &Origins,
+) -> GroupOffsets {
+    let image = context.host.image();
+    let changes = context.shared.syncs.offset_changes.lock();
+    let due = groups.iter().filter_map(|(group, offsets)| {
+        let known = known.get(group)?;
+        let mut offsets = offsets.clone();
+        offsets.retain(|id, found| match known.get(id) {
+            Some(at_destination) if found.offset < *at_destination => {
+                let has_moved =
+                    origins.has_moved(group, *id) && image.forwards_writes(id.topic_id);
+                let may_rewind = match has_moved {
+                    true => changes.has_changed(*id, group, found.offset),
+                    false => changes.may_rewind(*id, group, found.offset),
+                };
+                may_rewind || changes.is_deferred(*id, group, *at_destination)
+            }
+            at_destination => at_destination != Some(&found.offset),
+        });
+        Some((group.clone(), offsets))
+    });
+    due.collect()
+}
+
+/// Limits the offsets that move a group forward to those of the released round. A group without
+/// any offset gets the log start, since `auto.offset.reset=latest` would skip all records. Returns
+/// the groups that have nothing better than that.
+fn hold_back(
+    due: &mut GroupOffsets,
+    known: &LocalOffsets,
+    release: &Release,
+    is_awaited: impl Fn(&str, TopicIdPartition) -> bool,
+) -> BTreeMap<TopicId, BTreeSet<String>> {
+    let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
+    for (group, offsets) in due {
+        offsets.retain(|id, found| {
+            let at_destination = known[group].get(id).copied();
+            if at_destination.is_some_and(|at_destination| found.offset < at_destination) {
+                return true;
+            }
+            if let Some(released) = release.offset(group, *id) {
+                found.clone_from(released);
+                return at_destination.is_none_or(|at_destination| at_destination < found.offset);
+            }
+            // Its consumers are waiting, and would begin with any offset that is stored.
+            if is_awaited(group, *id) {
+                return true;
+            }
+            let start = release.log_starts.get(id).map_or(START, |start| start.0);
+            if at_destination.is_none_or(|at_destination| at_destination <= start)
+                && start < found.offset
+            {
+                at_log_start.entry(id.topic_id).or_default().insert(group.clone());
+            }
+            *found = SourceOffset { offset: START, metadata: String::new() };
+            at_destination.is_none()
+        });
+    }
+    at_log_start
+}
+
+fn commit_request(
+    group: &str,
+    offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
+    known: &BTreeMap<TopicIdPartition, i64>,
+    located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
+) -> OffsetCommitRequest {
+    let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
+    for (id, found) in offsets {
+        let Some(at_destination) = located.get(&(*id, found.offset)) else { continue };
+        // A lagging copy is no reason to rewind.
+        if known
+            .get(id)
+            .is_some_and(|known| (at_destination.offset..=found.offset).contains(known))
+        {
+            continue;
+        }
+        topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {
+            partition_index: id.partition.0,
+            committed_offset: at_destination.offset,
+            committed_leader_epoch: at_destination.leader_epoch,
+            committed_metadata: Some(found.metadata.clone()),
+        });
+    }
+    let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {
+        topic_id: topic_id.0,
+        partitions,
+        ..OffsetCommitRequestTopic::default()
+    });
+    OffsetCommitRequest {
+        group_id: group.to_owned(),
+        topics: topics.collect(),
+        ..OffsetCommitRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn offsets_are_clamped_to_the_copied_range() {
+        let id = |index| TopicIdPartition {
+            topic_id: TopicId(Uuid::from_u128(1)),
+            partition: PartitionIndex(index),
+        };
+        let found = |offset| SourceOffset { offset, metadata: "m".to_owned() };
+        let offsets = BTreeMap::from([(id(0), found(9)), (id(1), found(9)), (id(2), found(9))]);
+        let known = BTreeMap::from([(id(0), 4), (id(1), 7)]);
+        let at_destination = |offset| LocatedOffset { offset, leader_epoch: 2 };
+        // Partition 1 has only been copied up to what is committed, and 2 has no leader.
+        let located =
+            BTreeMap::from([((id(0), 9), at_destination(8)), ((id(1), 9), at_destination(7))]);
+        let request = commit_request("g", &offsets, &known, &located);
+        let partitions = &request.topics[0].partitions;
+        assert_eq!((request.topics.len(), partitions.len()), (1, 1));
+        let committed = &partitions[0];
+        assert_eq!((committed.committed_offset, committed.committed_leader_epoch), (8, 2));
+    }
+}

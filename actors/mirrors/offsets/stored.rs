@@ -1,0 +1,281 @@
+//! Reads and writes the offsets that this cluster's coordinators store for mirrored groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mirror::problem::Problem;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::list_groups_response::ListedGroup;
+use protocol::messages::{
+    AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+};
+use protocol::offset_origin::OffsetOrigin;
+use raft::MetadataImage;
+use tokio::time::Instant;
+
+use super::origins::Origins;
+use super::share_groups;
+use crate::coordinators::{ShardId, ShardKind, locate};
+use crate::host::leader_client;
+use crate::mirrors::error::Error;
+use crate::mirrors::sync::{CALL_TIMEOUT, SyncContext, expect};
+
+/// How long a coordinator may take to load its state, and how often it is polled.
+const LOADING_TIMEOUT: Duration = Duration::from_secs(5);
+const LOADING_PAUSE: Duration = Duration::from_millis(100);
+
+/// Commits in progress at a time. They leave room for other requests on a link.
+const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
+
+/// An offset that a group committed at the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SourceOffset {
+    pub offset: i64,
+    pub metadata: String,
+}
+
+/// Offsets by group.
+pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
+
+/// The offsets that groups have committed here.
+pub(in crate::mirrors) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
+
+/// A group whose offsets on this cluster are to be read.
+#[derive(Clone, Copy)]
+pub(in crate::mirrors) struct GroupQuery<'a> {
+    pub(in crate::mirrors) name: &'a str,
+    /// Whether to read the start offsets of a share group, and not committed offsets.
+    pub(in crate::mirrors) is_share: bool,
+}
+
+impl GroupQuery<'_> {
+    pub(super) fn of(group: &ListedGroup) -> GroupQuery<'_> {
+        let is_share = group.group_type.eq_ignore_ascii_case("share");
+        GroupQuery { name: &group.group_id, is_share }
+    }
+}
+
+/// The offsets here, and where they come from.
+#[derive(Default)]
+pub(super) struct StoredOffsets {
+    pub(super) offsets: LocalOffsets,
+    pub(super) origins: Origins,
+}
+
+/// The result of the commits.
+#[derive(Default)]
+pub(super) struct Committed {
+    /// An error for each group or node that refused.
+    pub(super) errors: Vec<Error>,
+    /// Groups with members here: only they may commit.
+    pub(super) in_use: BTreeSet<String>,
+    /// The same groups, by the topics in which their offsets were refused.
+    pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
+    /// Groups that stay ahead of the source's, by topic.
+    pub(super) ahead: BTreeMap<TopicId, BTreeSet<String>>,
+    /// Groups that are at the log start while their offsets wait for records, by topic.
+    pub(super) at_log_start: BTreeMap<TopicId, BTreeSet<String>>,
+    /// Partitions in which an offset is still to be copied.
+    pub(super) incomplete: BTreeSet<TopicIdPartition>,
+}
+
+impl Committed {
+    fn note_in_use(&mut self, group: &str, request: &OffsetCommitRequest) {
+        self.in_use.insert(group.to_owned());
+        for topic in &request.topics {
+            self.refused.entry(TopicId(topic.topic_id)).or_default().insert(group.to_owned());
+        }
+    }
+}
+
+/// Sends each group's commit, and returns the groups that got an error.
+pub(super) async fn send_all<'a>(
+    context: &SyncContext,
+    mut commits: Vec<(&'a String, OffsetCommitRequest)>,
+    shares: &BTreeSet<String>,
+    committed: &mut Committed,
+) -> BTreeSet<&'a String> {
+    // Commits that reach a shard together are replicated together.
+    let image = context.host.image();
+    commits.sort_by_cached_key(|(group, _)| locate::group_partition(&image, group));
+    let mut failed = BTreeSet::new();
+    for part in commits.chunks(COMMITS_MAX) {
+        let sent =
+            part.iter().map(|(group, request)| send(context, group, shares, request.clone()));
+        for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
+            match sent {
+                Ok(true) => {}
+                Ok(false) => committed.note_in_use(group, request),
+                Err(error) => {
+                    committed.errors.push(error);
+                    failed.insert(*group);
+                }
+            }
+        }
+    }
+    failed
+}
+
+/// Like [`load_stored`], without the origins.
+pub(in crate::mirrors) async fn load_offsets(
+    context: &SyncContext,
+    groups: &[GroupQuery<'_>],
+    errors: &mut Vec<Error>,
+) -> LocalOffsets {
+    load_stored(context, groups, errors).await.offsets
+}
+
+/// Like [`known_offsets`], but waits for coordinators that are loading.
+pub(super) async fn load_stored(
+    context: &SyncContext,
+    groups: &[GroupQuery<'_>],
+    errors: &mut Vec<Error>,
+) -> StoredOffsets {
+    let host = &context.host;
+    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_TIMEOUT).await {
+        errors.push(refusal.into());
+        return StoredOffsets::default();
+    }
+    let until = Instant::now() + LOADING_TIMEOUT;
+    loop {
+        let mut refused = Refused::default();
+        let known = known_offsets(context, groups.to_vec(), &mut refused).await;
+        if !refused.is_loading || Instant::now() >= until {
+            errors.append(&mut refused.errors);
+            return known;
+        }
+        tokio::time::sleep(LOADING_PAUSE).await;
+    }
+}
+
+fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
+    let partition = locate::group_partition(image, group)?;
+    locate::leader(image, ShardId { kind: ShardKind::Group, partition })
+}
+
+/// Why groups are left out.
+#[derive(Default)]
+struct Refused {
+    errors: Vec<Error>,
+    /// Whether a coordinator will be available soon: the first group creates its topic.
+    is_loading: bool,
+}
+
+/// Like [`known_offsets`], without the reasons why groups are left out. Their types are
+/// not known, so both are tried.
+pub(super) async fn current_offsets(
+    context: &SyncContext,
+    groups: &BTreeSet<String>,
+) -> LocalOffsets {
+    let groups = groups
+        .iter()
+        .flat_map(|name| [false, true].map(|is_share| GroupQuery { name, is_share }))
+        .collect();
+    known_offsets(context, groups, &mut Refused::default()).await.offsets
+}
+
+/// What the groups have committed here. A group whose coordinator does not respond is left out.
+async fn known_offsets(
+    context: &SyncContext,
+    groups: Vec<GroupQuery<'_>>,
+    refused: &mut Refused,
+) -> StoredOffsets {
+    let errors = &mut refused.errors;
+    let mut coordinators: BTreeMap<(NodeId, bool), Vec<String>> = BTreeMap::new();
+    for GroupQuery { name: group, is_share } in groups {
+        match coordinator(&context.host.image(), group) {
+            Some(node) => coordinators.entry((node, is_share)).or_default().push(group.to_owned()),
+            None => errors.push(Problem::NoLocalCoordinator { group: group.to_owned() }.into()),
+        }
+    }
+    let mut known = StoredOffsets::default();
+    for ((node, is_share), names) in coordinators {
+        let request = if is_share {
+            let all = share_groups::all_of(&names);
+            DescribeShareGroupOffsetsRequest { include_origins: true, ..all }.into()
+        } else {
+            OffsetFetchRequest { include_origins: true, ..OffsetFetchRequest::for_groups(&names) }
+                .into()
+        };
+        let leads = |image: &MetadataImage| {
+            names.iter().any(|group| coordinator(image, group) == Some(node))
+        };
+        let response =
+            leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
+        let groups = match is_share {
+            true => expect(response).map(|response| share_groups::as_commits(response, &|_| true)),
+            false => expect(response).map(|response: OffsetFetchResponse| response.groups),
+        };
+        let groups = match groups {
+            Ok(groups) => groups,
+            Err(error) => {
+                errors.push(error);
+                continue;
+            }
+        };
+        for group in groups {
+            if group.error_code != 0 {
+                let code = ErrorCode::from_code(group.error_code);
+                refused.is_loading |= code.is_retriable();
+                errors.push(refusal(&group.group_id, code));
+                continue;
+            }
+            let origins = known.origins.of_group(&group.group_id);
+            let offsets = known.offsets.entry(group.group_id).or_default();
+            for topic in &group.topics {
+                for found in &topic.partitions {
+                    let partition = PartitionIndex(found.partition_index);
+                    let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+                    offsets.insert(id, found.committed_offset);
+                    origins.insert(id, OffsetOrigin::decode(&found.origin));
+                }
+            }
+        }
+    }
+    known
+}
+
+/// Returns false if the group has members here.
+async fn send(
+    context: &SyncContext,
+    group: &str,
+    shares: &BTreeSet<String>,
+    request: OffsetCommitRequest,
+) -> Result<bool, Error> {
+    let Some(node) = coordinator(&context.host.image(), group) else {
+        return Err(Problem::NoLocalCoordinator { group: group.to_owned() }.into());
+    };
+    let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
+    let request = match shares.contains(group) {
+        true => share_groups::as_change(&context.host.image(), request).into(),
+        false => request.into(),
+    };
+    let response = leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
+    let codes: Vec<i16> = if shares.contains(group) {
+        let response: AlterShareGroupOffsetsResponse = expect(response)?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).chain([response.error_code]).collect()
+    } else {
+        let response: OffsetCommitResponse = expect(response)?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| partition.error_code).collect()
+    };
+    match codes.into_iter().find(|code| *code != 0).map(ErrorCode::from_code) {
+        None => Ok(true),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(false),
+        Some(code) => Err(refusal(group, code)),
+    }
+}
+
+/// Why a group's offsets cannot be stored here, with the remedy if that will not pass by itself.
+fn refusal(group: &str, code: ErrorCode) -> Error {
+    let group = group.to_owned();
+    Error::from(match code {
+        ErrorCode::UnsupportedVersion => Problem::ShareGroupsDisabled { group },
+        ErrorCode::GroupIdNotFound => Problem::GroupIdTaken { group },
+        code => Problem::GroupRefused { group, code },
+    })
+}
