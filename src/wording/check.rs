@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::mirrors::check::{Cause, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
-use mirror::problem::Problem;
+use mirror::problem::{Clusters, Problem};
 
 use crate::line::Line;
 use crate::timestamp::utc;
@@ -45,7 +45,7 @@ pub fn state(protection: &Protection) -> String {
             .map(|reason| format!("{separator} {}", reason.trim_end_matches('.')))
             .unwrap_or_default()
     };
-    if let Some(recovery_point) = recovery_point(protection) {
+    if let Some(recovery_point) = recovery_point(protection, Clusters::MIRROR) {
         return format!("{verdict}{}; {recovery_point}", reason(":"));
     }
     match verdict {
@@ -70,18 +70,19 @@ fn time(preposition: &str, protection: &Protection) -> String {
 }
 
 /// Whether a disaster would lose anything, for a mirror that is copying and forwards writes.
-pub fn recovery_point(protection: &Protection) -> Option<String> {
+pub fn recovery_point(protection: &Protection, clusters: Clusters) -> Option<String> {
+    let source = clusters.source;
     let seen = protection.forwarding.as_ref().filter(|_| protection.is_copying())?;
     Some(if seen.zero_recovery_point && seen.is_partial() {
         format!(
             "the recovery point is zero for forwarded writes with acks=all; no direct write to \
-             the source was seen, but that covers only the last {} s",
+             {source} was seen, but that covers only the last {} s",
             seen.observed_ms / 1_000
         )
     } else if seen.zero_recovery_point {
         format!(
             "the recovery point is zero for acks=all: writes are forwarded, and none has gone to \
-             the source directly in the last {} s",
+             {source} directly in the last {} s",
             seen.observed_ms / 1_000
         )
     } else {
@@ -90,7 +91,7 @@ pub fn recovery_point(protection: &Protection) -> Option<String> {
             _ => "is not zero",
         };
         format!(
-            "the recovery point {verdict}: records written to the source directly in the last {} \
+            "the recovery point {verdict}: records written to {source} directly in the last {} \
              may be missing",
             span(protection.behind_ms.unwrap_or(0))
         )
@@ -130,10 +131,11 @@ pub fn verdict(readiness: &Readiness) -> String {
 }
 
 /// How old the findings are, if there ever was a comparison.
-pub fn age_line(readiness: &Readiness) -> Option<String> {
+pub fn age_line(readiness: &Readiness, clusters: Clusters) -> Option<String> {
+    let source = clusters.source;
     let time = utc(readiness.checked_ms?);
     let age = span(readiness.age_ms?);
-    Some(format!("The standby was last compared with the source {age} ago, at {time}."))
+    Some(format!("The standby was last compared with {source} {age} ago, at {time}."))
 }
 
 /// The findings that the preview of a stop shows. The preview's own report already covers the
@@ -156,7 +158,12 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<Line> {
         Severity::Blocker => Line::Plain(format!("Not ready: {finding}")),
         Severity::Unknown | Severity::Warning | Severity::Ok => Line::Warning(finding.to_string()),
     });
-    age_line(readiness).filter(|_| is_old).map(Line::Plain).into_iter().chain(lines).collect()
+    age_line(readiness, Clusters::MIRROR)
+        .filter(|_| is_old)
+        .map(Line::Plain)
+        .into_iter()
+        .chain(lines)
+        .collect()
 }
 
 /// A duration, rounded up.

@@ -11,6 +11,7 @@ use client::standby::settings::StoredSettings;
 use client::text::plural;
 use config::SecurityProtocol;
 use mirror::automatic_failover::State;
+use mirror::problem::Clusters;
 use wording::remedy;
 use wording::timestamp::utc;
 
@@ -148,7 +149,8 @@ impl Status<'_> {
         dialog.set("check", serde_json::to_value(&self.readiness)?);
         let mut summary = vec![self.heading()];
         summary.extend(wording::check::headline(&self.readiness.protection));
-        let recovery_point = wording::check::recovery_point(&self.readiness.protection);
+        let recovery_point =
+            wording::check::recovery_point(&self.readiness.protection, Clusters::STANDBY);
         summary.extend(recovery_point.as_deref().map(sentence));
         let automatic = &self.readiness.protection.automatic_failover;
         dialog.set("automaticFailover", serde_json::to_value(automatic)?);
@@ -157,8 +159,9 @@ impl Status<'_> {
             summary.push(format!("To arm it, run:\n{}", self.paste.connection.command("arm")));
         }
         if let Some(error) = self.readiness.source_error.as_ref().filter(|_| shows_all) {
+            let error = error.text(Clusters::STANDBY);
             summary.push(format!("Kafka could not be checked now: {error}"));
-            summary.extend(wording::check::age_line(&self.readiness));
+            summary.extend(wording::check::age_line(&self.readiness, Clusters::STANDBY));
         }
         let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
         let findings = if shows_all {
@@ -210,15 +213,15 @@ impl Status<'_> {
     /// A finding with only its count, with one name as an example, and with all its names.
     fn versions(&self, finding: &Finding, number: usize) -> Versions {
         let briefest = match finding.count {
-            0 => finding.problem.to_string(),
-            count => format!("{} ({count} in all)", finding.problem),
+            0 => finding.problem.text(Clusters::STANDBY),
+            count => format!("{} ({count} in all)", finding.problem.text(Clusters::STANDBY)),
         };
         let mut example = finding.clone();
         example.items.truncate(1);
         // A warning may be intended, so only `--all` offers its commands.
         let detailed = |finding: &Finding| match finding.severity == Severity::Blocker {
             true => self.entry(finding, number),
-            false => labelled(finding.severity, number, &finding.to_string()),
+            false => labelled(finding.severity, number, &finding.text(Clusters::STANDBY)),
         };
         [labelled(finding.severity, number, &briefest), detailed(&example), detailed(finding)]
     }
@@ -226,7 +229,7 @@ impl Status<'_> {
     /// A finding with its commands.
     fn entry(&self, finding: &Finding, number: usize) -> String {
         let commands = remedy::commands(&self.paste.connection.mirror, finding);
-        let mut lines = vec![labelled(finding.severity, number, &finding.to_string())];
+        let mut lines = vec![labelled(finding.severity, number, &finding.text(Clusters::STANDBY))];
         lines.extend(self.paste.lines(&commands));
         let coverage = remedy::coverage(finding);
         if !commands.is_empty() && coverage < finding.count {
@@ -266,11 +269,10 @@ impl Status<'_> {
             || self.is_automatic_failover(State::Refused);
         match self.verdict() {
             // The brokers need a few seconds to decide that Kafka is down.
-            Verdict::Ready => {
-                self.readiness.source_error.as_ref().map(|error| {
-                    format!("The check of Kafka has just failed, so repeat it: {error}")
-                })
-            }
+            Verdict::Ready => self.readiness.source_error.as_ref().map(|error| {
+                let error = error.text(Clusters::STANDBY);
+                format!("The check of Kafka has just failed, so repeat it: {error}")
+            }),
             Verdict::NotReady
                 if wording::check::is_refused_by_kafka(&self.readiness.protection) =>
             {

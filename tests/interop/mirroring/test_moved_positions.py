@@ -267,7 +267,7 @@ def test_mapping_lets_no_stored_position_skip_a_record_where_offsets_differ(
         assert unread <= {record.key for record in at_source
                           if record.offset >= mapped(report, position)}, position
     assert trip.push(*READ_ONLY)["offsetMapping"] == report["offsetMapping"]
-    assert "POSITION-AT-SOURCE" in trip.fail_back(*READ_ONLY).stdout
+    assert "POSITION-ON-KAFKA" in trip.fail_back(*READ_ONLY).stdout
 
 
 def assert_offers_to_leave_behind(report, topic):

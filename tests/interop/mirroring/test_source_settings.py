@@ -58,7 +58,7 @@ def test_defaults_of_the_source_are_copied_or_named(kafka, single, unique):
     cli = mirror(kafka, single, topic)
     assert setting(single, topic, "compression.type") == "zstd"
     assert findings(cli, topic) == {
-        "warning": f"{topic} (segment.bytes is 1073741824 here, 536870912 there)"}
+        "warning": f"{topic} (segment.bytes is 1073741824 on this cluster, 536870912 at the source)"}
     assert_takes_future_records(cli, single, topic)
 
 
@@ -70,8 +70,8 @@ def test_only_the_source_judges_forwarded_writes_and_stricter_rules_block(kafka,
     assert [write(single, topic, days_ahead=2), write(single, topic, size=2000),
             write(single, topic, size=9000)] == [0, 0, MESSAGE_TOO_LARGE]
     found = findings(cli, topic)
-    assert found["blocker"] == (f"{topic} (max.message.bytes is 1000 here, 5000 there; "
-                                f"{AFTER} is 3600000 here, {UNLIMITED} there)")
+    assert found["blocker"] == (f"{topic} (max.message.bytes is 1000 on this cluster, 5000 at the source; "
+                                f"{AFTER} is 3600000 on this cluster, {UNLIMITED} at the source)")
     for phrase in "min.insync.replicas is 2 here", "unclean.leader.election.enable is false here":
         assert phrase in found["warning"]
     cli.stop(topic, topic)

@@ -126,7 +126,7 @@ def test_topic_that_the_mirror_may_not_read(pair):
 @pytest.mark.long
 def test_permission_to_read_that_is_revoked(pair):
     at_source(pair.kafka, f"acls --remove --force {MIRROR_MAY} Read --topic wages")
-    pair.repair("may not read topics at the source: wages")
+    pair.repair("may not read topics at Kafka: wages")
 
 
 @pytest.mark.long

@@ -84,7 +84,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         warnings = {
             "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
             "settings":
-                ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
+                ["orders (message.timestamp.type is CreateTime on this cluster, LogAppendTime at the source)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = status(admin).stdout
@@ -116,7 +116,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         preview = mirrors(admin, "--stop --topics .* --dry-run")
         assert preview.returncode == 0 and "in to the standby: late" in preview.stderr, preview
         assert "The standby was last compared with the source " in preview.stderr
-        assert "The standby was last compared with " in status(admin).stdout
+        assert "The standby was last compared with Kafka " in status(admin).stdout
         harness.eventually(lambda: "heliograph standby failover" in status(admin).stdout, 60)
         admin.run(f"{USER} late {PASSWORD}")
         wait_for(admin, "blocker", copy=[])

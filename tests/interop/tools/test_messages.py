@@ -54,7 +54,7 @@ WORDS_MIN = 3
 # Strings that begin like this are advice, good news, or parts of other messages.
 NOT_REFUSALS = (
     "Correct that", "create --forward", "no reason is given",
-    "at the source: …", "the mirror fetcher", "check a mirror", "… did not answer",
+    "at the source: …", "on Kafka: …", "the mirror fetcher", "check a mirror", "… did not answer",
 )
 SUMMARIES = {"Nothing was changed.", "Nothing was stopped."}
 

@@ -41,7 +41,7 @@ pub enum Error {
     CountOutOfRange(#[from] TryFromIntError),
     #[error("{partition}: {cause}")]
     InPartition { partition: TopicPartition, cause: Box<Error> },
-    #[error("at the source: {0}")]
+    #[error("on Kafka: {0}")]
     AtSource(Box<Error>),
     #[error("{0} has no leader")]
     NoLeader(TopicPartition),
@@ -52,13 +52,13 @@ pub enum Error {
     // Opening the topics.
     #[error(transparent)]
     Selection(#[from] SelectionError),
-    #[error("cannot reach the source: {0}")]
+    #[error("cannot reach Kafka: {0}")]
     SourceUnreachable(crate::Error),
-    #[error("no broker of the source is ready")]
+    #[error("no Kafka broker is ready")]
     SourceNotReady,
     #[error(transparent)]
     OtherCluster(OtherCluster),
-    #[error("cannot read the source's settings: {0}")]
+    #[error("cannot read Kafka's settings: {0}")]
     SourceSettings(crate::Error),
     /// The other topics can be backfilled without this one.
     #[error("topic {topic}: {cause}")]
@@ -80,18 +80,18 @@ pub enum Error {
 
     // Comparing the logs.
     #[error(
-        "the source does not know leader epoch {0}, which was mirrored from it, so the logs \
+        "Kafka does not know leader epoch {0}, which was mirrored from it, so the logs \
          cannot be compared. Was it restored from a backup?"
     )]
     UnknownEpoch(i32),
-    #[error("the source has lost records since the backfill began. The standby still has them")]
+    #[error("Kafka has lost records since the backfill began. The standby still has them")]
     SourceLostRecords,
     #[error(
         "the standby has lost records since the backfill began, and their offsets may now hold \
          other records"
     )]
     StandbyLostRecords,
-    #[error("another writer has added {} at the source", plural(records, "record"))]
+    #[error("another writer has added {} on Kafka", plural(records, "record"))]
     ForeignWriter { records: u64 },
 
     // Backfilling the records.
@@ -100,20 +100,20 @@ pub enum Error {
         .0.names().join(", ")
     )]
     TopicsStayBehind(StayingTopics),
-    #[error("cannot add partitions at the source: {0}")]
+    #[error("cannot add partitions on Kafka: {0}")]
     AddPartitions(crate::Error),
     #[error(
-        "the record at offset {offset} is too old for the source: raise its \
+        "the record at offset {offset} is too old for Kafka: raise its \
          message.timestamp.before.max.ms"
     )]
     RecordTooOld { offset: i64 },
-    #[error("the record at offset {offset} has no key: change the source's cleanup.policy")]
+    #[error("the record at offset {offset} has no key: change Kafka's cleanup.policy")]
     RecordWithoutKey { offset: i64 },
-    #[error("cannot write to the source: {0}")]
+    #[error("cannot write to Kafka: {0}")]
     WriteRecords(crate::Error),
-    #[error("cannot write a marker to the source: {0}")]
+    #[error("cannot write a marker to Kafka: {0}")]
     WriteFillers(crate::Error),
-    #[error("the source has acknowledged a batch that is not in its log")]
+    #[error("Kafka has acknowledged a batch that is not in its log")]
     AcknowledgedBatchMissing,
 
     // Draining, and moving the groups.
@@ -121,9 +121,9 @@ pub enum Error {
     DrainTimedOut(Vec<Activity>),
     #[error("{0} was added during this run")]
     PartitionAdded(TopicPartition),
-    #[error("the source has not returned the backfilled records from offset {from} on")]
+    #[error("Kafka has not returned the backfilled records from offset {from} on")]
     BackfilledRecordsMissing { from: i64 },
-    #[error("cannot move a group to the source: {0}")]
+    #[error("cannot move a group to Kafka: {0}")]
     MoveGroup(crate::Error),
     #[error("a client came back during the last step: stop it, and run the command again")]
     ClientCameBack,

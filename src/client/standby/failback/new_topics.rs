@@ -184,7 +184,7 @@ impl NewTopics {
         let ids = Vec::from_iter(theirs.topic_partitions());
         let ends = source.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
         if ends.len() < ids.len() {
-            return Err(Error::Failed(format!("topic {} has no leader at the source", ours.name)));
+            return Err(Error::Failed(format!("topic {} has no leader on Kafka", ours.name)));
         }
         Ok(ends.values().all(|end| *end == 0))
     }

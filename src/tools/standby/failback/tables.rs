@@ -8,7 +8,7 @@ use crate::layout::{columns, fit};
 use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-ON-KAFKA", "OFFSETS"];
-const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-HERE", "POSITION-AT-SOURCE"];
+const MAPPING_HEADER: [&str; 3] = ["PARTITION", "POSITION-ON-STANDBY", "POSITION-ON-KAFKA"];
 
 /// A row for each topic.
 pub fn topics(report: &Report) -> String {
