@@ -12,7 +12,7 @@ use config::Described;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId};
-use protocol::items::ItemError;
+use protocol::items::ItemRefusal;
 use protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::update_features_response::UpdatableFeatureResult;
@@ -75,7 +75,7 @@ where
     T: TryFrom<Response, Error = protocol::Error>,
 {
     let (code, message) = (error.code().code(), &error.to_string());
-    let refusal = ItemError { code, message, version: context.version, by_item: false };
+    let refusal = ItemRefusal { code, message, version: context.version, by_item: false };
     T::try_from(request.refused(refusal)).expect("a refusal has the type of its request")
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::TopicId;
-use protocol::items::{Item, ItemError};
+use protocol::items::{Item, ItemRefusal};
 use protocol::messages::DeleteTopicsResponse;
 use raft::acl::{CLUSTER_NAME, Operation, ResourceType};
 use raft::{MetadataImage, ResourceKind};
@@ -285,7 +285,7 @@ fn refuse_whole(
     if let Some(name) = name {
         message = format!("{} {:?}.", message.trim_end_matches('.'), Shortened(name));
     }
-    let refusal = ItemError { code, message: &message, version, by_item: false };
+    let refusal = ItemRefusal { code, message: &message, version, by_item: false };
     request.api_key().can_be_refused().then(|| request.refused(refusal))
 }
 
@@ -314,7 +314,7 @@ fn split(
             ItemError::UnknownTopicId => ErrorCode::UnknownTopicId.code(),
         };
         let message = &error.to_string();
-        let mut response = part.refused(ItemError { code, message, version, by_item: true });
+        let mut response = part.refused(ItemRefusal { code, message, version, by_item: true });
         if let Response::DeleteTopics(response) = &mut response {
             disclose_describable(access, &image, response);
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::items::ItemError;
+use protocol::items::ItemRefusal;
 use protocol::messages::describe_topic_partitions_request::TopicRequest;
 use protocol::messages::metadata_request::MetadataRequestTopic;
 use protocol::messages::{
@@ -36,7 +36,7 @@ const SESSION_CODES: [ErrorCode; 3] = [
 /// A request, divided into the parts that get injected errors and the part that is served.
 pub(crate) struct Split {
     /// The parts that are not served, each with the error that it gets.
-    pub(crate) refused: Vec<(Request, ItemError<'static>)>,
+    pub(crate) refused: Vec<(Request, ItemRefusal<'static>)>,
     /// The part that is served; `None` if every item gets an error.
     pub(crate) rest: Option<Request>,
 }

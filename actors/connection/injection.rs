@@ -11,7 +11,7 @@ use net::route::RouteSlot;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::ids::TopicId;
-use protocol::items::{Item, ItemError};
+use protocol::items::{Item, ItemRefusal};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
@@ -99,7 +99,7 @@ async fn apply_rules(context: RequestContext, request: Request) -> StartedReques
         match rule.action {
             Action::Error(code) => {
                 split.rest = rest.select(version, &|item| !matches(item));
-                let refusal = ItemError { code, message: MESSAGE, version, by_item };
+                let refusal = ItemRefusal { code, message: MESSAGE, version, by_item };
                 split.refused.extend(part.map(|part| (part, refusal)));
             }
             Action::Delay(delay) => {

@@ -394,7 +394,7 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             nothing_mirrored: false,
             stop_leader_epoch: LeaderEpoch::NONE,
             is_same_source: true,
-            pushed: None,
+            backfilled: None,
             stopped: false,
             last_mirror_epoch: LeaderEpoch::NONE,
             last_mirrored_offset: Offset::NONE,

@@ -399,7 +399,7 @@ pub struct ProducerIds {
 pub struct MirrorClientsRedirected {
     pub mirror: MirrorName,
     /// Whether it leads to this cluster from now on.
-    pub leads_here: bool,
+    pub leads_to_destination: bool,
 }
 
 /// The cluster id of a mirror's source, learned once and then fixed.

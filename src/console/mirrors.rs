@@ -48,7 +48,7 @@ struct ListedMirror {
     source_cluster_id: Option<String>,
     /// Null while no broker describes the mirror in time.
     protection: Option<MirrorProtection>,
-    /// Where its bootstrap port leads, if it has one: `source`, `here` or `nowhere`.
+    /// Where its bootstrap port leads, if it has one: `source`, `destination` or `nowhere`.
     port_leads_to: Option<&'static str>,
     /// The options that name this mirror in a `heliograph standby` command.
     command_options: String,

@@ -86,7 +86,7 @@ impl<'a> Item<'a> {
 
 /// The error for a request, or for the items that were selected from one.
 #[derive(Debug, Clone, Copy)]
-pub struct ItemError<'a> {
+pub struct ItemRefusal<'a> {
     /// Kafka's code, or one of mirroring.
     pub code: i16,
     /// The reason, for responses that have a place for it.
@@ -97,7 +97,7 @@ pub struct ItemError<'a> {
     pub by_item: bool,
 }
 
-impl ItemError<'_> {
+impl ItemRefusal<'_> {
     /// Whether clients expect the code in a group's partitions, and not in the group.
     fn is_for_topics(self) -> bool {
         let code = ErrorCode::from_code(self.code);
@@ -156,14 +156,14 @@ impl Request {
     }
 
     /// The response that has the error wherever clients look for it.
-    pub fn refused(&self, refusal: ItemError<'_>) -> Response {
+    pub fn refused(&self, refusal: ItemRefusal<'_>) -> Response {
         generated::refuse(self, refusal)
     }
 
     /// The response that refuses all of it, in the newest version.
     pub fn refused_whole(&self, code: i16, message: &str) -> Response {
         let version = *self.api_key().versions().end();
-        self.refused(ItemError { code, message, version, by_item: false })
+        self.refused(ItemRefusal { code, message, version, by_item: false })
     }
 }
 
@@ -224,7 +224,7 @@ fn unite<T, K: Ord>(
     reason = "generated: one shape for all APIs, and no arm where the marks call for none"
 )]
 mod generated {
-    use super::{Item, ItemError, by_hand, each, retain, unite};
+    use super::{Item, ItemRefusal, by_hand, each, retain, unite};
     use crate::api::{ApiKey, Request, Response};
     use crate::messages;
 
@@ -244,7 +244,7 @@ mod tests {
     fn refused(request: impl Into<Request>, error: ErrorCode) -> Response {
         let request: Request = request.into();
         let (code, version) = (error.code(), *request.api_key().versions().end());
-        request.refused(ItemError { code, message: error.message(), version, by_item: false })
+        request.refused(ItemRefusal { code, message: error.message(), version, by_item: false })
     }
 
     #[test]

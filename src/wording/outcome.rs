@@ -66,7 +66,8 @@ pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
         OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
             Some(denial) => format!(
                 "Nothing was stopped. Cannot drain {denial}. Either fix is enough: grant that \
-                 permission, or get the source's replicas back in sync. Then run this command again."
+                 permission, or get the source's replicas back in sync. Then run this command \
+                 again."
             ),
             None => format!(
                 "Nothing was stopped. Cannot drain {}. Bring the source's replicas back in sync, \

@@ -7,7 +7,7 @@ use protocol::batch::{ProduceRules, validate_produced};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::frame::{FrameDecoder, PREFIX_BYTES, read_response, request_frame, response_frame};
-use protocol::items::ItemError;
+use protocol::items::ItemRefusal;
 use protocol::messages::ProduceRequest;
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
@@ -41,10 +41,10 @@ fn encode(request: &Request, version: i16) -> Bytes {
     request_frame(request, version, 0, None).expect("what we decode encodes").slice(PREFIX_BYTES..)
 }
 
-/// Does what authorization does to a user who has rights to only some of the items.
+/// Does what authorization does to a user who has permissions to only some of the items.
 fn refuse(request: &Request, version: i16) {
     let code = ErrorCode::TopicAuthorizationFailed.code();
-    let refusal = ItemError { code, message: "denied", version, by_item: true };
+    let refusal = ItemRefusal { code, message: "denied", version, by_item: true };
     let mut response = request.refused(refusal);
     let part = request.select(version, &|item| item.partition.unwrap_or(0) % 2 == 0);
     if let Some(part) = part {

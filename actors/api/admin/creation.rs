@@ -316,7 +316,8 @@ impl Progress {
                 }
                 ErrorCode::TopicAuthorizationFailed => {
                     format!(
-                        "The user of mirror '{mirror}' needs {permission} on this topic at the source."
+                        "The user of mirror '{mirror}' needs {permission} on this topic at the \
+                         source."
                     )
                 }
                 // Kafka Streams reads the messages of other errors.

@@ -49,7 +49,7 @@ const CONTENT_KEYS: [&str; 9] = [
 
 /// The settings that trust the source with more than records, and what it then does.
 const TRUSTING_KEYS: [(&str, &str); 5] = [
-    (ACL_INCLUDE, "decides who has rights on this cluster"),
+    (ACL_INCLUDE, "decides who has permissions on this cluster"),
     (QUOTAS_INCLUDE, "decides which quotas apply on this cluster"),
     (BOOTSTRAP_PORT, "gets clients' passwords"),
     (MIRROR_WRITES, "gets clients' records, under the mirror's login"),

@@ -290,12 +290,12 @@ async fn list_source(
     lists_all: bool,
 ) -> Result<Option<TopicListing>, StartError> {
     let image = context.broker.host.image();
-    let exists_here = |topic: &StartMirrorTopic| {
+    let exists_at_destination = |topic: &StartMirrorTopic| {
         let ours = image.topics.by_name(&topic.topic_name);
         ours.is_some_and(|ours| ours.partition_count() >= topic.num_partitions)
     };
-    let is_optional =
-        !lists_all && request.topics.iter().all(|topic| is_resolved(topic) && exists_here(topic));
+    let is_optional = !lists_all
+        && request.topics.iter().all(|topic| is_resolved(topic) && exists_at_destination(topic));
     let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
     let names = (!lists_all).then(|| names.collect());
     let timeout = if is_optional { OPTIONAL_TIMEOUT } else { SOURCE_TIMEOUT };

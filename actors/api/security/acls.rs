@@ -3,7 +3,7 @@
 
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::items::ItemError;
+use protocol::items::ItemRefusal;
 use protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest,
@@ -54,5 +54,5 @@ pub async fn delete(context: &RequestContext, request: DeleteAclsRequest) -> Res
 /// SECURITY_DISABLED, which tools take to mean that the cluster has no ACLs.
 fn disabled(context: &RequestContext, request: impl Into<Request>) -> Response {
     let (code, message) = (ErrorCode::SecurityDisabled.code(), "This cluster has no authorizer.");
-    request.into().refused(ItemError { code, message, version: context.version, by_item: false })
+    request.into().refused(ItemRefusal { code, message, version: context.version, by_item: false })
 }

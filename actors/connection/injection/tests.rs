@@ -146,7 +146,7 @@ async fn every_api_supports_its_declared_filters_and_splits_without_losing_items
                     count.replace(count.get() + 1) % 2 == half
                 })
             });
-            let refusal = ItemError { code: CODE, message: "", version, by_item: true };
+            let refusal = ItemRefusal { code: CODE, message: "", version, by_item: true };
             if let [Some(one), Some(other)] = halves
                 && api != ApiKey::Fetch
             {

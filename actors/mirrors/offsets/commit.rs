@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{TopicId, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::offset_commit_request::{
@@ -221,6 +221,7 @@ fn commit_request(
 
 #[cfg(test)]
 mod tests {
+    use protocol::ids::PartitionIndex;
     use uuid::Uuid;
 
     use super::*;

@@ -26,7 +26,7 @@ pub(in crate::mirrors) struct Expiry {
 }
 
 impl Expiry {
-    pub(super) fn note_unreachable(&mut self) {
+    pub(in crate::mirrors) fn note_unreachable(&mut self) {
         self.reached_at = None;
     }
 

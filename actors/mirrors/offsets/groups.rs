@@ -50,7 +50,7 @@ pub(in crate::mirrors) type TopicFilter<'a> =
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
 pub(in crate::mirrors) struct SourceGroups {
-    pub(super) offsets: GroupOffsets,
+    pub(in crate::mirrors) offsets: GroupOffsets,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
     /// The share groups. What they have in `offsets` are their start offsets.
@@ -58,15 +58,15 @@ pub(in crate::mirrors) struct SourceGroups {
     /// Those of them that read the topics, even if they have no start offset yet.
     pub(in crate::mirrors) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
-    pub(super) errors: Vec<Error>,
+    pub(in crate::mirrors) errors: Vec<Error>,
     /// The groups whose error is a missing permission.
-    pub(super) denied: Vec<String>,
+    pub(in crate::mirrors) denied: Vec<String>,
     /// The patterns that selected them, unless the mirror copies no group.
     pub(super) patterns: Option<TopicPatterns>,
 }
 
 /// Reads what the groups have committed in these topics.
-pub(super) async fn read(
+pub(in crate::mirrors) async fn read(
     client: &Client,
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,

@@ -32,13 +32,14 @@ const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
 
 /// An offset that a group committed at the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SourceOffset {
+pub(in crate::mirrors) struct SourceOffset {
     pub offset: i64,
     pub metadata: String,
 }
 
 /// Offsets by group.
-pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
+pub(in crate::mirrors) type GroupOffsets =
+    BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
 
 /// The offsets that groups have committed here.
 pub(in crate::mirrors) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;

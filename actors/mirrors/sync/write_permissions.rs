@@ -1,5 +1,5 @@
 //! Checks whether the source would accept forwarded writes, so that the operator learns of a
-//! missing right before a producer fails.
+//! missing permission before a producer fails.
 
 use std::collections::BTreeSet;
 

@@ -129,7 +129,8 @@ impl MetadataImage {
             && record.value.is_none()
             && let Some((mirror, _)) = self.mirrors.map().get_key_value(&*record.name)
         {
-            let turned = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: false };
+            let turned =
+                MirrorClientsRedirected { mirror: mirror.clone(), leads_to_destination: false };
             self.replay_clients_redirected(&turned);
         }
     }

@@ -193,8 +193,9 @@ impl MetadataImage {
     }
 
     pub(super) fn replay_clients_redirected(&mut self, record: &MirrorClientsRedirected) {
-        self.mirrors
-            .update(&record.mirror, |mirror| mirror.port_leads_to_destination = record.leads_here);
+        self.mirrors.update(&record.mirror, |mirror| {
+            mirror.port_leads_to_destination = record.leads_to_destination
+        });
     }
 
     pub(super) fn replay_mirror_hold(&mut self, record: &MirrorHold) {

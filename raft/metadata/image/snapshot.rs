@@ -81,7 +81,8 @@ impl MetadataImage {
                 records.push(MetadataRecord::MirrorHold(record));
             }
             if image.port_leads_to_destination {
-                let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };
+                let record =
+                    MirrorClientsRedirected { mirror: mirror.clone(), leads_to_destination: true };
                 records.push(MetadataRecord::MirrorClientsRedirected(record));
             }
             if image.timeline != Default::default() || image.comparison.is_some() {

@@ -66,7 +66,7 @@ impl MetadataImage {
     pub(super) fn redirect_clients(
         &self,
         mirror: &MirrorName,
-        leads_here: bool,
+        leads_to_destination: bool,
         mut codes: impl ExactSizeIterator<Item = i16>,
     ) -> Result<Option<MetadataRecord>, Error> {
         if self.bootstrap_port(mirror).is_none() {
@@ -77,8 +77,8 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         }
         let succeeds = codes.len() > 0 && codes.all(|code| code == 0);
-        let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here };
-        Ok((succeeds && self.mirrors.port_leads_to_destination(mirror) != leads_here)
+        let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_to_destination };
+        Ok((succeeds && self.mirrors.port_leads_to_destination(mirror) != leads_to_destination)
             .then_some(MetadataRecord::MirrorClientsRedirected(record)))
     }
 }

@@ -105,7 +105,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
         }),
         MetadataRecord::MirrorClientsRedirected(MirrorClientsRedirected {
             mirror: mirror.clone(),
-            leads_here: true,
+            leads_to_destination: true,
         }),
         MetadataRecord::MirrorStatus(MirrorStatus {
             mirror: mirror.clone(),

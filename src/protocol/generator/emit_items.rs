@@ -47,7 +47,7 @@ pub fn items(apis: &[Api<'_>]) -> String {
         "keep(item)",
     );
     function(
-        "fn refuse(it: &Request, refusal: ItemError<'_>) -> Response {
+        "fn refuse(it: &Request, refusal: ItemRefusal<'_>) -> Response {
             let version = refusal.version; match it",
         |api| Some(refuse_arm(api)),
         "",

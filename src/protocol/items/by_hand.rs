@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ItemError, each};
+use super::{ItemRefusal, each};
 use crate::error_code::ErrorCode;
 use crate::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterUserScramCredentialsRequest,
@@ -20,7 +20,7 @@ const LOG_DIRS_CODE_FROM: i16 = 3;
 /// The code at the top has one use: it sends clients back to their bootstrap servers.
 pub(super) fn refuse_metadata(
     request: &MetadataRequest,
-    refusal: ItemError<'_>,
+    refusal: ItemRefusal<'_>,
 ) -> MetadataResponse {
     let mut response = MetadataResponse::default();
     if refusal.code == ErrorCode::RebootstrapRequired.code() {
@@ -47,7 +47,7 @@ pub(super) fn merge_metadata(response: &mut MetadataResponse, more: MetadataResp
 /// Early versions have codes only for directories, and clients take an empty list for a denial.
 pub(super) fn refuse_describe_log_dirs(
     _: &DescribeLogDirsRequest,
-    ItemError { code, version, .. }: ItemError<'_>,
+    ItemRefusal { code, version, .. }: ItemRefusal<'_>,
 ) -> DescribeLogDirsResponse {
     let mut response = DescribeLogDirsResponse { error_code: code, ..Default::default() };
     if version < LOG_DIRS_CODE_FROM && code != ErrorCode::ClusterAuthorizationFailed.code() {
@@ -59,7 +59,7 @@ pub(super) fn refuse_describe_log_dirs(
 /// A client gets one result for each partition, however often it names one.
 pub(super) fn refuse_add_partitions_to_txn(
     request: &AddPartitionsToTxnRequest,
-    ItemError { code, version, .. }: ItemError<'_>,
+    ItemRefusal { code, version, .. }: ItemRefusal<'_>,
 ) -> AddPartitionsToTxnResponse {
     let mut response = AddPartitionsToTxnResponse::default();
     if version >= ADD_PARTITIONS_CODE_FROM {
@@ -81,7 +81,7 @@ pub(super) fn refuse_add_partitions_to_txn(
 /// Each user gets one result for all of their changes.
 pub(super) fn refuse_alter_user_scram_credentials(
     request: &AlterUserScramCredentialsRequest,
-    refusal: ItemError<'_>,
+    refusal: ItemRefusal<'_>,
 ) -> AlterUserScramCredentialsResponse {
     let mut users = BTreeSet::from_iter(request.deletions.iter().map(|it| &it.name));
     users.extend(request.upsertions.iter().map(|it| &it.name));

@@ -301,7 +301,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     if turns_on(ACL_INCLUDE, |value| !value.is_empty()) {
         dialog.say(
             "Kafka's ACLs will be copied, so whoever can change them on Kafka can grant \
-             permissions on the standby too. To manage the standby's ACLs yourself, add --copy-acls=false.",
+             permissions on the standby too. To manage the standby's ACLs yourself, add \
+             --copy-acls=false.",
         );
     }
     if turns_on(config::MIRROR_WRITES, |value| value == "forward") {

@@ -189,7 +189,8 @@ def test_topics_are_created_grown_and_purged_at_the_source(source, destination, 
     cli = destination.mirrors()
     cli.create(stem, source.bootstrap, **FORWARD)
     cli.must("--start", "--mirror", stem, "--topics", f"{stem}.*", "--wait")
-    at_destination, at_source = harness.admin(destination.bootstrap), harness.admin(source.bootstrap)
+    at_destination = harness.admin(destination.bootstrap)
+    at_source = harness.admin(source.bootstrap)
 
     def partition_counts(topic):
         found = [admin.list_topics(timeout=30).topics.get(topic)

@@ -1,4 +1,4 @@
-"""The start offsets of share groups: copied from a real Kafka, drained, backfilled and failed back."""
+"""The start offsets of share groups: copied from a real Kafka, drained and failed back."""
 
 import harness
 import pytest

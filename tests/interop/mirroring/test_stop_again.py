@@ -22,7 +22,7 @@ from harness.protocol import wire
 pytestmark = pytest.mark.mirroring
 
 
-def write_here(destination, topic, count):
+def write_at_destination(destination, topic, count):
     client = Producer({"bootstrap.servers": destination.bootstrap, "acks": "all", "log_level": 0})
     for i in range(count):
         client.produce(topic, key=f"local-{i}", value="local", partition=0)
@@ -73,7 +73,7 @@ def test_topic_stopped_while_empty_can_be_mirrored_again(source, destination, un
     cli.wait_state(mirror, topic, "MIRRORING")
     assert [row["lastMirroredOffset"] for row in stopped(cli, mirror, topic)] == [-1]
     if written:
-        write_here(destination, topic, written)
+        write_at_destination(destination, topic, written)
     for _ in range(3):
         cli.start(mirror, topic, discard=bool(written))
         assert [row["lastMirroredOffset"] for row in stopped(cli, mirror, topic)] == [-1]
@@ -96,7 +96,7 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
     with wire.Connection(destination.bootstrap.split(",")[0]) as connection:
         made = wire.create_topic_with_id(connection, topic, 1, destination.replication, identity)
         assert made[0] == 0, made
-    write_here(destination, topic, 10)
+    write_at_destination(destination, topic, 10)
     at_destination = segments.replicas(destination.data(), topic, 0)[0]
     cli = destination.mirrors()
     cli.create(mirror, source.bootstrap)

@@ -1,5 +1,5 @@
-"""A user without any permission takes all that it can get. The node's memory stays within its budgets,
-and another user keeps writing."""
+"""A user without any permission takes all that it can get. The node's memory stays within its
+budgets, and another user keeps writing."""
 
 import contextlib
 import select

@@ -84,7 +84,8 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         warnings = {
             "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
             "settings":
-                ["orders (message.timestamp.type is CreateTime on this cluster, LogAppendTime at the source)"],
+                ["orders (message.timestamp.type is CreateTime on this cluster, "
+                 "LogAppendTime at the source)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = status(admin).stdout
@@ -127,7 +128,8 @@ def test_check_names_topics_that_are_not_copied_or_closed_to_applications():
     with harness.Heliograph(1, lenient, arguments=arguments) as source, \
             harness.Heliograph(1, arguments=arguments) as standby:
         source_user, standby_user = User(source, "admin"), User(standby, "admin")
-        for user, topic in (source_user, "a1"), (source_user, "a2"), (source_user, "b"), (source_user, "c"), (standby_user, "c"):
+        for user, topic in ((source_user, "a1"), (source_user, "a2"), (source_user, "b"),
+                            (source_user, "c"), (standby_user, "c")):
             user.run(f"topics --create --topic {topic}")
         standby_user.run("acls --add --allow-principal User:shop --operation Read --topic a "
                  "--resource-pattern-type prefixed")

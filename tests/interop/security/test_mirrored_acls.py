@@ -55,7 +55,7 @@ def permissions_of_shop(bootstrap):
 
 
 def move(bootstrap, destination):
-    """Mirrors the topics with their ACLs and cuts over, with the permissions that the guide lists."""
+    """Mirrors the topics with their ACLs and cuts over, with the permissions from the guide."""
     admin, oncall = User(destination, "admin"), User(destination, "oncall")
     admin.create("m", [f"bootstrap.servers={bootstrap}", "security.protocol=SASL_PLAINTEXT",
                        login("mirror"), "mirror.acl.include=*;*;*;*;User:(shop|mirror)"])

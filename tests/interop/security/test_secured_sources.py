@@ -278,7 +278,8 @@ def test_secrets_are_not_described(source, destination, issuer, unique):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("right", [right for right in RIGHTS if right[1] == ResourceType.TOPIC],
+@pytest.mark.parametrize("permission",
+                         [it for it in PERMISSIONS if it[1] == ResourceType.TOPIC],
                          ids=user_without)
 def test_missing_permission_at_the_source_is_reported(source, destination, issuer, unique,
                                                       permission):

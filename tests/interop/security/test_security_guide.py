@@ -1,5 +1,5 @@
-"""The commands of the chapter "Secure the cluster" work as printed, and so do the permissions that the
-reference gives to an operator."""
+"""The commands of the chapter "Secure the cluster" work as printed, and so do the permissions
+that the reference gives to an operator."""
 
 import shutil
 import ssl

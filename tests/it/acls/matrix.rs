@@ -20,7 +20,7 @@ use super::transactions;
 use super::{ADMIN, GROUP, MIRROR, TOPIC, allow, build, call, caller, each, secured};
 use crate::fixture::{Fixture, eventually};
 
-/// A topic and a group that nobody has rights on.
+/// A topic and a group that nobody has permissions on.
 const FORBIDDEN: &str = "forbidden";
 
 /// The APIs that need no permission: they come before a login, or are refused to everyone.

@@ -311,11 +311,11 @@ async fn compare_records(
             (None, None) => {}
         }
         let at_source = theirs.is_some();
-        let is_here = ours.is_some();
+        let is_at_destination = ours.is_some();
         if at_source {
             source.skip_record();
         }
-        if is_here {
+        if is_at_destination {
             destination.skip_record();
         }
         *at = offset + 1;

@@ -128,7 +128,7 @@ mod tests {
     use protocol::ids::TopicPartition;
 
     use super::*;
-    use crate::mirrors::backfill::{self, Ending, Totals};
+    use crate::mirrors::backfill::{Ending, Totals};
 
     fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
         let partition = PartitionReport {

@@ -86,9 +86,13 @@ fn step() -> impl Strategy<Value = GroupAction> {
                 group, member, instance, version, other
             }),
         4 => (group.clone(), member.clone(), 0..4_i32)
-            .prop_map(|(group, member, generation)| GroupAction::Sync { group, member, generation }),
+            .prop_map(|(group, member, generation)| {
+                GroupAction::Sync { group, member, generation }
+            }),
         2 => (group.clone(), member.clone(), 0..4_i32)
-            .prop_map(|(group, member, generation)| GroupAction::Heartbeat { group, member, generation }),
+            .prop_map(|(group, member, generation)| {
+                GroupAction::Heartbeat { group, member, generation }
+            }),
         1 => (group.clone(), member.clone())
             .prop_map(|(group, member)| GroupAction::Leave { group, member }),
         1 => Just(GroupAction::DeleteAll),

@@ -176,7 +176,9 @@ fn step() -> impl Strategy<Value = MachineInput> {
         5 => logs().prop_map(|event| MachineInput::Event(event.into())),
         3 => fetch().prop_map(|event| MachineInput::Event(event.into())),
         6 => stop().prop_map(|event| MachineInput::Event(event.into())),
-        1 => Just(MachineInput::Event(MirrorEvent::StepFailed { reason: Problem::other("no answer") })),
+        1 => Just(MachineInput::Event(MirrorEvent::StepFailed {
+            reason: Problem::other("no answer"),
+        })),
         2 => Just(MachineInput::Event(MirrorEvent::TimerFired)),
         4 => Just(MachineInput::Read),
         8 => Just(MachineInput::Written),

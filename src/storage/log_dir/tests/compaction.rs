@@ -168,7 +168,9 @@ fn step() -> impl Strategy<Value = LogAction> {
     prop_oneof![
         8 => changes().prop_map(LogAction::Write),
         3 => (0u8..2, changes()).prop_map(|(who, what)| LogAction::WriteInTransaction(who, what)),
-        3 => (0u8..2, any::<bool>()).prop_map(|(producer, commit)| LogAction::End(producer, commit)),
+        3 => (0u8..2, any::<bool>()).prop_map(|(producer, commit)| {
+            LogAction::End(producer, commit)
+        }),
         4 => (0i64..3, any::<bool>())
             .prop_map(|(hours, few_keys)| LogAction::Compact { hours, few_keys }),
         1 => Just(LogAction::Truncate),

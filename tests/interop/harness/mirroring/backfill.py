@@ -198,7 +198,8 @@ class RoundTrip:
         assert self.read(self.kafka) == self.read(self.standby)
         ours = ends(self.standby, self.topic, self.partitions)
         for index, (at_source, at_destination) in enumerate(zip(self.ends(), ours)):
-            assert at_source == at_destination or (at_source, at_destination) == self.stop_ends.get(index), index
+            assert (at_source == at_destination
+                    or (at_source, at_destination) == self.stop_ends.get(index)), index
 
     def assert_shifted(self, own=()):
         """Besides its `own`, Kafka has the same records in the same order."""

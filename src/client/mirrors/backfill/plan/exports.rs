@@ -70,10 +70,10 @@ impl Backfill<'_> {
             });
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
                 let Partition { checkpoint, spanning, .. } = partition;
-                let is_here = |batch: &BatchHeader| {
+                let is_at_destination = |batch: &BatchHeader| {
                     checkpoint.is_backfilled(batch) || spanning.has_committed(batch)
                 };
-                records += tail.save(|_, batch| !is_here(batch), sink).await?;
+                records += tail.save(|_, batch| !is_at_destination(batch), sink).await?;
             }
         }
         Ok(records)

@@ -33,7 +33,7 @@ impl Backfill<'_> {
         let due = partitions.filter(|partition| partition.is_due(ends[&partition.id]));
         let backfills = due.map(async |partition| {
             let end = ends[&partition.id];
-            let backfilled = Writer { partition, store, meter }.push(end).await;
+            let backfilled = Writer { partition, store, meter }.backfill(end).await;
             backfilled.map_err(|error| error.in_partition(&partition.id))?;
             store.save_one(partition).await
         });

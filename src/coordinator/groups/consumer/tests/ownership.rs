@@ -53,7 +53,9 @@ enum MemberAction {
 fn step() -> impl Strategy<Value = MemberAction> {
     prop_oneof![
         12 => (0..CLIENTS, proptest::bool::weighted(0.2))
-            .prop_map(|(client, is_response_lost)| MemberAction::Heartbeat { client, is_response_lost }),
+            .prop_map(|(client, is_response_lost)| {
+                MemberAction::Heartbeat { client, is_response_lost }
+            }),
         2 => (0..CLIENTS).prop_map(MemberAction::Repeat),
         4 => (0..CLIENTS).prop_map(MemberAction::Revoke),
         1 => (0..CLIENTS, 0..=2_usize)
@@ -62,7 +64,9 @@ fn step() -> impl Strategy<Value = MemberAction> {
         1 => (0..CLIENTS).prop_map(MemberAction::Crash),
         1 => (0..2_usize, 0..6_i32)
             .prop_map(|(topic, partitions)| MemberAction::Topic { topic, partitions }),
-        10 => proptest::bool::weighted(0.75).prop_map(|succeeds| MemberAction::Append { succeeds }),
+        10 => proptest::bool::weighted(0.75).prop_map(|succeeds| {
+            MemberAction::Append { succeeds }
+        }),
         2 => (0..3_usize, any::<bool>())
             .prop_map(|(appends, is_compacted)| MemberAction::Move { appends, is_compacted }),
         1 => Just(MemberAction::DeleteGroup),
