@@ -604,7 +604,7 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
     let text = without_tests(text);
     let named = numbered(&text).filter(|(_, line)| line.contains("ErrorCode"));
     named
-        .map(|(number, _)| fault(path, number, "add a ActorRefusal that says what happened"))
+        .map(|(number, _)| fault(path, number, "add an ActorRefusal that says what happened"))
         .collect()
 }
 
@@ -888,3 +888,4 @@ mod documents;
 mod examples;
 mod files;
 mod sentences;
+mod words;
