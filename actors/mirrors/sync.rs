@@ -6,6 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 pub(super) mod acls;
+mod context;
 pub(crate) mod delayed_settings;
 mod epochs;
 pub(super) mod group_settings;
@@ -17,54 +18,23 @@ mod topics;
 pub(crate) mod write_permissions;
 pub(crate) mod write_rules;
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use config::{MirrorConfig, StartPosition};
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
-use net::Client;
 use protocol::api::Response;
 
+pub use self::context::SyncContext;
+pub(super) use self::context::{CALL_TIMEOUT, SOURCE_TIMEOUT, expect, join_errors};
 use self::group_settings::Report;
 use super::error::Error;
 use super::offsets::copy::copy_offsets;
 use super::offsets::{expiry, locate};
-use super::shared::MirrorShared;
 use super::source::scan::MetadataScan;
 use super::source::{self, ScanPlan, check_cluster};
 use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
-use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
-
-/// Timeout for one request to the source.
-pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Timeout for one request within the cluster.
-pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What every step works with.
-pub struct SyncContext {
-    pub host: Arc<Host>,
-    /// The mirror.
-    pub shared: Arc<MirrorShared>,
-    /// The client for its source.
-    pub client: Client,
-}
-
-impl SyncContext {
-    pub(super) fn mirror(&self) -> &str {
-        &self.shared.name
-    }
-
-    /// Whether an operator is draining a topic of the mirror.
-    pub(super) fn is_draining(&self) -> bool {
-        let image = self.host.image();
-        image.mirror_topics(self.mirror()).any(|topic| self.host.drains.is_draining(topic.id))
-    }
-}
 
 /// Runs all steps once.
 pub async fn run(context: SyncContext) {
@@ -172,16 +142,6 @@ pub(super) async fn list_source(
     Ok((config, scan))
 }
 
-/// The response that a request of type `R` must have.
-pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
-    response: Result<Response, impl Into<Error>>,
-) -> Result<R, Error> {
-    match response {
-        Ok(response) => Ok(R::try_from(response)?),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Has the controller change topics of the mirror.
 async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
     context: &SyncContext,
@@ -200,11 +160,6 @@ fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
         }
         .into()
     })
-}
-
-/// Combines the errors of single items into the result of their step.
-pub(super) fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
-    Problem::several(errors.iter().map(Error::problem)).map_or(Ok(()), |all| Err(all.into()))
 }
 
 #[cfg(test)]

@@ -20,7 +20,12 @@ async fn log_start_above_the_high_watermark_is_applied_once_that_catches_up(link
     let mut source = Fixture::start("source", 1, links, &[]).await;
     source.create("t", 1, 1).await;
     write(&source, 10, &mut written).await;
-    let settings = [("mirror.topic.num.partitions", "3")];
+    // The follower that is cut off must stay in the ISR, however slowly the test runs.
+    let settings = [
+        ("mirror.topic.num.partitions", "3"),
+        ("replica.lag.time.max.ms", "60000"),
+        ("broker.session.timeout.ms", "60000"),
+    ];
     let mut destination = Fixture::start("destination", 3, links, &settings).await;
     destination.create_mirror(&source.cluster.bootstrap()).await;
     destination.start_mirroring("t").await;

@@ -166,7 +166,8 @@ async fn position(cluster: &Fixture, group: &str) -> i64 {
     eventually("the coordinator responds", async || {
         let nodes = cluster.cluster.brokers().keys();
         let responses = join_all(nodes.map(|node| fetch_position(cluster, *node, group))).await;
-        fetched = responses.into_iter().find_map(Result::ok);
+        fetched = responses.iter().find_map(|response| response.ok());
+        assert!(responses.iter().flatten().all(|offset| Some(*offset) == fetched));
         fetched.is_some()
     })
     .await;
