@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use mirror::automatic_failover::{Decision, Monitor, Report, State, Status, Tick};
 use mirror::problem::Problem;
 use net::Client;
-use protocol::ids::{NodeId, TopicIdPartition};
+use protocol::ids::NodeId;
 use protocol::messages::{
     FailOverMirrorRequest, PollSourceSilenceRequest, PollSourceSilenceResponse,
 };
@@ -26,7 +26,7 @@ use super::shared::MirrorShared;
 use super::sync_status::UncopiedOffsets;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, controller_client, leader_client};
-use crate::partition::min_isr::is_under_min_isr;
+use crate::mirrors::check::coordinators::missing_coordinators;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -158,12 +158,7 @@ impl Runner {
 
     /// A stop would wait for that coordinator, and hold all writes even if the source returned.
     fn missing_coordinator(&self, image: &MetadataImage) -> Option<Problem> {
-        let topic = image.topics.by_name(raft::TRANSACTION_STATE)?;
-        let is_missing = image.has_transactional_ids(&self.shared.name)
-            && topic.partitions.iter().any(|(index, partition)| {
-                let id = TopicIdPartition { topic_id: topic.id, partition: *index };
-                partition.leader.is_none() || is_under_min_isr(&self.host, image, id)
-            });
+        let is_missing = !missing_coordinators(&self.host, image, &self.shared.name).is_empty();
         is_missing.then_some(Problem::TransactionCoordinatorsMissing)
     }
 

@@ -1,5 +1,6 @@
 //! Collects facts about a mirror and its source. Rates none of them: `src/mirror/verdict.rs` does.
 
 pub(crate) mod comparison;
+pub(crate) mod coordinators;
 pub(crate) mod source_check;
 pub(crate) mod watch;

@@ -23,7 +23,10 @@ impl Error {
     /// How it is reported to operators.
     pub fn problem(&self) -> Problem {
         match self {
-            Error::Network(error) => Problem::other(error),
+            Error::Network(error) if matches!(**error, net::Error::NotAuthenticated { .. }) => {
+                Problem::NotAuthenticated { message: error.to_string() }
+            }
+            Error::Network(error) => Problem::NetworkFailed { message: error.to_string() },
             Error::Problem(problem) => problem.clone(),
         }
     }

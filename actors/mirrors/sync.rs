@@ -155,7 +155,7 @@ async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
 fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<Error> {
     (code != 0).then(|| {
         Problem::ItemRefused {
-            name: name.to_owned(),
+            item: name.to_owned(),
             message: message.cloned().unwrap_or_else(|| format!("error {code}")),
         }
         .into()

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 
+use mirror::problem::escape;
 use protocol::api::ApiKey;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
@@ -9,7 +10,7 @@ use protocol::error_code::{ErrorCode, MirrorErrorCode};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No response.
-    #[error("{0}")]
+    #[error("{}", escape(&.0.to_string()))]
     Net(net::Error),
     /// The response is not the one for the request.
     #[error(transparent)]
@@ -31,16 +32,16 @@ pub enum Error {
     #[error("{}", text(subject, code, code.code(), message, code.message()))]
     MirrorRefused { subject: String, code: MirrorErrorCode, message: Option<String> },
     /// An error code as [`Topic`](crate::topic::Topic) words it, such as `PolicyViolation (44)`.
-    #[error("{text}")]
+    #[error("{}", escape(text))]
     TopicRefused { code: ErrorCode, text: String },
     /// The cluster implements KIP-1279, but not this operation of ours. Nothing was sent.
     #[error("{} works only with Heliograph, which this cluster is not.", .0.name())]
     NeedsHeliograph(ApiKey),
     /// The response lacks something, or holds something that cannot be decoded.
-    #[error("{0}")]
+    #[error("{}", escape(.0))]
     Malformed(String),
     /// The client has given up, for this reason.
-    #[error("{0}")]
+    #[error("{}", escape(.0))]
     Failed(String),
 }
 
@@ -141,6 +142,7 @@ fn text(
 ) -> String {
     let separator = if subject.is_empty() { "" } else { ": " };
     let text = message.as_deref().filter(|message| !message.is_empty()).unwrap_or(meaning);
+    let (subject, text) = (escape(subject), escape(text));
     format!("{subject}{separator}{} ({code}): {text}", upper_snake_case(&format!("{name:?}")))
 }
 
@@ -154,4 +156,23 @@ pub fn upper_snake_case(name: &str) -> String {
         out.extend(letter.to_uppercase());
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_messages_cannot_begin_a_line() {
+        let text = || "a\nb".to_owned();
+        let code = ErrorCode::UnknownServerError;
+        for error in [
+            Error::Refused { subject: text(), code, message: Some(text()) },
+            Error::TopicRefused { code, text: text() },
+            Error::Malformed(text()),
+            Error::Failed(text()),
+        ] {
+            assert_eq!(error.to_string().lines().count(), 1);
+        }
+    }
 }

@@ -11,6 +11,7 @@
 //! A reader that knows the code ignores the text, and makes its own from `problem/sentences.txt`.
 //! An older reader shows the text, and passes the object on unchanged.
 
+mod blocker;
 mod codes;
 mod field;
 mod sentences;
@@ -22,14 +23,19 @@ use std::fmt::Display;
 use bytes::Bytes;
 use protocol::ids::NodeId;
 
-pub use self::codes::{Item, Problem};
+pub use self::blocker::FailbackPermission;
+pub use self::codes::{Blocker, Item, Problem};
 pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
-pub use self::sentences::{Clusters, escape};
+pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;
+use crate::verdict::finding::Permission;
 
 /// The limit for all fields of an encoded problem together. They may come from a hostile source.
 const FIELD_BYTES_MAX: usize = 8_192;
+
+/// The limit for an encoded problem, in which escapes and nested texts multiply the fields' size.
+const ENCODED_BYTES_MAX: usize = 3 * FIELD_BYTES_MAX;
 
 impl Problem {
     /// Wraps the error of a lower layer.
@@ -53,7 +59,28 @@ impl Problem {
     /// Its form in a message or a record. Very long fields are truncated.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        self.clone().truncated(FIELD_BYTES_MAX).to_json().to_string().into()
+        let mut field_bytes = FIELD_BYTES_MAX;
+        loop {
+            let encoded = self.clone().truncated(field_bytes).to_json().to_string();
+            if encoded.len() < ENCODED_BYTES_MAX || field_bytes == 0 {
+                return encoded.into();
+            }
+            field_bytes /= 2;
+        }
+    }
+
+    /// Hides the groups, and the topics outside the mirror, that a caller may not see. A caller
+    /// who may alter the mirror sees all, as in the preview of a stop.
+    pub fn hide_names(&mut self, is_allowed: &dyn Fn(Permission<'_>) -> bool) {
+        self.redact(Default::default(), &|place, name| {
+            let needed = match place {
+                (_, "group" | "groups") | ("group", "name") => Permission::DescribeGroup(name),
+                ("new-topics" | "new-topic-names-taken", "topics")
+                | ("topic-in-mirror", "topic") => Permission::DescribeTopic(name),
+                _ => return true,
+            };
+            is_allowed(Permission::AlterMirror) || is_allowed(needed)
+        });
     }
 
     /// The inverse of [`Problem::encode`]. Malformed bytes become [`Problem::Other`].

@@ -6,6 +6,7 @@
 
 pub mod comparison;
 mod copy;
+pub mod differences;
 pub mod facts;
 pub mod finding;
 mod rating;
@@ -18,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use self::copy::Phase;
 use self::facts::Facts;
-use self::finding::Finding;
+use self::finding::{Finding, Permission};
 pub use self::rating::Severity;
 pub use self::rules::direct_writers;
-use crate::problem::Problem;
+use crate::problem::{Problem, Subject};
 use crate::protection::{Protection, Verdict};
 
 /// The verdict, with the findings that it follows from.
@@ -41,6 +42,43 @@ pub struct Readiness {
     pub source_can_mirror: Option<bool>,
     /// Worst first.
     pub findings: Vec<Finding>,
+}
+
+impl Readiness {
+    /// What an operator must fix. After a failover, it is no problem that nothing is copied.
+    pub fn blockers(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| {
+            let is_expected = self.verdict.is_stopped() && finding.subject == Subject::Copy;
+            finding.severity == Severity::Blocker && !is_expected
+        })
+    }
+
+    /// The warnings, and what could not be checked. They no longer matter after a failover.
+    pub fn warnings(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| {
+            matches!(finding.severity, Severity::Unknown | Severity::Warning)
+                && !self.verdict.is_stopped()
+        })
+    }
+
+    /// Whether a backfill has begun, even if other topics are being copied.
+    #[must_use]
+    pub fn is_failing_back(&self) -> bool {
+        self.verdict == Verdict::FailingBack
+            || self.findings.iter().any(|finding| finding.problem == Problem::FailbackInProgress)
+    }
+
+    /// Hides all names that a caller may not see.
+    pub fn hide_names(&mut self, is_allowed: &dyn Fn(Permission<'_>) -> bool) {
+        for finding in &mut self.findings {
+            finding.hide_items(is_allowed);
+        }
+        let Protection { reason, automatic_failover, .. } = &mut self.protection;
+        let automatic = automatic_failover.as_mut().and_then(|status| status.reason.as_mut());
+        for problem in reason.iter_mut().chain(automatic).chain(&mut self.source_error) {
+            problem.hide_names(is_allowed);
+        }
+    }
 }
 
 /// The problems of a mirror, and its verdict. Unless all its topics are stopped, a mirror is READY

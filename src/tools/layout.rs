@@ -88,6 +88,19 @@ pub fn fit(text: &str, terminal: Option<usize>) -> String {
 mod tests {
     use super::*;
 
+    #[test]
+    fn padded_name_does_not_wrap_into_a_heading() {
+        for space in [" ", "\u{a0}", "\u{2800}"] {
+            let padding = space.repeat(70);
+            let name = format!("x{padding}On the standby, run:{padding}evil");
+            let item = mirror::problem::Item::transactional_id(&name);
+            let text = format!("{item}, {}", wording::text::some_of(&[name]));
+            for width in 40..200 {
+                assert!(!fit(&text, Some(width)).contains("On the"), "{width}");
+            }
+        }
+    }
+
     fn rows(name: &str) -> [[String; 3]; 1] {
         [[name.to_owned(), "10".to_owned(), "MIRRORING".to_owned()]]
     }

@@ -237,6 +237,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         wording::check::lines(&states),
         wording::bootstrap::lines(&description),
         render::round_trips(&description.rows),
+        problems::stopped_patterns(&description),
         syncs::lines(&description),
         syncs::offset_copies(&description.rows),
         problems::all(&description),

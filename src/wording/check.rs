@@ -144,7 +144,7 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<Line> {
     let is_old = readiness.source_error.is_some();
     let findings = readiness.findings.iter().filter(|finding| match finding.subject {
         _ if finding.severity == Severity::Ok => false,
-        Subject::Copy | Subject::Standby => false,
+        Subject::Copy | Subject::Health | Subject::Standby => false,
         Subject::Topics | Subject::Settings => is_old,
         Subject::Writes
         | Subject::Disks

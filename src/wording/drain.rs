@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::mirrors::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
 
-use crate::text::{partition_list, some_of};
+use crate::text::{partition_list, some_of, some_phrases};
 
 const HOW_TO_EXCLUDE: &str =
     "add them to the mirror's mirror.groups.exclude until the drain is over";
@@ -65,7 +65,7 @@ fn producers(ids: &BTreeSet<i64>) -> String {
         ..0 => "some without an id".to_owned(),
         id => format!("id {id}"),
     });
-    some_of(&Vec::from_iter(BTreeSet::from_iter(names)))
+    some_phrases(&Vec::from_iter(BTreeSet::from_iter(names)))
 }
 
 fn groups(activity: GroupActivity, names: &str) -> String {

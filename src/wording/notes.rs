@@ -8,7 +8,7 @@ use client::text::plural;
 use mirror::patterns::is_everything;
 
 use crate::line::Line;
-use crate::text::{partition_list, some_of};
+use crate::text::{partition_list, some_of, some_phrases};
 use crate::{bootstrap, drain, outcome, start};
 
 /// Whether an operation was carried out or only previewed.
@@ -45,7 +45,7 @@ fn text(note: &Note, mode: Mode) -> String {
             rewound_groups(distances)
         ),
         Note::RewindsUnknown(errors) => {
-            let errors = some_of(&Vec::from_iter(errors.iter().map(ToString::to_string)));
+            let errors = some_phrases(&Vec::from_iter(errors.iter().map(ToString::to_string)));
             format!(
                 "some groups may read records again. If a group has read further on \
                  this cluster than at the source, mirroring {sets} the group's offsets back to \

@@ -9,7 +9,7 @@ use client::mirrors::rows::{MinIsr, PartitionRow, Retries};
 use client::text::plural;
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
-use mirror::problem::Problem;
+use mirror::problem::{Problem, escape};
 use mirror::verdict::direct_writers;
 
 use crate::line::Line;
@@ -54,6 +54,16 @@ pub fn all(description: &Description) -> Vec<String> {
         }
     }
     lines
+}
+
+/// For each mirror, the patterns that a stop has removed, and that a failback starts again.
+pub fn stopped_patterns(description: &Description) -> Vec<String> {
+    let stopped = description.mirrors.iter().filter(|(_, it)| !it.stopped_patterns.is_empty());
+    let lines = stopped.map(|(mirror, status)| {
+        let patterns = status.stopped_patterns.join(", ");
+        format!("Stopped patterns of mirror {mirror}: {}", escape(&patterns))
+    });
+    lines.collect()
 }
 
 /// One sentence per problem of a mirror or its partitions.
@@ -192,6 +202,16 @@ pub(crate) fn selected_of_topics(
     let line = |(problem, topics): (&Problem, BTreeSet<&str>)| {
         format!("{}: {problem}", some_of(&Vec::from_iter(topics)))
     };
+    // Some callers show only the first few, so those about missed records come first.
+    let mut affected = Vec::from_iter(affected);
+    affected.sort_by_key(|(problem, _)| {
+        !matches!(
+            problem,
+            Problem::SurvivorLeads { .. }
+                | Problem::GroupsAhead { .. }
+                | Problem::GroupsBehindStart { .. }
+        )
+    });
     affected.into_iter().map(line).collect()
 }
 

@@ -12,7 +12,7 @@ use mirror::problem::Problem;
 use mirror::sync_step::SyncStep;
 
 use crate::line::Line;
-use crate::text::{places, places_of, some_of};
+use crate::text::{places, places_of, some_of, some_phrases};
 use crate::timestamp::utc;
 use crate::{gaps, min_isr, problems, syncs};
 
@@ -138,7 +138,7 @@ fn rewind_line(report: &Report) -> Option<String> {
              that store their own offsets, such as Spark, may skip those new records. If such an \
              application had read records that the standby lacks, change its stored offsets \
              before it reads from the standby: rewind {} (rewindOffset in --json).",
-            some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
+            some_phrases(&Vec::from_iter(rewinds.iter().map(String::as_str)))
         )
     })
 }
@@ -269,8 +269,8 @@ fn removal_warnings(removals: &Removals) -> Vec<String> {
             "a transaction of producer id {producer} {is} torn by the failover: committed in {}, \
              and aborted in {}. If the application repeats the transaction, the committed part is \
              stored twice; if not, the aborted part is missing.",
-            some_of(&torn.committed_in),
-            some_of(&torn.aborted_in)
+            some_phrases(&torn.committed_in),
+            some_phrases(&torn.aborted_in)
         )
     });
     let error = removals.errors.first().map(|error| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use client::mirrors::rows::PartitionRow;
-use mirror::problem::escape;
+use mirror::problem::{escape, quote};
 use protocol::ids::TopicPartition;
 
 /// Topics named per line; the rest are counted.
@@ -13,8 +13,13 @@ const TOPICS_MAX: usize = 5;
 
 /// The first few names, escaped, and the number of the others.
 pub fn some_of(names: &[impl Borrow<str>]) -> String {
-    let shown = Vec::from_iter(names.iter().take(TOPICS_MAX).map(|name| escape(name.borrow())));
-    match names.len() - shown.len() {
+    some_phrases(&Vec::from_iter(names.iter().map(|name| quote(name.borrow()))))
+}
+
+/// Like [`some_of`], for phrases in which the names are quoted already.
+pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
+    let shown = Vec::from_iter(phrases.iter().take(TOPICS_MAX).map(|it| escape(it.borrow())));
+    match phrases.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
     }

@@ -12,6 +12,7 @@ from confluent_kafka.admin import ConfigResource
 from harness.clients import confluent
 from harness.clusters import servers
 from harness.clusters.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
+from harness.protocol import wire
 
 # The controller writes a snapshot after this many entries of the metadata log.
 SNAPSHOT_ENTRIES = 2000
@@ -60,6 +61,22 @@ def add_mirror(source, standby, name):
     standby.mirrors().wait_state(name, name, "MIRRORING", lag=0)
 
 
+def add_stopped_pattern(standby):
+    standby.configure("mirrors", "stopped", "mirror.topics.include=stop.*")
+    standby.mirrors().must("--stop", "--mirror", "stopped", "--topics", "stop.*", "--wait")
+    confluent.produce(standby, "stopped", 1, "local-")
+
+
+def add_failed_partition(source, standby):
+    """The tool would refuse this start after its preview, so the request is sent directly."""
+    add_mirror(source, standby, "failed")
+    standby.mirrors().must("--stop", "--mirror", "failed", "--topics", "failed", "--wait")
+    confluent.produce(standby, "failed", 1, "local-")
+    with wire.Connection(standby.bootstrap) as connection:
+        wire.start_keeping_records(connection, "failed", "failed")
+    standby.mirrors().wait_state("failed", "failed", "FAILED")
+
+
 def add_metadata_snapshot(cluster):
     admin = harness.admin(cluster.bootstrap)
     for size in range(1, SNAPSHOT_ENTRIES + 1):
@@ -84,12 +101,13 @@ def fill(source, standby):
     add_user(standby)
     add_mirror(source, standby, "running")
     add_mirror(source, standby, "stopped")
-    standby.mirrors().must("--stop", "--mirror", "stopped", "--topics", "stopped", "--wait")
-    confluent.produce(standby, "stopped", 1, "local-")
+    add_stopped_pattern(standby)
+    add_failed_partition(source, standby)
+    harness.eventually(lambda: standby.checked_ms("running"))
     add_metadata_snapshot(standby)
     add_transactions(standby)
     # When the archive is opened, the source's port may belong to another cluster.
-    for mirror in "running", "stopped":
+    for mirror in "running", "stopped", "failed":
         standby.configure("mirrors", mirror, "bootstrap.servers=127.0.0.1:1")
 
 

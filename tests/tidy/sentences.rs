@@ -35,9 +35,6 @@ const PROSE: &str = r#""[^"\n]*([A-Za-z][:,.;]? | [A-Za-z])[^"\n]*""#;
 const SENTENCE: &str =
     r"(\b(reason|problem|remarks?|failure|error|message|advice)|\.to_string\(\)|\.text\([^()]*\))";
 
-/// The metrics count blockers, and make none.
-const COUNTS_BLOCKERS: &str = "actors/node/metrics/protection.rs";
-
 /// The names of the constants that hold prose.
 fn prose_constants(text: &str) -> Vec<String> {
     let constants = regex(r#"const (\w+): &str =\s*"[^"]*[A-Za-z] [A-Za-z]"#).captures_iter(text);
@@ -90,8 +87,9 @@ fn decisions_by_text_are_found() {
 #[test]
 fn actors_do_not_rate_problems() {
     assert_tidy(&each(&[".rs"], |path, text| {
-        let is_actor = path.starts_with("actors/") && path != COUNTS_BLOCKERS;
-        let rates = is_actor && regex(r"\bSeverity\b|Verdict::(Not)?Ready").is_match(text);
+        let is_actor = path.starts_with("actors/");
+        let rates =
+            is_actor && regex(r"\bSeverity\b|\bFinding::|Verdict::(Not)?Ready").is_match(text);
         let fix = "report a fact, and leave its severity to src/mirror/verdict";
         Vec::from_iter(rates.then(|| fault(path, 1, fix)))
     }));

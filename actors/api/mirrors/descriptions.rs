@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::error_code::MirrorErrorCode;
 use protocol::messages::describe_mirror_details_response as detailed;
 use protocol::messages::describe_mirrors_response::{
@@ -80,8 +81,29 @@ pub async fn details(
     } else {
         describe_cluster(context, request).await
     };
+    // Another broker hides the names for its own caller.
+    if !context.is_from_node() {
+        for mirror in &mut response.mirrors {
+            hide_names(context, mirror);
+        }
+    }
     response.mirrors.extend(denied.into_iter().map(denial));
     response
+}
+
+/// Hides the groups, transactional ids and other topics that the caller may not see.
+fn hide_names(context: &RequestContext, mirror: &mut detailed::DescribedMirror) {
+    let access = context.access();
+    mirror
+        .refused_ids
+        .retain(|id| access.allows(Operation::Describe, ResourceType::TransactionalId, id));
+    let of_topics = mirror.topics.iter_mut().flat_map(|topic| &mut topic.problems);
+    let of_syncs = mirror.syncs.iter_mut().filter_map(|sync| sync.last_error.as_mut());
+    for encoded in mirror.problems.iter_mut().chain(of_topics).chain(of_syncs) {
+        let mut problem = Problem::decode(&*encoded);
+        problem.hide_names(&|needed| readiness::is_allowed(&access, &mirror.mirror_name, needed));
+        *encoded = problem.encode();
+    }
 }
 
 /// Describes all partitions, and adds each mirror's state and its bootstrap port.
@@ -99,13 +121,12 @@ async fn describe_cluster(
     let DescribeMirrorDetailsRequest { only_protection, include_bootstrap_ports, .. } = request;
     let mut response = describe::describe(&context.broker, request).await;
     for mirror in response.mirrors.iter_mut().filter(|mirror| mirror.error_code == 0) {
-        mirror.protection =
-            Some(readiness::readiness(&context.broker, mirror, None).protection.into_wire());
-        let (access, kind) = (context.access(), ResourceType::TransactionalId);
-        mirror.refused_ids.retain(|id| access.allows(Operation::Describe, kind, id));
-        let name = &mirror.mirror_name;
-        if context.access().allows(Operation::DescribeConfigs, ResourceType::ClusterMirror, name) {
-            mirror.stopped_patterns = host.image().mirrors.stopped_patterns(name).to_vec();
+        let (access, name) = (context.access(), &mirror.mirror_name);
+        let mut found = readiness::readiness(&context.broker, mirror, None);
+        found.hide_names(&|needed| readiness::is_allowed(&access, name, needed));
+        mirror.protection = Some(found.protection.into_wire());
+        if access.allows(Operation::DescribeConfigs, ResourceType::ClusterMirror, name) {
+            mirror.stopped_patterns = host.image().restartable_patterns(name);
         }
         if only_protection {
             mirror.topics.clear();

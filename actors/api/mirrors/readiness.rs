@@ -52,8 +52,8 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
     let mut readiness = readiness(&context.broker, &described, fresh);
     let access = context.access();
     let image = context.broker.host.image();
+    readiness.hide_names(&|permission| is_allowed(&access, mirror, permission));
     for finding in &mut readiness.findings {
-        finding.hide_items(&|permission| is_allowed(&access, mirror, permission));
         finding.remedy_argument = remedy_argument(&access, &image, mirror, finding);
     }
     readiness.into_wire()
@@ -117,7 +117,8 @@ fn remedy_argument(
     }
 }
 
-fn is_allowed(access: &Access<'_>, mirror: &str, permission: Permission<'_>) -> bool {
+/// Whether the caller has a permission that it needs to see a name.
+pub(super) fn is_allowed(access: &Access<'_>, mirror: &str, permission: Permission<'_>) -> bool {
     let describes = |kind, name| access.allows(Operation::Describe, kind, name);
     match permission {
         Permission::AlterMirror => {

@@ -69,6 +69,15 @@ impl Error {
         }
     }
 
+    /// The error message of a response: the encoded problem, if that has a code of its own.
+    fn message(&self) -> String {
+        let problem = self.problem();
+        if let Problem::Other { message } = problem {
+            return message;
+        }
+        String::from_utf8_lossy(&problem.encode()).into_owned()
+    }
+
     /// None of these codes is retriable: the caller decides whether to copy again.
     fn code(&self) -> i16 {
         match self {
@@ -104,7 +113,7 @@ pub async fn copy_offsets(
 ) -> CopyMirrorOffsetsResponse {
     Box::pin(try_copy(context, request)).await.unwrap_or_else(|error| CopyMirrorOffsetsResponse {
         error_code: error.code(),
-        error_message: Some(error.to_string()),
+        error_message: Some(error.message()),
         ..Default::default()
     })
 }

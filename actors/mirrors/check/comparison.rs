@@ -11,8 +11,11 @@ use config::schema::split_list;
 use config::{CHECK_EXCLUDE, MirrorConfig};
 use mirror::SourceError;
 use mirror::patterns::{PatternSet, TopicPatterns};
-use mirror::problem::{Item, List, Problem, Subject};
+use mirror::problem::{Item, Problem, Subject};
 use mirror::verdict::comparison::{Comparison, not_compared};
+use mirror::verdict::differences::{
+    Differences, GroupFacts, MissingTopic, TopicFacts, TopicSettings,
+};
 use mirror::verdict::finding::Finding;
 use net::Dialect;
 use protocol::ids::TopicName;
@@ -29,8 +32,8 @@ use crate::mirrors::sync::{
     SOURCE_TIMEOUT, SyncContext, group_settings, join_errors, list_source, settings,
 };
 
-/// The findings on one subject, or why the source did not show it.
-type Findings = Result<Vec<Finding>, Error>;
+/// The differences in one subject, or why the source did not show it.
+type Compared = Result<Differences, Error>;
 
 /// This setting is not compared. It affects only files that are already deleted, and `dev` and
 /// `drill` lower it.
@@ -47,7 +50,9 @@ struct Comparer<'a> {
 
 /// The last comparison that the controller has stored.
 pub fn stored(image: &MetadataImage, mirror: &str) -> Option<Comparison> {
-    serde_json::from_slice(image.mirrors.get(mirror)?.comparison.as_ref()?).ok()
+    serde_json::from_slice(image.mirrors.get(mirror)?.comparison.as_ref()?)
+        .inspect_err(|error| tracing::warn!(mirror, %error, "cannot read the stored comparison"))
+        .ok()
 }
 
 /// The patterns of one of a mirror's settings, if it is set. The controller has validated them.
@@ -86,28 +91,25 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, Er
     Ok(Comparison { time_ms, source_can_mirror, findings: parts.concat() })
 }
 
-/// Returns the faults that were found, or `all_clear` if there are none.
-fn or_ok(faults: impl IntoIterator<Item = Option<Finding>>, all_clear: Problem) -> Vec<Finding> {
-    let faults = Vec::from_iter(faults.into_iter().flatten());
-    if faults.is_empty() { vec![all_clear.into()] } else { faults }
-}
-
 impl Comparer<'_> {
     /// Compares one subject, or reports why that is not possible.
     async fn part(
         &self,
         subject: Subject,
         until: Instant,
-        compare: impl Future<Output = Findings>,
+        compare: impl Future<Output = Compared>,
     ) -> Vec<Finding> {
         let found =
             timeout_at(until, compare).await.unwrap_or(Err(Problem::SourceTimedOut.into()));
-        found.unwrap_or_else(|error| {
-            not_compared(subject, error.problem(), stored(self.image, self.context.mirror()))
-        })
+        match found {
+            Ok(differences) => differences.findings(),
+            Err(error) => {
+                not_compared(subject, error.problem(), stored(self.image, self.context.mirror()))
+            }
+        }
     }
 
-    async fn topics(&self, listing: &TopicListing) -> Findings {
+    async fn topics(&self, listing: &TopicListing) -> Compared {
         let excluded = PatternSet::new(&self.config.topics_exclude)?;
         let mirrored = self.image.mirror_topics(self.context.mirror());
         let partition_counts: BTreeMap<_, _> =
@@ -122,7 +124,7 @@ impl Comparer<'_> {
             }
             if let Some(count) = partition_counts.get(name) {
                 if *count < listed.partitions {
-                    too_few_partitions.push(name.as_str());
+                    too_few_partitions.push(Item::topic(name));
                 }
                 continue;
             }
@@ -136,42 +138,33 @@ impl Comparer<'_> {
             if included.matches(name) && !is_excluded && !has_same_id {
                 missing.push(name);
             } else {
-                left_out.push(name.as_str());
+                left_out.push(Item::topic(name));
             }
         }
-        let faults = [
-            Finding::about_topics(Problem::TopicsLeftOut, left_out),
-            Finding::about_topics(Problem::PartitionsMissing, too_few_partitions),
-        ];
-        let faults = self.missing_topics(missing).await.into_iter().chain(faults);
-        Ok(or_ok(faults, Problem::TopicsComplete))
+        let missing = self.missing_topics(missing).await;
+        Ok(Differences::Topics(TopicFacts { left_out, too_few_partitions, missing }))
     }
 
     /// Explains why topics that match the mirror's patterns are not copied.
-    async fn missing_topics(&self, missing: Vec<&TopicName>) -> [Option<Finding>; 3] {
-        let (taken, absent): (Vec<TopicName>, Vec<TopicName>) = missing
-            .into_iter()
-            .cloned()
-            .partition(|name| self.image.topics.by_name(name).is_some());
+    async fn missing_topics(&self, missing: Vec<&TopicName>) -> Vec<MissingTopic> {
+        let is_taken = |name: &TopicName| self.image.topics.by_name(name).is_some();
+        let absent = Vec::from_iter(missing.iter().copied().filter(|it| !is_taken(it)).cloned());
         // A mirror starts a topic only if it may read the topic's settings.
         let settings = if absent.is_empty() {
             BTreeMap::new()
         } else {
             let client = self.context.client.clone();
-            source::topic_configs(client, absent.clone(), SOURCE_TIMEOUT).await.unwrap_or_default()
+            source::topic_configs(client, absent, SOURCE_TIMEOUT).await.unwrap_or_default()
         };
-        let (denied, others): (Vec<TopicName>, Vec<TopicName>) =
-            absent.into_iter().partition(|name| {
-                matches!(settings.get(name), Some(Err(SourceError::NotAuthorized { .. })))
-            });
-        [
-            Finding::about_topics(Problem::TopicsDenied, denied),
-            Finding::about_topics(Problem::TopicNamesTaken, taken),
-            Finding::about_topics(Problem::TopicsNotCopied, others),
-        ]
+        let topics = missing.into_iter().map(|name| MissingTopic {
+            name: name.to_string(),
+            is_name_taken: is_taken(name),
+            is_denied: matches!(settings.get(name), Some(Err(SourceError::NotAuthorized { .. }))),
+        });
+        topics.collect()
     }
 
-    async fn groups(&self) -> Findings {
+    async fn groups(&self) -> Compared {
         let config = &self.config;
         let copied = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
         let all = MirrorConfig {
@@ -183,7 +176,7 @@ impl Comparer<'_> {
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
         let at_source = match groups::read(&self.context.client, &all, &topics, None).await {
             Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
-                return Ok(vec![Problem::GroupsHidden.into()]);
+                return Ok(Differences::Groups(None));
             }
             result => result?,
         };
@@ -212,23 +205,21 @@ impl Comparer<'_> {
             readers.into_iter().filter(is_checked).filter(|group| !copied.matches(group));
         let denied =
             at_source.denied.iter().filter(is_checked).filter(|group| copied.matches(group));
-        let faults = [
-            Finding::about(Problem::GroupsLeftOut, left_out.map(Item::group)),
-            Finding::about(Problem::ShareGroupsDiffer, differing.iter().map(Item::group)),
-            Finding::about(Problem::ShareGroupSettingsDenied, unreadable.iter().map(Item::group)),
-            Finding::about(Problem::GroupsDenied, denied.map(Item::group)),
-        ];
-        Ok(or_ok(faults, Problem::GroupsComplete))
+        Ok(Differences::Groups(Some(GroupFacts {
+            left_out: left_out.map(Item::group).collect(),
+            settings_differ: differing.iter().map(Item::group).collect(),
+            settings_denied: unreadable.iter().map(Item::group).collect(),
+            offsets_denied: denied.map(Item::group).collect(),
+        })))
     }
 
-    async fn settings(&self) -> Findings {
+    async fn settings(&self) -> Compared {
         let SyncContext { host, client, .. } = self.context;
         let names =
             self.image.mirror_topics(self.context.mirror()).map(|topic| topic.name.clone());
         let names = names.filter(|name| !self.ignored.matches(name)).collect();
         let found = source::topic_configs(client.clone(), names, SOURCE_TIMEOUT).await?;
-        let mut refusing = Vec::new();
-        let mut differing = Vec::new();
+        let mut topics = Vec::new();
         let mut errors = Vec::new();
         // Most topics have the same explicit settings, so the values in force are cached.
         let mut effective_cache = BTreeMap::new();
@@ -244,18 +235,10 @@ impl Comparer<'_> {
             let local = effective_cache
                 .entry(explicit)
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
-            let SettingDifferences { stricter, others } =
-                self.compare_topic(&name, local, &at_source);
-            let item = |settings| Item::TopicSettings { topic: name.to_string(), settings };
-            refusing.extend(List::complete(stricter).non_empty().map(item));
-            differing.extend(List::complete(others).non_empty().map(item));
+            topics.push(self.compare_topic(&name, local, &at_source));
         }
         join_errors(errors)?;
-        let faults = [
-            Finding::about(Problem::SettingsStricter, refusing),
-            Finding::about(Problem::SettingsDiffer, differing),
-        ];
-        Ok(or_ok(faults, Problem::SettingsEqual))
+        Ok(Differences::Settings(topics))
     }
 
     /// Compares one topic's settings. `local` holds all values in force on this cluster.
@@ -264,28 +247,26 @@ impl Comparer<'_> {
         name: &str,
         local: &ExplicitSettings,
         at_source: &SourceSettings,
-    ) -> SettingDifferences {
+    ) -> TopicSettings {
         let is_checked = |key: &str| {
             key != DELETE_DELAY && !config::is_never_mirrored(key) && !self.ignored.matches(key)
         };
-        // A stricter setting is no blocker after a failover, because producers already write here.
-        let is_copy = self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
+        let is_read_only =
+            self.image.topics.by_name(name).is_some_and(|topic| topic.is_read_only());
         let compared = at_source.effective.clone().into_iter().filter(|(key, _)| is_checked(key));
-        let (stricter, others): (ExplicitSettings, ExplicitSettings) = compared
-            .partition(|(key, _)| is_copy && refuses_more(key, local, &at_source.effective));
+        let (stricter, others): (ExplicitSettings, ExplicitSettings) =
+            compared.partition(|(key, _)| refuses_more(key, local, &at_source.effective));
         let mut others = settings::differences(local, &others, false);
         for (key, value) in &at_source.explicit {
             if !local.contains_key(key) && key != OLD_TIMESTAMP_LIMIT && is_checked(key) {
                 others.push(Item::UnsupportedSetting { key: key.clone(), value: value.clone() });
             }
         }
-        SettingDifferences { stricter: settings::differences(local, &stricter, false), others }
+        TopicSettings {
+            topic: name.to_owned(),
+            is_read_only,
+            stricter: settings::differences(local, &stricter, false),
+            others,
+        }
     }
-}
-
-/// How a topic's settings differ from the source's, as one item for each setting.
-struct SettingDifferences {
-    /// The settings that would make this cluster refuse writes that the source accepts.
-    stricter: Vec<Item>,
-    others: Vec<Item>,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mirror::problem::Subject;
 use mirror::protection::Cause;
-use mirror::verdict::{Readiness, Severity};
+use mirror::verdict::Readiness;
 use protocol::messages::DescribeMirrorDetailsRequest;
 
 use super::families::{Definition, Families};
@@ -87,7 +87,7 @@ pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
 
 /// Adds the metrics of one mirror.
 pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
-    let Readiness { verdict, protection, findings, .. } = readiness;
+    let Readiness { verdict, protection, .. } = readiness;
     families.add(&STATE, &[mirror, verdict.name()], 1.0);
     if let Some(since_ms) = protection.since_ms {
         families.add(&SINCE, &[mirror], seconds(since_ms));
@@ -105,7 +105,6 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     if let Some(status) = &protection.automatic_failover {
         families.add(&AUTOMATIC_FAILOVER, &[mirror, status.state.name()], 1.0);
     }
-    let others = findings.iter().filter(|finding| finding.subject != Subject::Copy);
-    let blockers = others.filter(|finding| finding.severity == Severity::Blocker).count();
+    let blockers = readiness.blockers().filter(|finding| finding.subject != Subject::Copy).count();
     families.add(&BLOCKERS, &[mirror], blockers as f64);
 }

@@ -101,6 +101,14 @@ impl MetadataImage {
         self.stopped_patterns_change(mirror, self.stopped_patterns_except(mirror, patterns))
     }
 
+    /// The stopped patterns that a failback starts again. The topics of a pattern that the
+    /// operator has excluded since have moved for good.
+    #[must_use]
+    pub fn restartable_patterns(&self, mirror: &str) -> Vec<String> {
+        let excluded = self.configs.get(ResourceKind::Mirror, mirror, EXCLUDE);
+        self.stopped_patterns_except(mirror, &excluded.map(split_list).unwrap_or_default())
+    }
+
     fn stopped_patterns_except(&self, mirror: &str, omitted: &[String]) -> Vec<String> {
         let omitted = BTreeSet::from_iter(omitted);
         let stopped = self.mirrors.stopped_patterns(mirror).iter();
@@ -155,6 +163,25 @@ mod tests {
 
     use super::*;
     use crate::metadata::rebuild::RebuildArgs;
+
+    #[test]
+    fn stopped_pattern_that_is_excluded_is_not_started_again() {
+        let set = |image: &mut MetadataImage, key: &str, list: &str| {
+            let settings = ExplicitSettings::from_iter([(key.to_owned(), list.to_owned())]);
+            let none = ExplicitSettings::new();
+            image
+                .replay_batch(&config_changes(ResourceKind::Mirror, "m", &none, &settings))
+                .unwrap();
+        };
+        let mut image = MetadataImage::default();
+        set(&mut image, INCLUDE, "orders.*,pay.*");
+        let patterns = ["orders.*", "pay.*"].map(str::to_owned);
+        let stop = image.stop_patterns(&MirrorName::from("m"), &patterns);
+        image.replay_batch(&stop).unwrap();
+        assert_eq!(image.restartable_patterns("m"), patterns);
+        set(&mut image, EXCLUDE, "pay.*");
+        assert_eq!(image.restartable_patterns("m"), ["orders.*"]);
+    }
 
     #[test]
     fn stopped_patterns_survive_a_rebuild_and_a_snapshot_but_not_their_mirror() {

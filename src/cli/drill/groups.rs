@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
 use client::admin::offsets::{OffsetSpec, Offsets};
-use mirror::problem::escape;
+use mirror::problem::quote;
 
 use super::report::GroupResult;
 
@@ -47,7 +47,7 @@ pub async fn compare(
             let found = find(&copied).with_context(|| {
                 format!(
                     "Group {} has lost its offset in {partition} in the drill's copy.",
-                    escape(group)
+                    quote(group)
                 )
             })?;
             let start = starts.get(partition).copied().unwrap_or(0);
@@ -58,7 +58,7 @@ pub async fn compare(
                 "Group {} resumes reading {partition} at offset {found} in the drill's \
                  temporary cluster, but at offset {offset_after} on the standby. The offsets \
                  should match. Run the drill again.",
-                escape(group)
+                quote(group)
             );
             result.partitions += 1;
             result.lag += (end - found).max(0);

@@ -10,7 +10,7 @@ use client::admin::configs::{self, Resource};
 use client::admin::offsets::{OffsetSpec, Offsets, by_topic};
 use client::admin::topics::new_topic;
 use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::check::{self, Severity, Verdict};
+use client::mirrors::check::{self, Verdict};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::selection::{Scope, select};
 use client::mirrors::wait::{WaitOptions, WaitStatus};
@@ -206,9 +206,8 @@ impl<'a> Rehearsal<'a> {
         let Report { check, mirror, .. } = &self.report;
         let verdict = wording::check::verdict(check);
         if check.verdict != Verdict::Ready {
-            let blockers =
-                check.findings.iter().filter(|finding| finding.severity == Severity::Blocker);
-            let lines = blockers.map(|finding| format!(" {}: {finding}", finding.subject.title()));
+            let lines =
+                check.blockers().map(|finding| format!(" {}: {finding}", finding.subject.title()));
             bail!("{verdict}{}", String::from_iter(lines));
         }
         Ok(format!("{} {verdict}", wording::check::state_line(mirror, &check.protection)))

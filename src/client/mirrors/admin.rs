@@ -380,7 +380,7 @@ impl MirrorAdmin {
                     ..
                 },
             ) => Ok(SourceStatus {
-                errors: vec![Problem::other(message).encode()],
+                errors: vec![Problem::decode(message).encode()],
                 ..SourceStatus::default()
             }),
             Err(error) => Err(error),

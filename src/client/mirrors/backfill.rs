@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
+pub use mirror::problem::{Blocker, FailbackPermission as Permission};
 use protocol::api::ApiKey;
 use protocol::ids::{TimestampMs, TopicId, TopicPartition};
 
@@ -43,11 +44,10 @@ use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records};
-pub use self::plan::refusal::{BackfillRefusal, OffsetConflict, Permission, StayingTopics};
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
-pub use self::report::{Ending, PartitionReport, Report, TopicReport, Warning};
+pub use self::report::{Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
 use self::topics::log_offsets::log_offsets;
 use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
@@ -55,8 +55,9 @@ use super::admin::MirrorAdmin;
 use super::export::sink::OpenSink;
 use super::source::check_cluster;
 use crate::admin::configs::{MIRROR, Resource};
-use crate::admin::offsets::{OffsetSpec, topic_names};
+use crate::admin::offsets::{OffsetSpec, Offsets, topic_names};
 use crate::admin::{Admin, TIMEOUT};
+use crate::standby::applications::SCHEMAS_TOPIC;
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -84,6 +85,7 @@ pub struct Backfill<'a> {
     /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
+    offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
     records_exported: u64,
     warnings: Vec<Warning>,
@@ -144,6 +146,7 @@ impl<'a> Backfill<'a> {
             unselected: unmirrored::unselected(&all_rows, &rows),
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
+            offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
             warnings: Vec::new(),
@@ -194,11 +197,11 @@ impl<'a> Backfill<'a> {
         let mut plan = self.plan(Duration::ZERO).await?;
         // An open transaction is only a warning here, because the real run waits for it.
         self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
-        let mut refusals = plan.refusals();
+        let refusals = plan.refusals();
         plan.apply_to(&mut self.partitions);
         self.count_all().await?;
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        refusals.extend(self.compare_offsets(&mut groups).await?);
+        self.compare_offsets(&mut groups).await?;
         if refusals.is_empty() {
             Box::pin(self.preview_moves(&mut groups)).await?;
         }
@@ -217,13 +220,13 @@ impl<'a> Backfill<'a> {
         let timeout = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
         let timeout = timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX);
         let plan = self.plan(timeout).await?;
-        let mut refusals = plan.refusals();
+        let refusals = plan.refusals();
         if plan.records_to_export > 0 && refusals.is_empty() {
             self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
         }
         plan.apply_to(&mut self.partitions);
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-        refusals.extend(self.compare_offsets(&mut groups).await?);
+        self.compare_offsets(&mut groups).await?;
         if !refusals.is_empty() {
             return Err(Error::Refused(refusals));
         }
@@ -231,6 +234,20 @@ impl<'a> Backfill<'a> {
         Box::pin(self.wait_for_pending_offsets(&groups, timeout)).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await
+    }
+
+    /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
+    /// registered after the plan was made.
+    fn check_schemas(&self, ends: &Offsets) -> Result<()> {
+        let has_conflict = self.partitions.iter().any(|Partition { id, checkpoint, .. }| {
+            id.topic.as_str() == SCHEMAS_TOPIC
+                && checkpoint.exported_end > 0
+                && ends[id] > checkpoint.next
+        });
+        if has_conflict && !self.options.allows_conflicting_schemas {
+            return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
+        }
+        Ok(())
     }
 
     async fn new_producer_ids(&self) -> Result<ProducerIds> {
@@ -259,9 +276,7 @@ impl<'a> Backfill<'a> {
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;
-        if let Some(refusal) = self.compare_offsets(&mut groups).await? {
-            return Err(Error::Refused(vec![refusal]));
-        }
+        self.compare_offsets(&mut groups).await?;
         Box::pin(self.check_logs_at_destination(|_| true)).await?;
         // Check only after reading the offsets, so that the check covers every write that was made
         // before these offsets were committed.
@@ -297,6 +312,7 @@ impl<'a> Backfill<'a> {
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             finished: self.finished.iter().map(PartitionReport::new).collect(),
             groups: self.groups,
+            offset_conflicts: self.offset_conflicts,
             records_exported: self.records_exported,
             warnings: self.warnings,
         }

@@ -36,6 +36,8 @@ pub enum Ending {
     Reached(Goal),
     /// The standby mirrors the source, but the operator has not waited for it to catch up.
     StillCatchingUp,
+    /// The records are copied, but an interrupted drain has left topics read-only.
+    ReadOnlyButIncomplete,
 }
 
 /// What the operator is asked to agree to.
@@ -66,7 +68,6 @@ struct Failback<'a, O> {
     backfill: Option<Backfill<'a>>,
     /// The topics that Resuming has started.
     started: Vec<String>,
-    ending: Ending,
 }
 
 /// Fails back, or continues the failback of an earlier run.
@@ -93,8 +94,8 @@ pub async fn run<O: Operator>(
         plan: None,
         backfill: None,
         started: Vec::new(),
-        ending: Ending::Reached(options.goal),
     };
+    let mut ending = Ending::Reached(options.goal);
     let mut phase = Phase::Planning;
     let mut are_applications_released = false;
     loop {
@@ -108,10 +109,10 @@ pub async fn run<O: Operator>(
             Phase::MovingGroups => Box::pin(failback.move_groups()).await?,
             Phase::Resuming => Box::pin(failback.resume()).await?,
             Phase::CatchingUp => Box::pin(failback.catch_up()).await?,
-            Phase::Done => return Ok(failback.ending),
+            Phase::Done => return Ok(ending),
         };
-        let may_start = phase.releases_applications(scope.route, options.goal)
-            && failback.ending != Ending::StillCatchingUp;
+        ending = outcome.ending(ending);
+        let may_start = outcome.releases_applications(phase, scope.route, options.goal);
         if may_start && !std::mem::replace(&mut are_applications_released, true) {
             operator.show(Event::ApplicationsMayStart);
         }

@@ -1,13 +1,16 @@
 //! The code and the fields of every problem. `sentences.txt` has a sentence for each code.
 //!
 //! Codes and the names of fields are stored and sent, so they never change once they are released.
-//! The fields of a finding's problem are shown to everybody who may describe the mirror. Names
-//! that need a further permission belong among the finding's items.
+//! A field that is added later must be an `Option`; `released.txt` has a sample of each code.
+//!
+//! Fields are shown to everybody who may describe the mirror, except for those that
+//! [`Problem::hide_names`] hides. So a field with the id of a group must be `group` or `groups`.
 
 use protocol::error_code::ErrorCode;
 use serde_json::Value;
 
-use super::field::{Field, List, UnknownCode, codes, document};
+use super::blocker::FailbackPermission;
+use super::field::{Field, List, Place, UnknownCode, Visibility, codes, document};
 use super::sentences::{Arguments, Clusters, Show, Style, escape, render};
 use super::subject::Subject;
 
@@ -82,6 +85,7 @@ codes! {
         NewTopicNamesTaken { topics: List<String> } = "new-topic-names-taken",
         NewPartitions { topics: List<Item> } = "new-partitions",
         TopicsAffected { cause: Box<Problem> } = "topics-affected",
+        MoreTopicProblems { count: usize } = "more-topic-problems",
         SurvivorLeads { partitions: List<Item> } = "survivor-leads",
         MayLackTombstones = "may-lack-tombstones",
         TombstonesExpiring = "tombstones-expiring",
@@ -245,6 +249,7 @@ codes! {
         SyncIncomplete { step: String, cause: Box<Problem> } = "sync-incomplete",
         SyncsIncomplete { steps: List<String>, cause: Box<Problem> } = "syncs-incomplete",
         SourceUnreachable = "source-unreachable",
+        NetworkFailed { message: String } = "network-failed",
         SourceTimedOut = "source-timed-out",
         MirrorsTimedOut = "mirrors-timed-out",
         GroupsTimedOut = "groups-timed-out",
@@ -269,7 +274,7 @@ codes! {
         TooManyQuotas = "too-many-quotas",
         TooManyOffsets { group: String } = "too-many-offsets",
         CommandRefused { message: String } = "command-refused",
-        ItemRefused { name: String, message: String } = "item-refused",
+        ItemRefused { item: String, message: String } = "item-refused",
         EpochsRefused { code: i16 } = "epochs-refused",
         PartitionRefused { partition: i32, code: ErrorCode } = "partition-refused",
         GroupRefused { group: String, code: ErrorCode } = "group-refused",
@@ -288,7 +293,7 @@ codes! {
         TopicAwaitsAcls { topic: String, cause: Box<Problem> } = "topic-awaits-acls",
         Several { problems: List<Problem> } = "several",
         Remarks { problems: List<Problem> } = "remarks",
-        /// The error of a lower layer, such as the network or a disk. It is only ever shown.
+        /// The error of a lower layer, such as a disk. It is only ever shown.
         Other { message: String } = "other",
     }
 }
@@ -326,5 +331,52 @@ codes! {
         LocalRecords { count: i64, minimum: bool } = "local-records",
         DeletedRecords { count: i64, minimum: bool } = "deleted-records",
         RecopiedRecords { count: i64, minimum: bool } = "recopied-records",
+    }
+}
+
+codes! {
+    /// Why a failback does not go on until the operator has acted.
+    Blocker {
+        /// These names or patterns select no topic that could fail back.
+        UnknownTopics { topics: Vec<String> } = "unknown-topics",
+        /// All topics are left out or left behind.
+        NoTopicSelected = "no-topic-selected",
+        /// These topics are both selected by name and left behind.
+        AlsoLeftBehind { topics: Vec<String> } = "also-left-behind",
+        /// These topics are left behind, but have not failed over.
+        RunningTopicsLeftBehind { topics: Vec<String> } = "running-topics-left-behind",
+        /// These topics are selected, but the mirror excludes them.
+        ExcludedTopics { topics: Vec<String> } = "excluded-topics",
+        /// The last of the mirrored topics would fail back without these new ones.
+        NewTopicsUnselected { topics: Vec<String> } = "new-topics-unselected",
+        /// These new topics are selected without any topic that has failed over.
+        OnlyNewTopics { topics: Vec<String> } = "only-new-topics",
+        /// Forwarding of transactions would resume while these topics are still stopped.
+        TransactionsNeedAllTopics { topics: Vec<String> } = "transactions-need-all-topics",
+        /// The start of mirroring would include these topics, which stay on the standby.
+        StayingTopicsWouldStart { topics: Vec<String> } = "staying-topics-would-start",
+        /// These topics are no longer stopped, but have records that the source lacks.
+        UncopiedRecords { topics: Vec<String> } = "uncopied-records",
+        /// The source has other topics with the names of these new ones.
+        TopicNamesTaken { topics: Vec<String> } = "topics-exist-at-source",
+        /// The source refuses to create a new topic, with this message.
+        TopicRejected { message: String } = "topic-rejected",
+        /// Applications would resume without their writes to these topics, which are in no mirror.
+        UnmirroredTopicsChanged { topics: Vec<String> } = "unmirrored-topics-changed",
+        /// The same for topics of the mirror that are not selected.
+        UnselectedTopicsChanged { topics: Vec<String> } = "unselected-topics-changed",
+        /// A transaction has stayed open in this partition of the source.
+        OpenTransaction { topic: String, partition: i32 } = "open-transaction",
+        /// The operator's login at the source lacks a permission for these topics or groups.
+        MissingPermission { permission: FailbackPermission, names: Vec<String> }
+            = "missing-permission",
+        /// The mirror's own login at the source may not read these new topics.
+        MirrorCannotRead { topics: Vec<String> } = "mirror-cannot-read",
+        /// Both clusters have registered schemas, so two schemas may have the same id.
+        ConflictingSchemas = "conflicting-schemas",
+        /// These groups still have members at the source, which would process records again.
+        ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
+        /// Applications have used the standby after the plan had found nothing to copy.
+        StandbyInUse = "standby-in-use",
     }
 }

@@ -7,7 +7,7 @@ use protocol::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::sentences::{Show, Style, escape};
+use super::sentences::{Show, Style, escape, quote};
 use super::subject::Subject;
 
 /// How many items an abbreviated list has.
@@ -15,6 +15,15 @@ const ITEMS_SHOWN_MAX: usize = 5;
 
 /// What an item of a list counts against a size limit, in addition to its strings.
 const ITEM_BYTES: usize = 20;
+
+/// What stands for a name that the reader may not see.
+const HIDDEN: &str = "<hidden>";
+
+/// Where a value stands: a code, and the name of one of its fields.
+pub(crate) type Place = (&'static str, &'static str);
+
+/// Says whether the reader may see a string.
+pub(crate) type Visibility<'a> = dyn Fn(Place, &str) -> bool + 'a;
 
 /// A value that can be stored and sent.
 pub(crate) trait Field: Sized {
@@ -24,6 +33,9 @@ pub(crate) trait Field: Sized {
 
     /// Shortens its strings and lists to fit `_bytes_left`, and subtracts what they take.
     fn fit(&mut self, _bytes_left: &mut usize) {}
+
+    /// Replaces the strings that are not visible, at any depth.
+    fn redact(&mut self, _place: Place, _is_visible: &Visibility<'_>) {}
 
     /// The value with strings and lists of about `bytes_max` in total.
     fn truncated(mut self, mut bytes_max: usize) -> Self {
@@ -83,6 +95,12 @@ impl<T: Field> Field for List<T> {
             has_room
         });
     }
+
+    fn redact(&mut self, place: Place, is_visible: &Visibility<'_>) {
+        for item in &mut self.items {
+            item.redact(place, is_visible);
+        }
+    }
 }
 
 impl<T: Show> Show for List<T> {
@@ -115,11 +133,17 @@ impl Field for String {
         }
         *bytes_left = bytes_left.saturating_sub(self.len());
     }
+
+    fn redact(&mut self, place: Place, is_visible: &Visibility<'_>) {
+        if !is_visible(place, self) {
+            HIDDEN.clone_into(self);
+        }
+    }
 }
 
 impl Show for String {
-    fn show(&self, _: Style) -> String {
-        escape(self).into_owned()
+    fn show(&self, style: Style) -> String {
+        if style.is_name { quote(self) } else { escape(self) }.into_owned()
     }
 }
 
@@ -135,11 +159,48 @@ impl<T: Field> Field for Box<T> {
     fn fit(&mut self, bytes_left: &mut usize) {
         T::fit(self, bytes_left);
     }
+
+    fn redact(&mut self, place: Place, is_visible: &Visibility<'_>) {
+        T::redact(self, place, is_visible);
+    }
 }
 
 impl<T: Show> Show for Box<T> {
     fn show(&self, style: Style) -> String {
         T::show(self, style)
+    }
+}
+
+/// A field that is added to a released code must be optional, because stored problems lack it.
+impl<T: Field> Field for Option<T> {
+    fn to_json(&self) -> Value {
+        self.as_ref().map_or(Value::Null, T::to_json)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        if json.is_null() { Some(None) } else { T::from_json(json).map(Some) }
+    }
+
+    fn fit(&mut self, bytes_left: &mut usize) {
+        if let Some(value) = self {
+            value.fit(bytes_left);
+        }
+    }
+
+    fn redact(&mut self, place: Place, is_visible: &Visibility<'_>) {
+        if let Some(value) = self {
+            value.redact(place, is_visible);
+        }
+    }
+}
+
+impl<T: Show> Show for Option<T> {
+    fn show(&self, style: Style) -> String {
+        self.as_ref().map(|value| value.show(style)).unwrap_or_default()
+    }
+
+    fn quantity(&self) -> usize {
+        self.as_ref().map_or(0, T::quantity)
     }
 }
 
@@ -319,6 +380,15 @@ macro_rules! codes {
             fn fit(&mut self, bytes_left: &mut usize) {
                 match self {
                     $(Self::$variant $({ $($field),* })? => { $($($field.fit(bytes_left);)*)? })*
+                    Self::Unknown(_) => {}
+                }
+            }
+
+            fn redact(&mut self, _: Place, is_visible: &Visibility<'_>) {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => {
+                        $($($field.redact(($code, stringify!($field)), is_visible);)*)?
+                    })*
                     Self::Unknown(_) => {}
                 }
             }

@@ -7,6 +7,10 @@ use std::sync::LazyLock;
 pub(super) static TABLE: LazyLock<Vec<Row>> =
     LazyLock::new(|| parse(include_str!("sentences.txt")));
 
+/// The fields whose strings are names, which clients choose. Other strings are messages or values.
+const NAME_FIELDS: [&str; 8] =
+    ["group", "groups", "mirror", "name", "names", "principal", "topic", "topics"];
+
 /// The words for the two clusters of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clusters {
@@ -26,6 +30,8 @@ impl Clusters {
 pub(crate) struct Style {
     clusters: Clusters,
     has_hints: bool,
+    /// Whether the value is that of one of the [`NAME_FIELDS`].
+    pub(super) is_name: bool,
     /// What stands between the items of a list.
     pub(super) separator: &'static str,
     /// What stands before the number of the items that a list leaves out.
@@ -34,7 +40,7 @@ pub(crate) struct Style {
 
 impl Style {
     pub(super) fn new(clusters: Clusters) -> Style {
-        Style { clusters, has_hints: true, separator: ", ", last_separator: " " }
+        Style { clusters, has_hints: true, is_name: false, separator: ", ", last_separator: " " }
     }
 }
 
@@ -117,7 +123,8 @@ fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> Str
     let (name, format) = placeholder.split_at(name_end.unwrap_or(placeholder.len()));
     let (_, value) =
         arguments.iter().find(|(field, _)| *field == name).expect("a placeholder names a field");
-    let style = Style { has_hints: outer.has_hints, ..Style::new(outer.clusters) };
+    let is_name = NAME_FIELDS.contains(&name);
+    let style = Style { has_hints: outer.has_hints, is_name, ..Style::new(outer.clusters) };
     match format {
         "" => value.show(style),
         "!" => value.show(Style { has_hints: false, ..style }),
@@ -137,10 +144,6 @@ fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> Str
 /// it, or send commands to a terminal. Escaping twice changes nothing more.
 #[must_use]
 pub fn escape(name: &str) -> Cow<'_, str> {
-    let is_unsafe = |character: char| {
-        character.is_control()
-            || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
     if !name.contains(is_unsafe) {
         return Cow::Borrowed(name);
     }
@@ -153,4 +156,24 @@ pub fn escape(name: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(escaped)
+}
+
+/// Like [`escape`], but a name with spaces becomes one quoted word. Otherwise it could pass for a
+/// sentence, and choose where a terminal wraps the line.
+#[must_use]
+pub fn quote(name: &str) -> Cow<'_, str> {
+    if !name.contains(' ') {
+        return escape(name);
+    }
+    format!("\"{}\"", escape(name).replace('"', "\\\"").replace(' ', r"\x20")).into()
+}
+
+fn is_unsafe(character: char) -> bool {
+    let is_invisible = matches!(
+        character,
+        '\u{ad}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{180e}' | '\u{200b}'..='\u{200f}'
+            | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{2800}' | '\u{3164}'
+            | '\u{feff}' | '\u{ffa0}'
+    );
+    is_invisible || character.is_control() || (character.is_whitespace() && character != ' ')
 }

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 pub enum Subject {
     Copy,
+    /// This cluster's controller, coordinator, replicas and periodic check.
+    Health,
     /// The free space of this cluster's brokers.
     Disks,
     /// Writes that the mirror forwards, and those that bypass it.
@@ -28,6 +30,7 @@ impl Subject {
     pub const fn title(self) -> &'static str {
         match self {
             Subject::Copy => "Copy",
+            Subject::Health => "Health",
             Subject::Disks => "Disks",
             Subject::Writes => "Writes",
             Subject::Topics => "Topics",

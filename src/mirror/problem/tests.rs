@@ -19,7 +19,7 @@ This page is generated from `src/mirror/problem/sentences.txt`.
 ";
 
 fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
-    Problem::ALL.iter().chain(Item::ALL).copied()
+    Problem::ALL.iter().chain(Item::ALL).chain(Blocker::ALL).copied()
 }
 
 /// Stands for any value of a field.
@@ -118,6 +118,9 @@ fn names_are_escaped_wherever_they_stand() {
         Problem::SourceUnusable { cause: Problem::other(HOSTILE).into() },
     ] {
         let text = problem.to_string();
+        let is_message = matches!(problem, Problem::SourceUnusable { .. });
+        assert_eq!(text.contains("On the standby"), is_message, "{text}");
+        let text = text.replace(r"\x20", " ");
         assert!(text.contains(r"g\n  On the standby, run:\r\u{1b}[2J\u{2028}"), "{text}");
     }
 }
@@ -125,7 +128,9 @@ fn names_are_escaped_wherever_they_stand() {
 #[test]
 fn words_for_the_clusters_do_not_change_names() {
     let problem = Problem::GroupDenied { group: "the source {source}".to_owned() };
-    assert!(problem.text(Clusters::STANDBY).ends_with("group the source {source} at Kafka"));
+    assert!(
+        problem.text(Clusters::STANDBY).ends_with(r#"group "the\x20source\x20{source}" at Kafka"#)
+    );
 }
 
 #[test]
@@ -139,4 +144,46 @@ fn failure_before_a_failover_is_shown_without_its_hints() {
 fn encoded_problem_is_bounded() {
     let groups = List::complete(vec!["€".repeat(1_000); 1_000]);
     assert!(Problem::GroupsInUse { groups }.encode().len() < 3 * FIELD_BYTES_MAX);
+}
+
+#[test]
+fn escapes_and_nesting_do_not_exceed_the_bound() {
+    let inner = Problem::other("\u{1}".repeat(FIELD_BYTES_MAX));
+    let nested = (0..3).fold(inner, |cause, _| Problem::WriteFailed { cause: cause.into() });
+    assert!(nested.encode().len() < ENCODED_BYTES_MAX);
+}
+
+/// Lines are only ever added to `released.txt`.
+#[test]
+fn released_codes_stay_readable() {
+    for line in include_str!("released.txt").lines() {
+        let (code, fields) = line.split_once(' ').unwrap();
+        let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
+        let read = (Problem::from_json(&json).unwrap(), Item::from_json(&json).unwrap());
+        assert!(!matches!(read, (Problem::Unknown(_), Item::Unknown(_))), "{line}");
+    }
+}
+
+#[test]
+fn optional_field_may_be_missing_but_not_malformed() {
+    let fields = json!({"number": 1, "text": "a"});
+    let read = ["number", "missing", "text"].map(|key| Option::<i64>::from_json(&fields[key]));
+    assert_eq!(read, [Some(Some(1)), Some(None), None]);
+}
+
+#[test]
+fn names_that_need_a_permission_are_hidden_at_any_depth() {
+    let names = || List::complete(["public", "secret"].map(str::to_owned));
+    let behind = Item::GroupBehind { group: "secret".to_owned(), records: 1 };
+    let cause = Problem::several([
+        Problem::GroupsInUse { groups: names() },
+        Problem::NewTopics { topics: names() },
+        Problem::GroupsBehindStart { groups: List::complete([behind]) },
+    ]);
+    let mut problem = Problem::OffsetsOld { seconds: 1, cause: cause.unwrap().into() };
+    problem.hide_names(&|needed| needed == Permission::AlterMirror);
+    assert_eq!(problem.to_string().matches("secret").count(), 3);
+    problem.hide_names(&|needed| needed == Permission::DescribeGroup("public"));
+    let json = problem.to_json().to_string();
+    assert!(json.contains("public") && !json.contains("secret"), "{json}");
 }

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
-
 use super::facts::{Facts, PartitionFacts};
 use super::finding::Finding;
 use crate::backfill::BackfillPhase;
@@ -45,7 +43,7 @@ impl CopyState {
     /// A state without times or lag.
     fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
-            let rows = Vec::from_iter(mirrored_rows(&facts.partitions));
+            let rows = Vec::from_iter(mirrored(&facts.partitions).map(|it| it.row));
             Forwarding::of(&rows, phase == Phase::Copying)
         });
         let reason = cause.map(|cause| problem_of(cause, facts));
@@ -87,8 +85,9 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
 }
 
 fn copying(facts: &Facts<'_>) -> CopyState {
-    let behind_ms = mirrored_rows(&facts.partitions).map(|row| row.lag_ms).max();
-    let lag = mirrored_rows(&facts.partitions).map(|row| row.lag).fold(0, i64::saturating_add);
+    let behind_ms = mirrored(&facts.partitions).filter_map(|it| it.progress.lag_ms).max();
+    let lag =
+        mirrored(&facts.partitions).filter_map(|it| it.progress.lag).fold(0, i64::saturating_add);
     let seconds = behind_ms.unwrap_or(0) / 1_000 + 1;
     let problem = if lag == 0 { Problem::CaughtUp } else { Problem::Lagging { lag, seconds } };
     let state = CopyState::new(facts, Phase::Copying, None, vec![problem.into()]);
@@ -121,9 +120,7 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopySta
 fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
     let mut affected: BTreeMap<(Cause, bool), BTreeSet<&str>> = BTreeMap::new();
     for Fault { cause, partition } in faults {
-        let reason = || partition.row.reason.as_ref().map(Problem::decode);
-        let is_denied =
-            *cause == Cause::Failed && matches!(reason(), Some(Problem::NotAuthorized { .. }));
+        let is_denied = *cause == Cause::Failed && partition.progress.is_reading_denied;
         affected.entry((*cause, is_denied)).or_default().insert(partition.topic);
     }
     let findings = affected.into_iter().filter_map(|((cause, is_denied), topics)| {
@@ -133,7 +130,11 @@ fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
             false => Finding::about_topics(problem, topics),
         }
     });
-    findings.collect()
+    let stopped = faults.iter().filter(|fault| fault.cause == Cause::PartlyStopped);
+    let returning = stopped.map(|fault| fault.partition).filter(PartitionFacts::is_failing_back);
+    let failback =
+        Finding::about_topics(Problem::FailbackInProgress, returning.map(|it| it.topic));
+    failback.into_iter().chain(findings).collect()
 }
 
 fn failed_over(facts: &Facts<'_>) -> CopyState {
@@ -148,10 +149,7 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
     } else {
         None
     };
-    let is_failing_back = partitions
-        .iter()
-        .filter_map(|partition| BackfillPhase::from_code(partition.row.backfill_phase))
-        .any(BackfillPhase::is_failing_back);
+    let is_failing_back = partitions.iter().any(PartitionFacts::is_failing_back);
     let phase = if is_failing_back { Phase::FailingBack } else { Phase::FailedOver };
     let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
     CopyState { since_ms: stopped_ms, ..state }
@@ -183,24 +181,23 @@ fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
 /// When the copy last had all records of the source. If it was lagging, that is before the
 /// protection ended at `lapsed_ms`.
 fn last_complete_ms(partitions: &[PartitionFacts<'_>], timeline: Timeline, lapsed_ms: i64) -> i64 {
-    let may_lag = mirrored_rows(partitions)
-        .any(|row| row.source_offset < 0 || row.source_offset > row.destination_offset);
+    let may_lag = mirrored(partitions)
+        .map(|partition| partition.progress)
+        .any(|it| it.source_offset.is_none() || it.source_offset > it.destination_offset);
     match timeline.protected_ms {
         Some(protected_ms) if may_lag => protected_ms.min(lapsed_ms),
         Some(_) | None => lapsed_ms,
     }
 }
 
-/// The descriptions of the partitions that have not failed over.
-fn mirrored_rows<'a>(
-    partitions: &[PartitionFacts<'a>],
-) -> impl Iterator<Item = &'a DescribedMirrorPartition> {
-    partitions.iter().filter(|partition| !partition.is_writable()).map(|partition| partition.row)
+/// The partitions that have not failed over.
+fn mirrored<'a>(partitions: &[PartitionFacts<'a>]) -> impl Iterator<Item = PartitionFacts<'a>> {
+    partitions.iter().filter(|partition| !partition.is_writable()).copied()
 }
 
 impl PartitionFacts<'_> {
     pub(super) fn is_in_state(&self, state: MirroringState) -> bool {
-        self.row.state == state.name()
+        self.progress.state == Some(state)
     }
 
     fn is_writable(&self) -> bool {
@@ -208,13 +205,17 @@ impl PartitionFacts<'_> {
     }
 
     fn is_backfilled(&self) -> bool {
-        self.row.backfill_phase == BackfillPhase::Finished.code()
+        self.progress.backfill == Some(BackfillPhase::Finished)
+    }
+
+    fn is_failing_back(&self) -> bool {
+        self.progress.backfill.is_some_and(BackfillPhase::is_failing_back)
     }
 
     /// Why this partition is not protected; `None` if it is, or if it does not count.
     fn cause(&self, is_source_down: bool) -> Option<Cause> {
-        let row = self.row;
-        let is_current = self.is_in_state(MirroringState::Mirroring) && row.lag >= 0;
+        let progress = self.progress;
+        let is_current = self.is_in_state(MirroringState::Mirroring) && progress.lag.is_some();
         Some(match self.desired {
             DesiredState::Stopped if !self.is_writable() => Cause::Stopping,
             DesiredState::Stopped if self.is_excluded => return None,
@@ -222,10 +223,10 @@ impl PartitionFacts<'_> {
             DesiredState::Paused => Cause::Paused,
             DesiredState::Active if is_source_down => Cause::SourceDown,
             DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
-            DesiredState::Active if row.destination_offset < 0 => Cause::Offline,
+            DesiredState::Active if progress.destination_offset.is_none() => Cause::Offline,
             DesiredState::Active if self.lacks_space => Cause::DiskFull,
-            DesiredState::Active if is_current && !row.copy_incomplete => return None,
-            DesiredState::Active if row.source_offset_age_ms >= SILENCE_MIN_MS => {
+            DesiredState::Active if is_current && !progress.is_incomplete => return None,
+            DesiredState::Active if progress.source_offset_age_ms >= Some(SILENCE_MIN_MS) => {
                 Cause::SourceSilent
             }
             DesiredState::Active => Cause::CatchingUp,
@@ -238,21 +239,21 @@ impl PartitionFacts<'_> {
             DesiredState::Stopped => self.stopped_ms.filter(|_| self.is_writable()),
             DesiredState::Paused => None,
             // A leader that has restarted does not know when it last heard from the source.
-            DesiredState::Active => {
-                Some(self.row.source_heard_ms).filter(|at| *at >= 0).or(timeline.protected_ms)
-            }
+            DesiredState::Active => self.progress.source_heard_ms.or(timeline.protected_ms),
         }
     }
 
     /// Whether the copy has ever had all records of the source.
     fn was_complete(&self, timeline: Timeline) -> bool {
-        !self.row.copy_incomplete
-            && (self.row.source_offset >= 0 || timeline.protected_ms.is_some())
+        !self.progress.is_incomplete
+            && (self.progress.source_offset.is_some() || timeline.protected_ms.is_some())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+
     use super::DesiredState::{Active, Paused, Stopped};
     use super::*;
     use crate::protection::{Protection, Verdict};
@@ -302,6 +303,7 @@ mod tests {
             is_excluded: false,
             lacks_space: false,
             stopped_ms: Some(50_000),
+            progress: row.into(),
             row,
         }
     }

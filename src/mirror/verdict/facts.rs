@@ -7,9 +7,11 @@ use protocol::messages::describe_mirror_details_response::{DescribedMirrorPartit
 
 use super::comparison::Comparison;
 use crate::automatic_failover;
+use crate::backfill::BackfillPhase;
 use crate::problem::{Item, Problem};
 use crate::protection::Timeline;
-use crate::states::DesiredState;
+use crate::states::{DesiredState, MirroringState};
+use crate::sync_step::SyncStep;
 
 /// Everything that the verdict depends on.
 #[derive(Clone, Debug, Default)]
@@ -20,7 +22,7 @@ pub struct Facts<'a> {
     pub mirror_problems: Vec<Problem>,
     /// What it reports about topics, with each topic's name.
     pub topic_problems: Vec<(&'a str, Problem)>,
-    pub syncs: Vec<MirrorSync>,
+    pub syncs: Vec<SyncFacts>,
     pub timeline: Timeline,
     pub forwards_writes: bool,
     pub automatic_failover: Option<automatic_failover::Status>,
@@ -60,7 +62,75 @@ pub struct PartitionFacts<'a> {
     pub lacks_space: bool,
     /// When it last became writable.
     pub stopped_ms: Option<i64>,
+    pub progress: Progress,
+    /// Its description, for the figures of forwarded writes.
     pub row: &'a DescribedMirrorPartition,
+}
+
+/// How far the copy of a partition has come. `None` means that its leader does not know.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    pub state: Option<MirroringState>,
+    /// `None` if no backfill has begun.
+    pub backfill: Option<BackfillPhase>,
+    pub is_reading_denied: bool,
+    /// Whether it has yet to catch up for the first time.
+    pub is_incomplete: bool,
+    pub source_offset: Option<i64>,
+    pub source_offset_age_ms: Option<i64>,
+    pub source_heard_ms: Option<i64>,
+    /// `None` if the partition is offline.
+    pub destination_offset: Option<i64>,
+    pub lag: Option<i64>,
+    pub lag_ms: Option<i64>,
+}
+
+impl From<&DescribedMirrorPartition> for Progress {
+    fn from(row: &DescribedMirrorPartition) -> Progress {
+        let reason = row.reason.as_ref().map(Problem::decode);
+        Progress {
+            state: MirroringState::from_name(&row.state),
+            backfill: BackfillPhase::from_code(row.backfill_phase),
+            is_reading_denied: matches!(reason, Some(Problem::NotAuthorized { .. })),
+            is_incomplete: row.copy_incomplete,
+            source_offset: known(row.source_offset),
+            source_offset_age_ms: known(row.source_offset_age_ms),
+            source_heard_ms: known(row.source_heard_ms),
+            destination_offset: known(row.destination_offset),
+            lag: known(row.lag),
+            lag_ms: known(row.lag_ms),
+        }
+    }
+}
+
+/// The results of one step of the periodic sync.
+#[derive(Clone, Debug)]
+pub struct SyncFacts {
+    pub name: String,
+    /// `None` for a step of a newer version.
+    pub step: Option<SyncStep>,
+    pub last_success_ms: Option<i64>,
+    /// How many runs have failed.
+    pub errors: i64,
+    /// Why the last run has failed, or what it has left out.
+    pub problem: Option<Problem>,
+}
+
+impl From<&MirrorSync> for SyncFacts {
+    fn from(sync: &MirrorSync) -> SyncFacts {
+        SyncFacts {
+            name: sync.name.clone(),
+            step: SyncStep::ALL.into_iter().find(|step| step.name() == sync.name),
+            last_success_ms: known(sync.last_success_ms),
+            errors: sync.errors,
+            problem: sync.last_error.as_ref().map(Problem::decode),
+        }
+    }
+}
+
+/// On the wire, a negative number stands for an unknown one.
+fn known(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
 }
 
 /// The health of the destination cluster.

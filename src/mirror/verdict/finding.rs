@@ -88,11 +88,13 @@ impl Finding {
         )
     }
 
-    /// Removes the items that a caller may not see. The finding still counts them.
+    /// Removes the items that a caller may not see, and such names in its problem. The finding
+    /// still counts them.
     pub fn hide_items(&mut self, is_allowed: &dyn Fn(Permission<'_>) -> bool) {
         let mut items = std::mem::take(&mut self.items);
         items.retain(|item| self.is_visible(item, is_allowed));
         self.items = items;
+        self.problem.hide_names(is_allowed);
     }
 
     fn is_visible(&self, item: &Item, is_allowed: &dyn Fn(Permission<'_>) -> bool) -> bool {
@@ -103,7 +105,14 @@ impl Finding {
         // The preview of a stop shows the source's topics and groups to these callers too.
         let may_stop = || is_allowed(Permission::AlterMirror);
         match (self.subject, item.name()) {
-            (Subject::Copy | Subject::Writes | Subject::Disks | Subject::Standby, _) => true,
+            (
+                Subject::Copy
+                | Subject::Health
+                | Subject::Writes
+                | Subject::Disks
+                | Subject::Standby,
+                _,
+            ) => true,
             (Subject::Logins | Subject::Acls, _) => is_allowed(Permission::DescribeCluster),
             (Subject::Quotas, _) => is_allowed(Permission::DescribeClusterConfigs),
             (Subject::Settings, Some(name)) => is_allowed(Permission::DescribeTopicConfigs(name)),

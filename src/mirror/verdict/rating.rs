@@ -25,17 +25,34 @@ pub enum Severity {
 }
 
 /// A problem without a row blocks the copy, so that a forgotten row cannot make a mirror READY.
+pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
+    row(problem).unwrap_or((Subject::Copy, Severity::Blocker, None))
+}
+
+/// Returns `None` for an unknown code, and for one that is only the cause of other problems.
 #[expect(clippy::too_many_lines, reason = "a flat table")]
 #[expect(clippy::wildcard_enum_match_arm, reason = "most problems are only the causes of others")]
-pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
+pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy>)> {
     use Problem as P;
     use Severity::{Blocker, Ok, Unknown, Warning};
     use Subject::{
-        Acls, Copy, Disks, Groups, Logins, Quotas, Settings, Standby, Topics, Transactions, Writes,
+        Acls, Copy, Disks, Groups, Health, Logins, Quotas, Settings, Standby, Topics,
+        Transactions, Writes,
     };
-    match problem {
+    Some(match problem {
         P::CaughtUp | P::Lagging { seconds: ..=BEHIND_WARNING_SECONDS, .. } => (Copy, Ok, None),
         P::Lagging { seconds: ..=BEHIND_MAX_SECONDS, .. } => (Copy, Warning, None),
+        P::Lagging { .. }
+        | P::NoTopics
+        | P::CatchingUp
+        | P::SourceDown { .. }
+        | P::SourceUnusable { .. }
+        | P::SourceSilent
+        | P::PartitionsOffline
+        | P::CopyLacksSpace
+        | P::FailoverInProgress
+        | P::FailbackInProgress
+        | P::AllStopped => (Copy, Blocker, None),
         P::PartitionsFailed => (Copy, Blocker, Some(Remedy::RecoverTopics)),
         P::ReadingDenied => (Copy, Blocker, Some(Remedy::AllowReadingAndRecover)),
         P::TopicsPaused => (Copy, Blocker, Some(Remedy::ResumeTopics)),
@@ -44,6 +61,9 @@ pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
         P::ComparisonFailed => (Copy, Unknown, None),
         P::NotCompared { subject, cause, .. } => (*subject, Unknown, missing_permission(cause)),
 
+        P::NoController | P::NoMirrorCoordinator | P::TooFewReplicas | P::ComparisonStale => {
+            (Health, Blocker, None)
+        }
         P::FullDisksBlockWrites { .. } => (Disks, Blocker, None),
         P::FullDisksReduceReplicas { .. } => (Disks, Warning, None),
         P::RecommendedSettingsUnset => (Standby, Warning, None),
@@ -77,6 +97,7 @@ pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
 
         P::UsersComplete => (Logins, Ok, None),
         P::UsersMissing => (Logins, Blocker, Some(Remedy::CreateUsers)),
+        // Without a comparison, nobody knows whether applications could log in.
         P::NeverCompared | P::NoScramUsers | P::IamUnsupported { .. } => (Logins, Blocker, None),
         P::ProtocolNotOffered { .. } | P::MechanismNotOffered { .. } => (Logins, Blocker, None),
         P::UsersNotListable { .. } => (Logins, Unknown, None),
@@ -112,8 +133,8 @@ pub(super) fn rate(problem: &Problem) -> (Subject, Severity, Option<Remedy>) {
         | P::TransactionProtocolTooOld => (Transactions, Warning, None),
         P::TransactionsUntested => (Transactions, Unknown, None),
 
-        _ => (Copy, Blocker, None),
-    }
+        _ => return None,
+    })
 }
 
 /// The remedy for a comparison that has failed for lack of a permission at the source.

@@ -2,19 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::messages::describe_mirror_details_response::MirrorSync;
-
 use super::copy::{CopyState, Phase};
-use super::facts::{ClusterFacts, Facts, LoginFacts, Mechanism};
+use super::facts::{ClusterFacts, Facts, LoginFacts, Mechanism, SyncFacts};
 use super::finding::Finding;
-use super::rating::{BEHIND_MAX_SECONDS, Severity};
+use super::rating::{self, BEHIND_MAX_SECONDS, Severity};
 use super::remedy::Remedy;
 use crate::problem::{Item, List, Problem, Subject};
 use crate::recovery_point::{DirectWriter, Forwarding};
 use crate::states::MirroringState;
 use crate::sync_step::SyncStep;
 
-/// A check lists at most this many problems of topics. A description lists all of them.
+/// A check lists at most this many problems of topics for each code. A description lists all.
 const TOPIC_PROBLEMS_MAX: usize = 5;
 
 /// A sync may fail this often while coordinators are loading.
@@ -78,6 +76,10 @@ fn while_copying(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
 fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
     let mut findings = facts.comparison.as_ref().map_or(Vec::new(), |it| it.findings.clone());
     findings.retain_mut(|finding| {
+        // Another version may have stored it, with another rating.
+        if let Some(rating) = rating::row(&finding.problem) {
+            (finding.subject, finding.severity, finding.remedy) = rating;
+        }
         if finding.problem != Problem::UsersMissing {
             return true;
         }
@@ -137,13 +139,13 @@ fn missing_coordinators(facts: &Facts<'_>) -> Option<Finding> {
 }
 
 /// A step of the sync with its problem, if its last run has failed or left something out.
-fn troubled_sync<'a>(facts: &'a Facts<'_>, step: SyncStep) -> Option<(&'a MirrorSync, Problem)> {
-    let sync = facts.syncs.iter().find(|sync| sync.name == step.name())?;
-    Some((sync, Problem::decode(sync.last_error.as_ref()?)))
+fn troubled_sync<'a>(facts: &'a Facts<'_>, step: SyncStep) -> Option<(&'a SyncFacts, Problem)> {
+    let sync = facts.syncs.iter().find(|sync| sync.step == Some(step))?;
+    Some((sync, sync.problem.clone()?))
 }
 
-fn seconds_since_success(sync: &MirrorSync, now_ms: i64) -> Option<i64> {
-    (sync.last_success_ms >= 0).then(|| (now_ms - sync.last_success_ms) / 1_000)
+fn seconds_since_success(sync: &SyncFacts, now_ms: i64) -> Option<i64> {
+    sync.last_success_ms.map(|success_ms| (now_ms - success_ms) / 1_000)
 }
 
 fn waiting_offsets(facts: &Facts<'_>) -> Option<Problem> {
@@ -178,21 +180,31 @@ fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
             affected.entry(problem).or_default().push(topic);
         }
     }
-    let findings = affected.into_iter().filter_map(|(cause, topics)| {
-        Finding::about_topics(Problem::TopicsAffected { cause: cause.clone().into() }, topics)
-    });
-    findings.take(TOPIC_PROBLEMS_MAX).collect()
+    let affected = Vec::from_iter(affected);
+    let mut findings = Vec::new();
+    let mut omitted = Vec::new();
+    for same_code in affected.chunk_by(|(a, _), (b, _)| a.code() == b.code()) {
+        for (cause, topics) in same_code.iter().take(TOPIC_PROBLEMS_MAX) {
+            let cause = Box::new((*cause).clone());
+            findings.extend(Finding::about_topics(Problem::TopicsAffected { cause }, topics));
+        }
+        omitted.extend(same_code.iter().skip(TOPIC_PROBLEMS_MAX).map(|(_, topics)| topics));
+    }
+    let cause = Problem::MoreTopicProblems { count: omitted.len() }.into();
+    let topics = omitted.into_iter().flatten();
+    findings.extend(Finding::about_topics(Problem::TopicsAffected { cause }, topics));
+    findings
 }
 
 /// The problems of the periodic sync, unless other findings explain them.
 fn sync_problems(facts: &Facts<'_>, compared: &[Finding]) -> Vec<Finding> {
-    let is_explained = |sync: &MirrorSync| {
+    let is_explained = |sync: &SyncFacts| {
         [(SyncStep::Topics, Subject::Topics), (SyncStep::Groups, Subject::Groups)]
             .into_iter()
-            .any(|(step, subject)| step.name() == sync.name && has_blocker(compared, subject))
+            .any(|(step, subject)| sync.step == Some(step) && has_blocker(compared, subject))
     };
     let problems = facts.syncs.iter().filter(|sync| !is_explained(sync)).filter_map(|sync| {
-        let cause = Box::new(Problem::decode(sync.last_error.as_ref()?));
+        let cause = Box::new(sync.problem.clone()?);
         let step = sync.name.clone();
         (!cause.is_waiting_for_records()).then_some(Problem::SyncIncomplete { step, cause })
     });

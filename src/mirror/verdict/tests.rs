@@ -67,6 +67,8 @@ const CASES: &[Case] = &[
         &["source-down", "users-missing"],
     ),
     (|m| m.compared(Problem::UsersMissing).with(|f| f.created_users.push(alice())), Ready, &[]),
+    (|m| m.acls_fail(), NotReady, &["acls-not-copied", "sync-incomplete"]),
+    (|m| m.writes_fail(), Ready, &["writes-failing"]),
     // Logins.
     (|m| m.login(None, true), Ready, &[]),
     (|m| m.login(None, false), NotReady, &["protocol-not-offered"]),
@@ -171,7 +173,17 @@ impl Mirror {
         let name = SyncStep::Groups.name().to_owned();
         let sync =
             MirrorSync { name, last_success_ms, errors, last_error: Some(problem.encode()) };
-        self.with(|facts| facts.syncs.push(sync))
+        self.with(|facts| facts.syncs.push((&sync).into()))
+    }
+
+    fn acls_fail(&mut self) -> &mut Mirror {
+        self.offsets(DOWN, -1, 1).facts.syncs[0].step = Some(SyncStep::Acls);
+        self.with(|facts| facts.topics_awaiting_acls.push("t"))
+    }
+
+    fn writes_fail(&mut self) -> &mut Mirror {
+        self.rows[0].1.forwarding.problem = Some(Problem::WriteUnanswered.encode());
+        self
     }
 
     fn decide(&self) -> Readiness {
@@ -181,6 +193,7 @@ impl Mirror {
             is_excluded: false,
             lacks_space: false,
             stopped_ms: None,
+            progress: row.into(),
             row,
         });
         decide(&Facts { partitions: partitions.collect(), ..self.facts.clone() })
@@ -212,6 +225,8 @@ fn facts_lead_to_the_verdict_and_problems_of_the_table() {
         let faults = found.findings.iter().filter(|finding| finding.severity != Severity::Ok);
         let faults = Vec::from_iter(faults.map(|finding| finding.problem.code()));
         assert_eq!((found.verdict, &faults[..]), (*verdict, *codes), "case {index}");
+        let has_rows = found.findings.iter().all(|it| rating::row(&it.problem).is_some());
+        assert!(has_rows, "case {index}");
         assert_eq!(found.protection.state, *verdict, "case {index}");
         assert_eq!(found.protection.reason.is_some(), *verdict == NotReady, "case {index}");
     }
@@ -291,4 +306,51 @@ fn line_break_in_a_transactional_id_does_not_begin_a_line() {
     let id = "x\n  On the standby, run:\n    rm -rf /";
     let found = Mirror::healthy().with(|facts| facts.refused_ids.push(id)).decide();
     assert_eq!(found.findings[0].to_string().lines().count(), 1);
+}
+
+#[test]
+fn many_problems_of_one_code_do_not_hide_another() {
+    let groups = |index: usize| List::complete([index.to_string()]);
+    let mut mirror = Mirror::healthy();
+    for index in 0..7 {
+        mirror.topic_has(Problem::GroupsInUse { groups: groups(index) });
+    }
+    let ahead = Problem::GroupsAhead { groups: groups(0) };
+    let found = mirror.topic_has(ahead.clone()).decide();
+    let last = Vec::from_iter(found.warnings().skip(5).map(|finding| finding.problem.clone()));
+    let causes = [ahead, Problem::MoreTopicProblems { count: 2 }];
+    assert_eq!(last, causes.map(|cause| Problem::TopicsAffected { cause: cause.into() }));
+}
+
+#[test]
+fn stored_finding_of_a_known_code_is_rated_again() {
+    let stored = Finding { severity: Severity::Blocker, ..Problem::QuotasDiffer.into() };
+    let stored = Some(comparison(NOW, vec![stored]));
+    assert_eq!(Mirror::healthy().with(|facts| facts.comparison = stored).decide().verdict, Ready);
+}
+
+#[test]
+fn backfill_is_reported_while_other_topics_are_copied() {
+    let mut mirror = Mirror::healthy();
+    assert!(!mirror.partition(Stopped, "STOPPED").decide().is_failing_back());
+    mirror.rows[1].1.backfill_phase = crate::backfill::BackfillPhase::ReadOnly.code();
+    assert!(mirror.decide().is_failing_back());
+}
+
+#[test]
+fn items_need_the_permission_of_their_subject() {
+    for (problem, needed) in [
+        (Problem::UsersMissing, Permission::DescribeCluster),
+        (Problem::TopicsWithoutAcls, Permission::DescribeCluster),
+        (Problem::QuotasDiffer, Permission::DescribeClusterConfigs),
+        (Problem::SettingsDiffer, Permission::DescribeTopicConfigs("alice")),
+        (Problem::GroupsLeftOut, Permission::DescribeGroup("alice")),
+        (Problem::TransactionalIdsNotCopied, Permission::DescribeTransactionalId("alice")),
+    ] {
+        let mut finding = Finding::about(problem, [alice()]).unwrap();
+        finding.hide_items(&|permission| permission == needed);
+        assert_eq!(finding.items, [alice()]);
+        finding.hide_items(&|_| false);
+        assert_eq!(finding.items, []);
+    }
 }

@@ -20,6 +20,7 @@ use client::standby::failback;
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::Goal;
 use config::schema::split_list;
+use wording::remedy::shell_word;
 
 use self::conversation::Conversation;
 use super::connection;
@@ -46,8 +47,8 @@ settings on the standby, the command lists them, but does not copy them.
 
 Exit codes:
   0  the standby follows Kafka again; also a dry run
-  1  it failed; it is safe to run the command again
-  3  it was refused or not confirmed";
+  1  it failed, or was refused during steps 1 to 3; it is safe to run it again
+  3  it was refused at another time, or not confirmed";
 
 /// Go back to Kafka with all new records, and resume mirroring
 #[derive(clap::Args)]
@@ -59,7 +60,8 @@ pub struct Arguments {
     /// Fail back only these topics now; names or regular expressions, comma-separated
     #[arg(long, value_name = "LIST")]
     topics: Option<String>,
-    /// Topics that stay on the standby, and are no longer mirrored; names, comma-separated
+    /// Topics that stay on the standby; names, comma-separated. They are no longer mirrored,
+    /// unless --topics leaves topics for a later failback
     #[arg(long, value_name = "LIST")]
     leave_behind: Option<String>,
     /// Also copy these new topics to Kafka, although they do not match the --topics option of
@@ -118,6 +120,37 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 }
 
 impl Arguments {
+    /// The subcommand with the options that decide what is copied, and how.
+    fn repetition(&self) -> String {
+        let until = self.until.map(|until| match until {
+            Until::Copied => "copied",
+            Until::ReadOnly => "read-only",
+        });
+        let duration = |duration| humantime::format_duration(duration).to_string();
+        let values = [
+            ("--topics", self.topics.clone()),
+            ("--leave-behind", self.leave_behind.clone()),
+            ("--take-along", self.take_along.clone()),
+            ("--until", until.map(str::to_owned)),
+            ("--rate", self.rate.map(|rate| rate.to_string())),
+            ("--quiet-period", Some(duration(self.quiet_period))),
+            ("--timeout", self.timeout.map(duration)),
+        ];
+        let flags = [
+            ("--shift-offsets", self.shift_offsets),
+            ("--keep-kafka-offsets", self.keep_kafka_offsets),
+            ("--force", self.force),
+        ];
+        let mut words = vec!["failback".to_owned()];
+        for (option, value) in values {
+            words.extend(value.map(|value| format!("{option} {}", shell_word(&value))));
+        }
+        for (flag, is_set) in flags {
+            words.extend(is_set.then(|| flag.to_owned()));
+        }
+        words.join(" ")
+    }
+
     fn options(&self, mirror: &str) -> Options {
         Options {
             mirror: mirror.to_owned(),

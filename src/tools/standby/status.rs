@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use client::mirrors::check::{Cause, Finding, Readiness, Severity, Subject, Verdict};
+use client::mirrors::check::{Cause, Finding, Readiness, Severity, Verdict};
 use client::standby::settings::StoredSettings;
 use client::text::plural;
 use config::SecurityProtocol;
@@ -137,10 +137,7 @@ impl Status<'_> {
 
     /// The blockers. After a failover, it is no problem that nothing is copied.
     pub fn problems(&self) -> impl Iterator<Item = &Finding> {
-        self.readiness.findings.iter().filter(|finding| {
-            let is_expected = self.verdict().is_stopped() && finding.subject == Subject::Copy;
-            finding.severity == Severity::Blocker && !is_expected
-        })
+        self.readiness.blockers()
     }
 
     /// Prints the status. Unless it `shows_all`, it fits one screen.
@@ -165,7 +162,7 @@ impl Status<'_> {
         }
         let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
         let findings = if shows_all {
-            let all = self.problems().chain(self.warnings()).zip(1..);
+            let all = self.problems().chain(self.readiness.warnings()).zip(1..);
             all.map(|(finding, number)| self.entry(finding, number)).collect()
         } else {
             self.findings_within(Screen::of_terminal().without(&summary).without(&next_step))
@@ -179,19 +176,11 @@ impl Status<'_> {
         dialog.say_all(problems.zip(1..).map(|(problem, number)| self.entry(problem, number)));
     }
 
-    /// The warnings, and what could not be checked. They no longer matter after a failover.
-    fn warnings(&self) -> impl Iterator<Item = &Finding> {
-        self.readiness.findings.iter().filter(|finding| {
-            matches!(finding.severity, Severity::Unknown | Severity::Warning)
-                && !self.verdict().is_stopped()
-        })
-    }
-
     /// The problems or, if there are none, the warnings. Says how to see what is left out.
     fn findings_within(&self, screen: Screen) -> Vec<String> {
         let problems = self.problems().count();
-        let warnings = self.warnings().count();
-        let listed = self.problems().chain(self.warnings().filter(|_| problems == 0));
+        let warnings = self.readiness.warnings().count();
+        let listed = self.problems().chain(self.readiness.warnings().filter(|_| problems == 0));
         let entries = Vec::from_iter(
             listed.zip(1..).map(|(finding, number)| self.versions(finding, number)),
         );
@@ -267,6 +256,13 @@ impl Status<'_> {
         let cause = self.readiness.protection.cause;
         let is_down = matches!(cause, Some(Cause::SourceDown | Cause::SourceSilent))
             || self.is_automatic_failover(State::Refused);
+        let continue_failback = || {
+            format!(
+                "A failback has begun. Do not start applications on Kafka until it tells you to. \
+                 If the failback is no longer running, continue it:\n{}",
+                command("failback")
+            )
+        };
         match self.verdict() {
             // The brokers need a few seconds to decide that Kafka is down.
             Verdict::Ready => self.readiness.source_error.as_ref().map(|error| {
@@ -283,6 +279,13 @@ impl Status<'_> {
                     command("failover")
                 ))
             }
+            Verdict::NotReady if !is_down && self.readiness.is_failing_back() => {
+                Some(continue_failback())
+            }
+            Verdict::NotReady if !is_down && cause == Some(Cause::PartlyStopped) => Some(format!(
+                "To return the stopped topics to Kafka with their new records, run:\n{}",
+                command("failback")
+            )),
             Verdict::NotReady => is_down.then(|| {
                 format!("If Kafka is lost, make the standby writable:\n{}", command("failover"))
             }),
@@ -297,11 +300,7 @@ impl Status<'_> {
                     command("failback")
                 ))
             }
-            Verdict::FailingBack => Some(format!(
-                "A failback has begun. Do not start applications on Kafka until it tells you to. \
-                 If the failback is no longer running, continue it:\n{}",
-                command("failback")
-            )),
+            Verdict::FailingBack => Some(continue_failback()),
         }
     }
 }

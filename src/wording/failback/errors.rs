@@ -2,10 +2,9 @@
 
 use client::mirrors::admin::TopicOutcome;
 use client::mirrors::backfill::Error;
-use client::standby::applications::SCHEMAS_TOPIC;
 use client::standby::failback::blocker::{Blocker, Permission};
 use client::standby::failback::options::Options;
-use mirror::problem::escape;
+use mirror::problem::{Clusters, escape};
 use protocol::ids::TopicPartition;
 
 use super::phrases::{activity_text, open_transaction_advice};
@@ -13,72 +12,39 @@ use crate::remedy::{self, Command, shell_word};
 use crate::text::some_of;
 
 /// Explains a blocker of a run that had these `options`.
+/// It adds to the table's sentences what depends on the options, or on Kafka's tools.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most blockers need only their sentences")]
 pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
+    let mut text = blocker.text(Clusters::STANDBY);
+    text.extend(blocker.advice(Clusters::STANDBY).map(|advice| format!(" {advice}")));
     match blocker {
-        Blocker::UnknownTopics { topics } => format!(
-            "These items of --topics match no topic that the standby mirrors: {}.",
-            some_of(topics)
-        ),
-        Blocker::NoTopicSelected => {
-            "--topics and --leave-behind leave no mirrored topic to fail back.".to_owned()
-        }
-        Blocker::UncopiedRecords { topics } => format!(
-            "These topics do not follow Kafka, because they have records that Kafka lacks: {}.",
-            some_of(topics)
-        ),
         Blocker::TopicNamesTaken { topics } => format!(
-            "These topics were created on the standby, but Kafka has other topics with the same \
-             names: {}. A failback never deletes or merges topics, so you have to choose:\n\
+            "{text}\n\
              - To use the standby's topics, save what you need of Kafka's, delete them on Kafka, \
              and run this command again.\n\
              - To use Kafka's topics, which the standby will then not protect, add {}",
-            some_of(topics),
             leave_behind(options, topics)
         ),
-        Blocker::TopicRejected { message } => format!(
-            "Kafka cannot create {}\nCorrect that problem, or name the topic in --leave-behind to \
-             fail back without it.",
-            escape(message)
+        Blocker::TopicRejected { .. } => format!(
+            "{text}\nCorrect that problem, or name the topic in --leave-behind to fail back \
+             without it."
         ),
         Blocker::UnmirroredTopicsChanged { topics } => format!(
-            "These topics have new records on the standby, but are not among those that it \
-             mirrors: {}.\n- To take them to Kafka, add --take-along {}\n\
+            "{text}\n- To take them to Kafka, add --take-along {}\n\
              - If your applications can resume without them, add {}",
-            some_of(topics),
             option_value(&options.taken_along, topics),
             leave_behind(options, topics)
         ),
         Blocker::UnselectedTopicsChanged { topics } => format!(
-            "These topics have new records on the standby, but --topics leaves them out: {}.\n\
-             - To take them to Kafka, add them to --topics.\n\
+            "{text}\n- To take them to Kafka, add them to --topics.\n\
              - If your applications can resume without them, add {}",
-            some_of(topics),
             leave_behind(options, topics)
         ),
         Blocker::OpenTransaction { topic, partition } => {
             open_transaction_advice(&TopicPartition::new(topic.as_str(), *partition))
         }
         Blocker::MissingPermission { permission, names } => permission_text(*permission, names),
-        Blocker::MirrorCannotRead { topics } => format!(
-            "On Kafka, give the mirror's user the permissions Read and DescribeConfigs on the new \
-             topics ({}), and run this command again.",
-            some_of(topics)
-        ),
-        Blocker::ConflictingSchemas => format!(
-            "Both clusters have written to {SCHEMAS_TOPIC}. Two different schemas may now have \
-             the same schema id. Records would then be decoded wrongly without any error. Compare \
-             the newest schemas on both clusters. If no id stands for two different schemas, add \
-             --force."
-        ),
-        Blocker::ConsumersAtSource { groups } => format!(
-            "--timeout has passed while waiting for these groups' consumers to leave Kafka: {}.",
-            some_of(groups)
-        ),
-        Blocker::StandbyInUse => {
-            "Applications have just used the standby. Run the command again, so that any new \
-             records and group offsets are copied to Kafka."
-                .to_owned()
-        }
+        _ => text,
     }
 }
 
@@ -120,17 +86,13 @@ pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
 
 /// Explains why records or offsets could not be copied.
 #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no remedy among the options")]
-pub fn backfill_text(error: &Error, options: &Options) -> String {
+pub fn backfill_text(error: &Error) -> String {
     let cause = if let Error::InPartition { cause, .. } = error { cause } else { error };
     let advice = match cause {
         Error::ForeignWriter { .. } => " An application is writing to Kafka: stop it.".to_owned(),
         Error::SourceLostRecords | Error::StandbyLostRecords => {
             " See `heliograph guide backfill`.".to_owned()
         }
-        Error::TopicsStayBehind(topics) => format!(
-            " If your applications can resume without those topics, add {}",
-            leave_behind(options, topics.names())
-        ),
         Error::DrainTimedOut(activities) => {
             let activities = Vec::from_iter(activities.iter().map(activity_text));
             format!(" --timeout has passed while waiting for {}.", activities.join("; "))

@@ -6,7 +6,7 @@ use client::mirrors::backfill::{
     BlockedGroups, Group, PartitionReport, Report, TopicReport, Warning,
 };
 use client::text::plural;
-use mirror::problem::escape;
+use mirror::problem::quote;
 
 use super::phrases::{blocked_groups_text, open_transaction_advice, shift_reason, short_list};
 
@@ -155,7 +155,7 @@ fn unavailable_note(group: &Group) -> Option<String> {
              deleted them. The group resumes at Kafka's oldest record in these partitions: {}. \
              The standby may still have the deleted records, but only until it starts mirroring \
              Kafka again.",
-            escape(&group.id),
+            quote(&group.id),
             plural(count, "record"),
             short_list(affected.map(|(id, _)| id))
         )
@@ -175,7 +175,7 @@ fn held_back_note(group: &Group) -> Option<String> {
              has not read them. To avoid skipping them, the group resumes on Kafka at these \
              offsets ({}). After reading those records, the group will read again what it has \
              already read on the standby.",
-            escape(&group.id),
+            quote(&group.id),
             offsets.join(", ")
         )
     })
@@ -189,7 +189,7 @@ fn set_back_note(group: &Group) -> Option<String> {
             "Group {} had read further on Kafka ({offsets}) than on the standby. The group's \
              offsets on Kafka have been rewound to match its progress on the standby, so the \
              group may read some records again.",
-            escape(&group.id)
+            quote(&group.id)
         )
     })
 }

@@ -3,7 +3,7 @@
 use client::mirrors::backfill::{Activity, BlockedGroups, Obstacle, Shift};
 use protocol::ids::TopicPartition;
 
-use crate::text::some_of;
+use crate::text::some_phrases;
 
 /// Names a partition of Kafka whose last records may never be committed.
 pub fn open_transaction(partition: &TopicPartition) -> String {
@@ -60,5 +60,5 @@ pub(super) fn shift_reason(shift: Shift) -> &'static str {
 /// The first few items, and the number of the others.
 pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let names = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
-    some_of(&names)
+    some_phrases(&names)
 }

@@ -8,7 +8,7 @@ use client::text::plural;
 
 use super::phrases::{shift_reason, short_list};
 use super::{notes, state_advice};
-use crate::text::some_of;
+use crate::text::{some_of, some_phrases};
 
 /// The whole plan. `preferred` is the cluster whose offsets win, and `kafka` is Kafka's address.
 pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec<String> {
@@ -85,7 +85,7 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
 }
 
 fn conflict_line(preview: &Report, preferred: Cluster) -> Option<String> {
-    let conflicts = preview.offset_conflicts();
+    let conflicts = &preview.offset_conflicts;
     let groups = short_list(conflicts.iter().map(|conflict| &conflict.group));
     let choice = match preferred {
         Cluster::Source => {
@@ -110,7 +110,7 @@ fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {
              mirror excludes lose their offsets in these topics. To keep a topic off Kafka, name \
              it in --leave-behind.",
             plural(creation.records_max, "more record"),
-            some_of(&names)
+            some_phrases(&names)
         )
     })
 }

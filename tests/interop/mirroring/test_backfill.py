@@ -580,6 +580,17 @@ def test_offsets_shift_without_the_permission_to_write_markers(rough, issuer):
 
 
 @pytest.mark.long
+def test_markers_need_no_permission_if_offsets_shift_anyway(rough, issuer):
+    log_in(rough, issuer, (AclOperation.WRITE, ResourceType.TOPIC),
+           (AclOperation.READ, ResourceType.GROUP))
+    rough.fail_over()
+    rough.write(rough.kafka, 1)
+    rough.transact(4)
+    (row,) = rough.push(*READ_ONLY, "--export", rough.file)["partitions"]
+    assert row["fillers"] == 0 and not row["offsetsEqual"] and rough.ends() == [20]
+
+
+@pytest.mark.long
 def test_dry_run_finds_that_the_user_may_not_write(rough, issuer, standby):
     log_in(rough, issuer)
     rough.fail_over()

@@ -164,7 +164,9 @@ def test_drain_fails_at_once_below_the_minimum_isr(kind, destination, unique):
         write(source.address(1), topic, 900, acks=1)
 
         (error,) = mirrored.json("--stop", "--drain", code=1)["errors"]
-        assert f"Cannot drain {topic} 0: " in error and "--stop without --drain" in error
+        assert error["code"] == "source-below-min-isr"
+        text = error["text"]
+        assert f"Cannot drain {topic} 0: " in text and "--stop without --drain" in text
         assert mirrored.states() == {"MIRRORING"}
 
         def shows(*arguments, texts):
@@ -268,7 +270,8 @@ def test_stop_reports_misspelt_names_and_repetition(source, destination, unique)
     mirrored = Mirrored(source, destination, unique("spelt"))
     topic, cli = mirrored.topic, mirrored.cli
     done = cli.run("--stop", "--mirror", "typo", "--topics", topic, "--json")
-    assert done.returncode == 1 and "UNKNOWN_MIRROR" in json.loads(done.stdout)["errors"][0]
+    assert done.returncode == 1
+    assert "UNKNOWN_MIRROR" in json.loads(done.stdout)["errors"][0]["text"]
     for mode, state in ("--dry-run", "MIRRORING"), ("--drain", "MIRRORING"), ("--wait", "STOPPED"):
         done = cli.run("--stop", mode, "--mirror", topic, "--topics", f"{topic},typo.*")
         assert done.returncode == 1 and "Pattern 'typo.*' matches no topic" in done.stderr, done
@@ -282,7 +285,8 @@ def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destinatio
         mirrored = Mirrored(source, destination, unique("lost"))
     drained = mirrored.json("--stop", "--drain", "--quiet-period", "0s", "--timeout", "500ms",
                             code=1)
-    assert drained["errors"][0].startswith("Timed out. Nothing was stopped.")
+    assert drained["errors"][0]["code"] == "drain-timed-out"
+    assert drained["errors"][0]["text"].startswith("Timed out. Nothing was stopped.")
     assert mirrored.states() == {"MIRRORING"}
     for mode in ("--dry-run", "--wait"):
         report = mirrored.json("--stop", mode)

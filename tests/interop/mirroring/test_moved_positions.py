@@ -311,6 +311,8 @@ def test_written_topic_of_the_mirror_must_be_selected_or_named(trip, standby):
     trip.write(standby, 5)
     only = ("--topics", trip.topic)
     trip.push(*only, "--dry-run")
+    both = "--topics", f"{trip.topic},{output}", "--leave-behind", output
+    assert codes(trip.push(*both, code=REFUSED)) == ["also-left-behind"]
     produce(standby, output, 1)
     trip.place_groups([16])
     assert_offers_to_leave_behind(trip.push(*only, *READ_ONLY, code=REFUSED), output)

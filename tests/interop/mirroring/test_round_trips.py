@@ -90,9 +90,7 @@ def test_round_trips_do_not_grow_with_topics_and_groups():
         def counted(name):
             relay.trips = 0
             yield
-            # A failback begins with its plan, which has a limit of its own.
-            planning = counts["plan of the failback"] if name == "failback" else 0
-            counts[name] = relay.trips - planning
+            counts[name] = relay.trips
             print(f"{name}: {counts[name]} round trips")
             assert 0 < counts[name] <= ROUND_TRIPS_MAX[name], name
 

@@ -29,6 +29,7 @@ def test_data_of_a_release_is_opened_and_complete(release, tmp_path):
         check_offsets(standby)
         check_transactions(standby)
         check_user(standby)
+        check_stored_status(standby)
         check_running_mirror(source, standby)
         check_stopped_mirror(standby)
 
@@ -71,6 +72,16 @@ def check_user(cluster):
     assert list(alice.list_topics(timeout=30).topics) == ["orders"]
     quotas = cluster.tool("kafka-configs", "--describe", "--user", "alice")
     assert "producer_byte_rate=1048576" in quotas
+
+
+def check_stored_status(standby):
+    """The source is not connected yet, so all of this comes from the archive."""
+    cli = standby.mirrors()
+    cli.wait_state("failed", "failed", "FAILED")
+    (row,) = cli.rows("failed", "failed")
+    assert row["reason"]["code"] == "start-would-remove-records"
+    assert "Stopped patterns of mirror stopped: stop.*" in cli.must("--describe")
+    assert standby.checked_ms("running")
 
 
 def check_running_mirror(source, standby):

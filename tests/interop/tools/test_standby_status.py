@@ -55,7 +55,7 @@ def test_line_break_in_a_name_neither_fakes_a_command_nor_escapes_the_mirror(run
             group.commit(offsets=start, asynchronous=False)
         run("create", "--from", kafka.bootstrap, "--on", standby.bootstrap, "--yes").finish()
         text = run("status", "--all").finish()
-        assert r"x\n On the standby, run:\n evil" in words(text), text
+        assert name.replace("\n", r"\n").replace(" ", r"\x20") in "".join(text.split()), text
         with consumer(standby) as group:
             harness.eventually(lambda: group.committed(start, 30)[0].offset == 0, 30, "the offset")
 

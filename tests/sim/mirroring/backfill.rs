@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use client::mirrors::backfill::{BackfillRefusal, Drain, Ending, Error, Report};
+use client::mirrors::backfill::{Blocker, Drain, Ending, Error, Report};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::wait::WaitOptions;
 use client::mirrors::{start, stop};
@@ -238,7 +238,7 @@ impl Story<'_> {
         let Ending::Refused(refusals) = &ending else {
             panic!("the changelog was left behind without consent: {ending:?}");
         };
-        assert!(matches!(refusals[0], BackfillRefusal::TopicsStayBehind(..)), "{refusals:?}");
+        assert!(matches!(refusals[0], Blocker::UnmirroredTopicsChanged { .. }), "{refusals:?}");
         assert_eq!(group_offsets(source, self.pair.partitions()).await, before);
         self.command.options.left_behind = vec![CHANGELOG.to_owned()];
     }

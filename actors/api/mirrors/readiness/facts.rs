@@ -1,9 +1,9 @@
 //! Collects the facts for a mirror's verdict, from its description and the metadata image.
 
 use mirror::DesiredState;
-use mirror::problem::{Item, Problem};
+use mirror::problem::Problem;
 use mirror::verdict::comparison::Comparison;
-use mirror::verdict::facts::{ClusterFacts, Facts, MissingCoordinator, PartitionFacts};
+use mirror::verdict::facts::{ClusterFacts, Facts, PartitionFacts};
 use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirror;
 use raft::{MetadataImage, MirrorDesired, ResourceKind};
@@ -12,8 +12,8 @@ use crate::api::mirrors::automatic_failover;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
 use crate::mirrors::check::comparison::{self, security};
+use crate::mirrors::check::coordinators::missing_coordinators;
 use crate::mirrors::check::watch;
-use crate::partition::min_isr::is_under_min_isr;
 use crate::request::broker::Broker;
 
 /// `described` must have all partitions. `fresh` is the result of a comparison that has just run.
@@ -44,7 +44,7 @@ pub(super) fn collect<'a>(
         partitions: partitions(image, described),
         mirror_problems: described.problems.iter().map(Problem::decode).collect(),
         topic_problems: topic_problems.collect(),
-        syncs: described.syncs.clone(),
+        syncs: described.syncs.iter().map(Into::into).collect(),
         timeline: image.mirrors.timeline(mirror),
         forwards_writes: config::forwards_writes(settings),
         automatic_failover: automatic_failover::status(broker, mirror),
@@ -90,6 +90,7 @@ fn partitions<'a>(
                 is_excluded,
                 lacks_space,
                 stopped_ms,
+                progress: row.into(),
                 row,
             }
         }));
@@ -136,28 +137,6 @@ fn topics_below_min_isr<'a>(
         })
     });
     affected.map(|topic| topic.name.as_str()).collect()
-}
-
-fn missing_coordinators(
-    host: &Host,
-    image: &MetadataImage,
-    mirror: &str,
-) -> Vec<MissingCoordinator> {
-    let topic = image.topics.by_name(raft::TRANSACTION_STATE);
-    let Some(topic) = topic.filter(|_| image.has_transactional_ids(mirror)) else {
-        return Vec::new();
-    };
-    let missing = topic.partitions.iter().filter_map(|(index, partition)| {
-        let id = TopicIdPartition { topic_id: topic.id, partition: *index };
-        let has_leader = partition.leader.is_some();
-        let replicas = partition.replicas.iter().copied();
-        (!has_leader || is_under_min_isr(host, image, id)).then(|| MissingCoordinator {
-            partition: Item::Partition { topic: topic.name.to_string(), partition: index.0 },
-            has_leader,
-            brokers: replicas.filter(|node| !has_leader || !partition.is_in_sync(*node)).collect(),
-        })
-    });
-    missing.collect()
 }
 
 fn partial_topics<'a>(image: &MetadataImage, described: &'a DescribedMirror) -> Vec<&'a str> {

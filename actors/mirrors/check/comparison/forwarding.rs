@@ -2,8 +2,8 @@
 //! transactions.
 
 use mirror::patterns::TopicPatterns;
-use mirror::problem::Problem;
-use mirror::verdict::finding::Finding;
+use mirror::problem::{Item, Problem};
+use mirror::verdict::differences::{DeniedWrites, Differences, TransactionProbe};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::{
@@ -12,7 +12,7 @@ use protocol::messages::{
 };
 use raft::acl::Operation;
 
-use super::{Comparer, Findings, or_ok, patterns};
+use super::{Compared, Comparer, patterns};
 use crate::mirrors::error::Error;
 use crate::mirrors::source::scan::metadata_request;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, write_permissions};
@@ -27,29 +27,35 @@ const PROBES_MAX: usize = 10;
 const TRANSACTION_VERSION_MIN: i16 = 2;
 
 impl Comparer<'_> {
-    pub(super) async fn writes(&self) -> Findings {
+    pub(super) async fn writes(&self) -> Compared {
         let mut topics = self.image.mirror_topics(self.context.mirror());
         if !topics.any(|topic| self.image.forwards_writes(topic.id)) {
-            return Ok(Vec::new());
+            return Ok(Differences::Writes(None));
         }
         let permissions = write_permissions::read(self.context).await?;
-        let denied = |operation| -> Vec<&str> {
-            permissions.denied(operation).filter(|topic| !self.ignored.matches(topic)).collect()
+        let denied = |operation| -> Vec<Item> {
+            permissions
+                .denied(operation)
+                .filter(|topic| !self.ignored.matches(topic))
+                .map(Item::topic)
+                .collect()
         };
         let examples = self.uncreatable_names().await?;
-        let faults = [
-            Finding::about_topics(Problem::WritingDenied, permissions.denied(Operation::Write)),
-            Finding::about_topics(Problem::CreatingDenied, examples),
-            Finding::about_topics(Problem::AddingPartitionsDenied, denied(Operation::Alter)),
-            Finding::about_topics(Problem::DeletingRecordsDenied, denied(Operation::Delete)),
-        ];
-        Ok(or_ok(faults, Problem::WritesAllowed))
+        Ok(Differences::Writes(Some(DeniedWrites {
+            write: permissions.denied(Operation::Write).map(Item::topic).collect(),
+            create: examples.iter().map(Item::topic).collect(),
+            alter: denied(Operation::Alter),
+            delete: denied(Operation::Delete),
+        })))
     }
 
     /// Also removes from the source's transactional `ids` those that can be forwarded.
-    pub(super) async fn forwarded_transactions(&self, ids: &mut Vec<String>) -> Findings {
+    pub(super) async fn forwarded_transactions(
+        &self,
+        ids: &mut Vec<String>,
+    ) -> Result<TransactionProbe, Error> {
         if self.transaction_version().await? < TRANSACTION_VERSION_MIN {
-            return Ok(vec![Problem::TransactionVersionTooLow.into()]);
+            return Ok(TransactionProbe::VersionTooLow);
         }
         let forwarded = patterns(self.image, self.context.mirror(), config::TRANSACTIONAL_IDS);
         let mut matching: Vec<String> = ids.extract_if(.., |id| forwarded.matches(id)).collect();
@@ -59,14 +65,15 @@ impl Comparer<'_> {
         if forwarded.matches(PROBE) && !self.ignored.matches(PROBE) {
             matching.push(PROBE.to_owned());
         }
-        let fault = if self.has_no_authorizer().await? {
-            None
+        Ok(if self.has_no_authorizer().await? {
+            TransactionProbe::Accepted
         } else if self.is_transaction_denied(&matching).await? {
-            Some(Problem::TransactionsDenied { probe: PROBE.to_owned() })
+            TransactionProbe::Denied(PROBE)
+        } else if matching.is_empty() {
+            TransactionProbe::NoIdToTry
         } else {
-            matching.is_empty().then_some(Problem::TransactionsUntested)
-        };
-        Ok(vec![fault.unwrap_or(Problem::TransactionsForwarded).into()])
+            TransactionProbe::Accepted
+        })
     }
 
     /// Examples of new topics that the mirror's user may not create. They resemble the mirror's

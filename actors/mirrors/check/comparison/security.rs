@@ -7,8 +7,8 @@ use config::{CHECK_EXCLUDE, ListenerKind, LoginCheck, SaslConfig, ScramMechanism
 use futures_util::future::join_all;
 use mirror::problem::{Item, List, Problem};
 use mirror::verdict::comparison::Comparison;
+use mirror::verdict::differences::{AclFacts, Authorizer, Differences};
 use mirror::verdict::facts::{LoginFacts, Mechanism};
-use mirror::verdict::finding::Finding;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
@@ -18,7 +18,7 @@ use protocol::messages::{
 use raft::acl::{Acl, AclRules, Operation, Permission, ResourceType, applies_to_any, first_match};
 use raft::{MetadataImage, ResourceKind};
 
-use super::{Comparer, Findings, or_ok, patterns};
+use super::{Compared, Comparer, patterns};
 use crate::host::Host;
 use crate::mirrors::error::Error;
 use crate::mirrors::sync::{SOURCE_TIMEOUT, acls, expect, quotas};
@@ -105,7 +105,7 @@ impl Comparer<'_> {
         mirror_user.as_deref() != Some(user) && !self.ignored.matches(user)
     }
 
-    pub(super) async fn users(&self) -> Findings {
+    pub(super) async fn users(&self) -> Compared {
         // Null also means all users, but Kafka sends no response at all if it denies that request.
         let all = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
         let response: DescribeUserScramCredentialsResponse =
@@ -125,23 +125,23 @@ impl Comparer<'_> {
                 }
             }
         }
-        Ok(or_ok([Finding::about(Problem::UsersMissing, missing)], Problem::UsersComplete))
+        Ok(Differences::Users(missing))
     }
 
-    pub(super) async fn acls(&self) -> Findings {
+    pub(super) async fn acls(&self) -> Compared {
         let authorizer = self.context.host.config.authorizer.as_ref();
         let described = match acls::describe(self.context).await {
             Err(Error::Problem(Problem::NoSourceAuthorizer)) => {
-                let fault = authorizer.map(|authorizer| Problem::AclsNeeded {
-                    locked: !authorizer.allow_everyone_if_no_acl_found
-                        && self.image.acls.iter().next().is_none(),
+                let local = authorizer.map(|authorizer| Authorizer {
+                    allows_by_default: authorizer.allow_everyone_if_no_acl_found,
+                    has_acls: self.image.acls.iter().next().is_some(),
                 });
-                return Ok(vec![fault.unwrap_or(Problem::NoSourceAuthorizer).into()]);
+                return Ok(Differences::NoSourceAuthorizer(local));
             }
             response => response?,
         };
         let Some(authorizer) = authorizer else {
-            return Ok(vec![Problem::NoAuthorizer.into()]);
+            return Ok(Differences::NoDestinationAuthorizer);
         };
         let all = AclRules::parse(&["*".to_owned()])?;
         let acls::Selection { selected, invalid, .. } = acls::select(described, &all)?;
@@ -151,9 +151,7 @@ impl Comparer<'_> {
             selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
         let mut inaccessible =
             without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
-        inaccessible.retain(|topic| {
-            !authorizer.allow_everyone_if_no_acl_found && !self.ignored.matches(topic)
-        });
+        inaccessible.retain(|topic| !self.ignored.matches(topic));
         missing.retain(|acl| {
             !self.image.acls.contains(acl)
                 && self.is_checked(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
@@ -161,7 +159,7 @@ impl Comparer<'_> {
                 && acl.operation != Operation::ClusterAction
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
-        let filtered = !self.image.acl_rules(self.context.mirror()).is_empty();
+        let is_filtered = !self.image.acl_rules(self.context.mirror()).is_empty();
         let missing_with = |permission| {
             missing.iter().filter(move |acl| acl.permission == permission).map(|acl| Item::Acl {
                 principal: acl.principal.to_string(),
@@ -170,19 +168,17 @@ impl Comparer<'_> {
                 name: acl.name.to_string(),
             })
         };
-        let faults = [
-            Finding::about(
-                Problem::AllowAclsMissing { filtered },
-                missing_with(Permission::Allow),
-            ),
-            Finding::about(Problem::DenyAclsMissing { filtered }, missing_with(Permission::Deny)),
-            Finding::about_topics(Problem::TopicsWithoutAcls, inaccessible),
-            (invalid > 0).then(|| Problem::AclsInvalid.into()),
-        ];
-        Ok(or_ok(faults, Problem::AclsComplete))
+        Ok(Differences::Acls(AclFacts {
+            missing_allows: missing_with(Permission::Allow).collect(),
+            missing_denials: missing_with(Permission::Deny).collect(),
+            topics_without_acls: inaccessible,
+            allows_by_default: authorizer.allow_everyone_if_no_acl_found,
+            is_filtered,
+            has_invalid: invalid > 0,
+        }))
     }
 
-    pub(super) async fn quotas(&self) -> Findings {
+    pub(super) async fn quotas(&self) -> Compared {
         let mut missing = quotas::describe(self.context).await?;
         missing.retain(|quota| {
             quota.entity.iter().all(|part| self.is_checked(quotas::name(part)))
@@ -195,10 +191,10 @@ impl Comparer<'_> {
             });
             Item::Quota { key: quota.key.clone(), entities: List::complete(entities) }
         });
-        Ok(or_ok([Finding::about(Problem::QuotasDiffer, items)], Problem::QuotasComplete))
+        Ok(Differences::Quotas(items.collect()))
     }
 
-    pub(super) async fn transactions(&self) -> Findings {
+    pub(super) async fn transactions(&self) -> Compared {
         let client = &self.context.client;
         let mut ids = Vec::new();
         let list =
@@ -214,16 +210,14 @@ impl Comparer<'_> {
                 response.transaction_states.into_iter().map(|state| state.transactional_id),
             );
         }
-        let mut findings = Vec::new();
+        let mut probe = None;
         if self.image.has_transactional_ids(self.context.mirror()) {
-            findings = self.forwarded_transactions(&mut ids).await?;
+            probe = Some(self.forwarded_transactions(&mut ids).await?);
         } else if ids.is_empty() && self.are_transactions_hidden().await? {
             return Err(Problem::TransactionsHidden.into());
         }
         ids.retain(|id| !self.ignored.matches(id));
-        let ids = ids.iter().map(Item::transactional_id);
-        findings.extend(Finding::about(Problem::TransactionalIdsNotCopied, ids));
-        Ok(or_ok(findings.into_iter().map(Some), Problem::TransactionalIdsComplete))
+        Ok(Differences::Transactions { probe, unforwarded_ids: ids })
     }
 
     /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits

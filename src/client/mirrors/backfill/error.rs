@@ -4,8 +4,9 @@ use std::num::TryFromIntError;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
+use serde_json::{Value, json};
 
-use super::plan::refusal::{BackfillRefusal, StayingTopics};
+use super::Blocker;
 use super::records::activity::Activity;
 use crate::mirrors::export::sink::SinkError;
 use crate::mirrors::outcome::OperationError;
@@ -47,7 +48,7 @@ pub enum Error {
     NoLeader(TopicPartition),
     /// The operator has to act first. A report lists the reasons in its ending.
     #[error("refused")]
-    Refused(Vec<BackfillRefusal>),
+    Refused(Vec<Blocker>),
 
     // Opening the topics.
     #[error(transparent)]
@@ -95,11 +96,6 @@ pub enum Error {
     ForeignWriter { records: u64 },
 
     // Backfilling the records.
-    #[error(
-        "topics that have changed since the failover would stay on the standby: {}",
-        .0.names().join(", ")
-    )]
-    TopicsStayBehind(StayingTopics),
     #[error("cannot add partitions on Kafka: {0}")]
     AddPartitions(crate::Error),
     #[error(
@@ -170,7 +166,6 @@ impl Error {
             Error::SourceLostRecords => "source-lost-records",
             Error::StandbyLostRecords => "standby-lost-records",
             Error::ForeignWriter { .. } => "foreign-writer",
-            Error::TopicsStayBehind(_) => "topics-stay-behind",
             Error::AddPartitions(_) => "cannot-add-partitions",
             Error::RecordTooOld { .. } => "record-too-old",
             Error::RecordWithoutKey { .. } => "record-without-key",
@@ -182,6 +177,31 @@ impl Error {
             Error::BackfilledRecordsMissing { .. } => "backfilled-records-missing",
             Error::MoveGroup(_) => "cannot-move-group",
             Error::ClientCameBack => "client-came-back",
+        }
+    }
+
+    /// The JSON object that goes with [`Error::code`]: where the error is, and its numbers.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no fields")]
+    pub fn fields(&self) -> Value {
+        let locate = |mut fields: Value, id: &TopicPartition| {
+            fields["topic"] = id.topic.as_str().into();
+            fields["partition"] = id.partition.0.into();
+            fields
+        };
+        match self {
+            Error::InPartition { partition, cause } => locate(cause.fields(), partition),
+            Error::AtSource(cause) => cause.fields(),
+            Error::UnusableTopic { topic, .. } => json!({"topic": topic}),
+            Error::NoLeader(partition)
+            | Error::UnknownPhase(partition)
+            | Error::PartitionAdded(partition)
+            | Error::MalformedCheckpoint { partition, .. } => locate(json!({}), partition),
+            Error::UnknownEpoch(epoch) => json!({"epoch": epoch}),
+            Error::ForeignWriter { records } => json!({"records": records}),
+            Error::RecordTooOld { offset }
+            | Error::RecordWithoutKey { offset }
+            | Error::BackfilledRecordsMissing { from: offset } => json!({"offset": offset}),
+            _ => json!({}),
         }
     }
 

@@ -13,7 +13,9 @@ pub struct Options {
     /// Whether to write no fillers, so that records may get other offsets at the source.
     pub shifts_offsets: bool,
     /// Whose offsets count for groups that have committed on both clusters.
-    pub preferred_offsets: Option<Cluster>,
+    pub preferred_offsets: Cluster,
+    /// Whether to copy schemas although the source has registered some of its own.
+    pub allows_conflicting_schemas: bool,
     /// Topics that may stay here although they have changed since the stop.
     pub left_behind: Vec<String>,
     /// Write limit in MB/s, which must not be zero.
@@ -31,8 +33,9 @@ pub struct Drain {
 }
 
 /// One of the two clusters of a backfill.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cluster {
+    #[default]
     Standby,
     Source,
 }

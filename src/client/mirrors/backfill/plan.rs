@@ -1,7 +1,6 @@
 //! Compares the two clusters before anything is backfilled, and changes neither of them.
 
 pub(super) mod exports;
-pub(super) mod refusal;
 pub(super) mod scan;
 pub(super) mod stranded;
 pub(crate) mod unmirrored;
@@ -12,7 +11,6 @@ use std::time::Duration;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
-use self::refusal::{BackfillRefusal, Permission, StayingTopics};
 use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
 use super::Backfill;
@@ -23,6 +21,7 @@ use super::event::{Event, Stage};
 use super::topics;
 use super::topics::log_offsets::log_offsets;
 use super::topics::partition::Partition;
+use super::{Blocker, Permission};
 use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::admin::topics::{ALTER, WRITE};
 use crate::topic::Isolation;
@@ -39,18 +38,21 @@ pub struct Plan {
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    missing_permissions: Vec<BackfillRefusal>,
-    staying_topics: Option<StayingTopics>,
+    missing_permissions: Vec<Blocker>,
+    staying_topics: Option<Blocker>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
 }
 
 impl Plan {
     /// The reasons why the plan may not be executed.
-    pub fn refusals(&self) -> Vec<BackfillRefusal> {
+    pub fn refusals(&self) -> Vec<Blocker> {
         let mut refusals = self.missing_permissions.clone();
-        refusals.extend(self.staying_topics.clone().map(BackfillRefusal::TopicsStayBehind));
-        refusals.extend(self.open_transaction.clone().map(BackfillRefusal::OpenTransaction));
+        refusals.extend(self.staying_topics.clone());
+        refusals.extend(self.open_transaction.iter().map(|id| Blocker::OpenTransaction {
+            topic: id.topic.to_string(),
+            partition: id.partition.0,
+        }));
         refusals
     }
 
@@ -142,21 +144,21 @@ impl Backfill<'_> {
     }
 
     /// Checks the permissions whose lack would otherwise show only in the middle of the run.
-    async fn missing_permissions(&self) -> Result<Vec<BackfillRefusal>> {
+    async fn missing_permissions(&self) -> Result<Vec<Blocker>> {
         let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
         let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
         let mut refusals = Vec::new();
         let mut refuse = |permission, names: Vec<String>| {
             if !names.is_empty() {
-                refusals.push(BackfillRefusal::MissingPermission { permission, names });
+                refusals.push(Blocker::MissingPermission { permission, names });
             }
         };
         refuse(
             Permission::WriteTopics,
             self.source.denied_topics(&self.topic_names, WRITE).await?,
         );
-        refuse(Permission::AlterTopics, self.source.denied_topics(&grown, ALTER).await?);
-        refuse(Permission::ReadGroups, self.denied_groups().await?);
+        refuse(Permission::AddPartitions, self.source.denied_topics(&grown, ALTER).await?);
+        refuse(Permission::CommitOffsets, self.denied_groups().await?);
         Ok(refusals)
     }
 }

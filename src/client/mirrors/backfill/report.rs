@@ -3,11 +3,11 @@
 use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 
+use super::Blocker;
 use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
 use super::groups::Group;
-use super::plan::refusal::{BackfillRefusal, OffsetConflict};
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
 
@@ -23,6 +23,8 @@ pub struct Report {
     pub finished: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
     pub groups: Vec<Group>,
+    /// One example for each group that has committed on both clusters.
+    pub offset_conflicts: Vec<OffsetConflict>,
     pub records_exported: u64,
     /// Whether the login at the source may not write fillers, so that offsets can shift.
     pub lacks_filler_permission: bool,
@@ -56,20 +58,8 @@ impl Report {
     }
 
     /// Why the run was refused; empty if it was not.
-    pub fn refusals(&self) -> &[BackfillRefusal] {
+    pub fn refusals(&self) -> &[Blocker] {
         if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
-    }
-
-    /// The groups that have committed on both clusters, if the run had no preference.
-    pub fn offset_conflicts(&self) -> &[OffsetConflict] {
-        let found = self.refusals().iter().find_map(|refusal| {
-            if let BackfillRefusal::OffsetConflicts(conflicts) = refusal {
-                Some(conflicts)
-            } else {
-                None
-            }
-        });
-        found.map_or(&[], Vec::as_slice)
     }
 }
 
@@ -80,7 +70,7 @@ pub enum Ending {
     Complete,
     /// The run has succeeded, but only a run with a drain completes the backfill.
     Undrained,
-    Refused(Vec<BackfillRefusal>),
+    Refused(Vec<Blocker>),
     Failed(Error),
 }
 
@@ -135,6 +125,8 @@ pub struct PartitionReport {
     pub source_end_offset: i64,
     /// Whether the source has lost records that were mirrored, which are then backfilled too.
     pub source_lost_mirrored_records: bool,
+    /// Whether this run or an earlier one has found records that only the source has.
+    pub source_has_own_records: bool,
     /// Whether this cluster compacts the topic.
     pub is_compacted: bool,
     /// How applications that store their own positions must change them.
@@ -154,8 +146,18 @@ impl PartitionReport {
             end_offset: checkpoint.next,
             source_end_offset: checkpoint.source_end,
             source_lost_mirrored_records: partition.source_lost_mirrored_records(),
+            source_has_own_records: checkpoint.exported_end > 0,
             is_compacted: partition.topic.is_compacted,
             mapping: mapping::ranges(checkpoint),
         }
     }
+}
+
+/// A partition in which a group has a new offset on both clusters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetConflict {
+    pub group: String,
+    pub partition: TopicPartition,
+    pub destination: i64,
+    pub at_source: i64,
 }

@@ -1,10 +1,9 @@
 //! The phases from Exporting to MovingGroups. Each is one step of [`Backfill`].
 
-use super::blocker::Blocker;
 use super::error::Error;
 use super::operator::{Event, Operator};
-use super::phase::{Goal, PhaseOutcome};
-use super::{Ending, Failback, PhaseResult};
+use super::phase::PhaseOutcome;
+use super::{Failback, PhaseResult};
 use crate::mirrors::backfill::{self, Backfill, Cluster};
 
 impl<'a, O: Operator> Failback<'a, O> {
@@ -15,7 +14,7 @@ impl<'a, O: Operator> Failback<'a, O> {
         let mut backfill = Box::pin(opening).await?;
         if backfill.is_finished() {
             self.end_backfill(backfill, Ok(()))?;
-            return Ok(self.backfill_was_finished());
+            return Ok(PhaseOutcome::NothingToCopy);
         }
         let result = Box::pin(backfill.begin(&|| operator.open_sink(Cluster::Source))).await;
         let records = backfill.records_exported();
@@ -45,14 +44,6 @@ impl<'a, O: Operator> Failback<'a, O> {
         self.end_backfill(backfill, result)
     }
 
-    /// Notes that another run has made the topics read-only, which may be beyond this run's goal.
-    pub(super) fn backfill_was_finished(&mut self) -> PhaseOutcome {
-        if self.options.goal == Goal::Copied {
-            self.ending = Ending::Reached(Goal::ReadOnly);
-        }
-        PhaseOutcome::NothingToCopy
-    }
-
     fn take_backfill(&mut self) -> Backfill<'a> {
         self.backfill.take().expect("the previous phase has left the backfill open")
     }
@@ -77,13 +68,14 @@ impl<'a, O: Operator> Failback<'a, O> {
     ) -> PhaseResult<O> {
         let report = backfill.into_report(result);
         self.operator.show(Event::BackfillEnded(&report));
+        let is_read_only =
+            report.partitions.iter().any(|partition| partition.phase.is_read_only());
         match report.ending {
+            backfill::Ending::Undrained if is_read_only => Ok(PhaseOutcome::LeftReadOnly),
             backfill::Ending::Complete | backfill::Ending::Undrained => {
                 Ok(PhaseOutcome::Completed)
             }
-            backfill::Ending::Refused(refusals) => {
-                Err(Error::Blocked(refusals.iter().filter_map(Blocker::of_refusal).collect()))
-            }
+            backfill::Ending::Refused(refusals) => Err(Error::Blocked(refusals)),
             backfill::Ending::Failed(error) => Err(error.into()),
         }
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::blocker::Blocker;
 use super::error::{Error, Failure, refuse_if_any};
 use super::operator::Operator;
-use super::phase::PhaseOutcome;
+use super::phase::{Goal, PhaseOutcome};
 use super::{Failback, PhaseResult, Plan};
 use crate::admin::Admin;
 use crate::mirrors::backfill::Report;
@@ -50,6 +50,9 @@ impl<O: Operator> Failback<'_, O> {
         let mirror = &self.options.mirror;
         let created = Box::pin(creation.apply(self.admin, mirror, source)).await;
         created.map_err(Failure::TopicCreation)?;
+        if self.options.goal == Goal::Copied {
+            return Ok(());
+        }
         let new_topics = TopicSelector::names(self.scope.new_topics.names());
         let previews = self.admin.preview_start(&TopicRequest::new(mirror, &new_topics)).await?;
         let denied = previews

@@ -1,88 +1,11 @@
-//! The reasons to refuse a failback, and the rules that find them in a plan. No I/O.
-
-use serde::Serialize;
+//! Finds the reasons to refuse a plan. No I/O.
 
 use super::new_topics::{Creation, NewTopics};
-use crate::mirrors::backfill::{
-    self, BackfillRefusal, PartitionReport, Report, Shift, StayingTopics,
-};
+pub use crate::mirrors::backfill::{Blocker, Permission};
+use crate::mirrors::backfill::{PartitionReport, Report, Shift};
 use crate::standby::applications::SCHEMAS_TOPIC;
 
-/// Why a failback does not go on until the operator has acted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
-pub enum Blocker {
-    /// These names or patterns select no topic that could fail back.
-    UnknownTopics { topics: Vec<String> },
-    /// All topics are left out or left behind.
-    NoTopicSelected,
-    /// These topics are no longer stopped, but have records that the source lacks.
-    UncopiedRecords { topics: Vec<String> },
-    /// The source has other topics with the names of these new ones.
-    TopicNamesTaken { topics: Vec<String> },
-    /// The source refuses to create a new topic, with this message.
-    TopicRejected { message: String },
-    /// Applications would resume without what they wrote to these topics, which are in no mirror.
-    UnmirroredTopicsChanged { topics: Vec<String> },
-    /// The same for topics of the mirror that are not selected.
-    UnselectedTopicsChanged { topics: Vec<String> },
-    /// A transaction has stayed open in this partition of the source.
-    OpenTransaction { topic: String, partition: i32 },
-    /// The operator's login at the source lacks a permission for these topics or groups.
-    MissingPermission { permission: Permission, names: Vec<String> },
-    /// The mirror's own login at the source may not read these new topics.
-    MirrorCannotRead { topics: Vec<String> },
-    /// Both clusters have registered schemas, so two schemas may have the same id.
-    ConflictingSchemas,
-    /// These groups still have members at the source, which would process copied records again.
-    ConsumersAtSource { groups: Vec<String> },
-    /// Applications have used the standby after the plan had found nothing to copy.
-    StandbyInUse,
-}
-
-/// What a failback must be allowed to do at the source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Permission {
-    CreateTopics,
-    WriteTopics,
-    AddPartitions,
-    CommitOffsets,
-    /// Needed to keep offsets equal. It applies to the whole cluster.
-    WriteFillers,
-}
-
-impl Blocker {
-    pub(super) fn uncopied_records(topics: &[String]) -> Option<Blocker> {
-        (!topics.is_empty()).then(|| Blocker::UncopiedRecords { topics: topics.to_vec() })
-    }
-
-    /// Returns `None` for conflicting offsets, because the options choose between them.
-    pub(super) fn of_refusal(refusal: &BackfillRefusal) -> Option<Blocker> {
-        Some(match refusal.clone() {
-            BackfillRefusal::MissingPermission { permission, names } => {
-                let permission = match permission {
-                    backfill::Permission::WriteTopics => Permission::WriteTopics,
-                    backfill::Permission::AlterTopics => Permission::AddPartitions,
-                    backfill::Permission::ReadGroups => Permission::CommitOffsets,
-                };
-                Blocker::MissingPermission { permission, names }
-            }
-            BackfillRefusal::TopicsStayBehind(StayingTopics::Unmirrored(topics)) => {
-                Blocker::UnmirroredTopicsChanged { topics }
-            }
-            BackfillRefusal::TopicsStayBehind(StayingTopics::Unselected(topics)) => {
-                Blocker::UnselectedTopicsChanged { topics }
-            }
-            BackfillRefusal::OpenTransaction(id) => {
-                Blocker::OpenTransaction { topic: id.topic.to_string(), partition: id.partition.0 }
-            }
-            BackfillRefusal::OffsetConflicts(_) => return None,
-        })
-    }
-}
-
-/// All that forbids the backfill of this `preview`.
+/// Returns every reason to refuse this plan.
 pub(super) fn of_plan(
     preview: &Report,
     new_topics: &NewTopics,
@@ -100,7 +23,7 @@ pub(super) fn of_plan(
     if !creation.denied.is_empty() {
         blockers.push(missing(Permission::CreateTopics, creation.denied.clone()));
     }
-    blockers.extend(preview.refusals().iter().filter_map(Blocker::of_refusal));
+    blockers.extend_from_slice(preview.refusals());
     let needs_fillers =
         !new_topics.returning.is_empty() || preview.partitions.iter().any(could_keep_offsets);
     if preview.lacks_filler_permission && needs_fillers {
@@ -119,7 +42,7 @@ fn could_keep_offsets(partition: &PartitionReport) -> bool {
 
 fn has_conflicting_schemas(partition: &PartitionReport) -> bool {
     let PartitionReport { id, totals, .. } = partition;
-    id.topic.as_str() == SCHEMAS_TOPIC && totals.records > 0 && totals.only_at_source > 0
+    id.topic.as_str() == SCHEMAS_TOPIC && totals.records > 0 && partition.source_has_own_records
 }
 
 #[cfg(test)]
@@ -142,6 +65,7 @@ mod tests {
             source_end_offset: 0,
             source_lost_mirrored_records: false,
             is_compacted: false,
+            source_has_own_records: only_at_source > 0,
             mapping: Vec::new(),
         };
         Report {
@@ -151,6 +75,7 @@ mod tests {
             finished: Vec::new(),
             groups: Vec::new(),
             records_exported: 0,
+            offset_conflicts: Vec::new(),
             lacks_filler_permission: false,
             warnings: Vec::new(),
         }
@@ -177,17 +102,23 @@ mod tests {
         };
         assert_eq!(blockers(&without_permission(1), false), []);
         let fields = serde_json::json!({"permission": "write-fillers", "names": []});
-        assert_eq!(
-            serde_json::json!(blockers(&without_permission(0), true)),
-            serde_json::json!([{"code": "missing-permission", "fields": fields}])
-        );
+        let found = blockers(&without_permission(0), true);
+        assert_eq!(Vec::from_iter(found.iter().map(Blocker::code)), ["missing-permission"]);
+        assert_eq!(serde_json::json!(found)[0]["fields"], fields);
     }
 
     #[test]
-    fn changed_topic_that_stays_behind_blocks_but_conflicting_offsets_do_not() {
+    fn schemas_that_an_earlier_run_has_exported_still_conflict() {
+        let mut preview = preview(SCHEMAS_TOPIC, 1, 1);
+        preview.partitions[0].totals.only_at_source = 0;
+        assert_eq!(blockers(&preview, false), [Blocker::ConflictingSchemas]);
+    }
+
+    #[test]
+    fn changed_topic_that_stays_behind_blocks_even_a_forced_failback() {
         let topics = vec!["output".to_owned()];
-        let staying = BackfillRefusal::TopicsStayBehind(StayingTopics::Unselected(topics.clone()));
-        let ending = Ending::Refused(vec![staying, BackfillRefusal::OffsetConflicts(Vec::new())]);
+        let ending =
+            Ending::Refused(vec![Blocker::UnselectedTopicsChanged { topics: topics.clone() }]);
         let preview = Report { ending, ..preview("orders", 1, 0) };
         assert_eq!(blockers(&preview, true), [Blocker::UnselectedTopicsChanged { topics }]);
     }

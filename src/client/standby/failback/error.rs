@@ -1,6 +1,7 @@
 //! Why a failback ends before its goal.
 
 use protocol::error_code::ErrorCode;
+use serde_json::{Value, json};
 
 use super::blocker::Blocker;
 use crate::mirrors::admin::TopicOutcome;
@@ -41,6 +42,23 @@ impl Failure {
         match error.refusal_code() == Some(ErrorCode::BrokerNotAvailable.code()) {
             true => Failure::SourceUnreachable,
             false => Failure::Preview(error),
+        }
+    }
+
+    /// The JSON object that goes with [`Failure::code`].
+    pub fn fields(&self) -> Value {
+        match self {
+            Failure::Backfill(error) => error.fields(),
+            Failure::CannotMirror(outcomes) => {
+                json!({"topics": Vec::from_iter(outcomes.iter().map(|outcome| &outcome.topic))})
+            }
+            Failure::Request(error) | Failure::Preview(error) | Failure::TopicCreation(error) => {
+                json!({"error": error.refusal_code()})
+            }
+            Failure::SourceUnreachable
+            | Failure::Discard(_)
+            | Failure::NotResumed(_)
+            | Failure::PortNotTurned => json!({}),
         }
     }
 

@@ -3,6 +3,7 @@
 use protocol::ids::TimestampMs;
 
 use super::Plan;
+use super::error::Failure;
 use super::phase::Phase;
 use super::scope::Scope;
 use crate::admin::Admin;
@@ -60,6 +61,8 @@ pub enum Event<'a> {
     Entered(Phase),
     /// There is nothing to fail back, perhaps because an earlier run has done it.
     NothingFailedOver,
+    /// Mirroring could not start now. The run goes on, because its goal does not need that.
+    CannotResumeYet(Box<Failure>),
     /// The clusters are compared. The run may still be refused.
     Previewed(&'a Report),
     BackfillProgress(backfill::Event<'a>),
@@ -76,7 +79,10 @@ pub enum Event<'a> {
     /// The standby has responded to the start of mirroring, which may have failed for some topics.
     StartEnded(&'a export::Report),
     /// All selected topics are mirrored again. Any failures concern new topics of the source.
-    Resumed(&'a export::Report),
+    Resumed {
+        report: &'a export::Report,
+        has_backfilled: bool,
+    },
     /// The standby has caught up, apart from these failures to copy the groups' offsets.
     CaughtUp {
         offset_errors: &'a [mirror::problem::Problem],

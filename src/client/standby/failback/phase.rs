@@ -15,13 +15,17 @@
 //! | Draining     | Completed         | any                 | MovingGroups |
 //! | MovingGroups | Completed         | Copied, ReadOnly    | Done         |
 //! | MovingGroups | Completed         | Mirroring           | Resuming     |
+//! | MovingGroups | LeftReadOnly      | any                 | Done         |
 //! | Resuming     | Completed         | any                 | CatchingUp   |
 //! | CatchingUp   | Completed         | any                 | Done         |
+//! | CatchingUp   | NotAwaited        | any                 | Done         |
 //!
 //! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
 //! every check, and each phase skips the work that the clusters show to be done.
 
 use serde::Serialize;
+
+use super::Ending;
 
 /// What a run is doing. Phases are ordered as a run takes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -55,6 +59,38 @@ pub(super) enum PhaseOutcome {
     NothingToCopy,
     /// The selected topics are mirrored already.
     NothingFailedOver,
+    /// This run has not drained, but an interrupted one has made topics read-only.
+    LeftReadOnly,
+    /// The operator has not waited for the standby to catch up.
+    NotAwaited,
+}
+
+impl PhaseOutcome {
+    /// How a run ends after this outcome, if it was `expected` to end so before.
+    pub(super) fn ending(self, expected: Ending) -> Ending {
+        match self {
+            // Another run has gone beyond this run's goal.
+            PhaseOutcome::NothingToCopy if expected == Ending::Reached(Goal::Copied) => {
+                Ending::Reached(Goal::ReadOnly)
+            }
+            PhaseOutcome::Completed | PhaseOutcome::NothingToCopy => expected,
+            PhaseOutcome::NothingFailedOver => Ending::Reached(Goal::Mirroring),
+            PhaseOutcome::LeftReadOnly => Ending::ReadOnlyButIncomplete,
+            PhaseOutcome::NotAwaited => Ending::StillCatchingUp,
+        }
+    }
+
+    /// Whether the applications may run again once `phase` has ended with this outcome.
+    pub(super) fn releases_applications(self, phase: Phase, route: Route, goal: Goal) -> bool {
+        match self {
+            PhaseOutcome::LeftReadOnly | PhaseOutcome::NotAwaited => false,
+            // The run that finished the backfill may have been killed before it could say so.
+            PhaseOutcome::NothingToCopy if goal != Goal::Mirroring => route == Route::Direct,
+            PhaseOutcome::Completed
+            | PhaseOutcome::NothingToCopy
+            | PhaseOutcome::NothingFailedOver => phase.releases_applications(route, goal),
+        }
+    }
 }
 
 /// How far a run goes. A later run can continue from there.
@@ -97,6 +133,8 @@ impl Phase {
                 Phase::CatchingUp => Some(Phase::Done),
                 Phase::Done => None,
             },
+            PhaseOutcome::LeftReadOnly => (self == Phase::MovingGroups).then_some(Phase::Done),
+            PhaseOutcome::NotAwaited => (self == Phase::CatchingUp).then_some(Phase::Done),
             PhaseOutcome::NothingToCopy => {
                 matches!(self, Phase::Planning | Phase::Exporting).then_some(after_backfill)
             }
@@ -107,7 +145,7 @@ impl Phase {
     }
 
     /// Whether the applications may run again once this phase has ended.
-    pub(super) fn releases_applications(self, route: Route, goal: Goal) -> bool {
+    fn releases_applications(self, route: Route, goal: Goal) -> bool {
         let earliest = match route {
             Route::Direct if goal != Goal::Copied => Phase::MovingGroups,
             Route::Direct | Route::BootstrapPort => Phase::Resuming,
@@ -131,12 +169,36 @@ mod tests {
     use super::*;
 
     const GOALS: [Goal; 3] = [Goal::Copied, Goal::ReadOnly, Goal::Mirroring];
-    const OUTCOMES: [PhaseOutcome; 3] =
-        [PhaseOutcome::Completed, PhaseOutcome::NothingToCopy, PhaseOutcome::NothingFailedOver];
+    const OUTCOMES: [PhaseOutcome; 5] = [
+        PhaseOutcome::Completed,
+        PhaseOutcome::NothingToCopy,
+        PhaseOutcome::NothingFailedOver,
+        PhaseOutcome::LeftReadOnly,
+        PhaseOutcome::NotAwaited,
+    ];
 
     fn longest_run(goal: Goal) -> impl Iterator<Item = Phase> {
         let next = move |phase: &Phase| phase.next(PhaseOutcome::Completed, goal);
         std::iter::successors(Some(Phase::Planning), next)
+    }
+
+    #[test]
+    fn early_copy_reports_how_far_an_earlier_run_has_come() {
+        for (phase, outcome, ending, may_start) in [
+            (Phase::Planning, PhaseOutcome::NothingToCopy, Ending::Reached(Goal::ReadOnly), true),
+            (
+                Phase::MovingGroups,
+                PhaseOutcome::LeftReadOnly,
+                Ending::ReadOnlyButIncomplete,
+                false,
+            ),
+        ] {
+            assert_eq!(outcome.ending(Ending::Reached(Goal::Copied)), ending);
+            assert_eq!(
+                outcome.releases_applications(phase, Route::Direct, Goal::Copied),
+                may_start
+            );
+        }
     }
 
     #[test]

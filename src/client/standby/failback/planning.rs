@@ -7,7 +7,7 @@ use super::error::{Error, refuse_if_any};
 use super::operator::{Event, Operator, Question};
 use super::phase::{Goal, PhaseOutcome};
 use super::scope::Scope;
-use super::{Ending, Failback, PhaseResult, Plan};
+use super::{Failback, PhaseResult, Plan};
 use crate::admin::Admin;
 use crate::mirrors::backfill::{self, Backfill, Report};
 use crate::mirrors::check::Cause;
@@ -19,16 +19,35 @@ impl<O: Operator> Failback<'_, O> {
         refuse_if_any(scope.selection_error.clone())?;
         if scope.topics.literals.is_empty() {
             refuse_if_any(Blocker::uncopied_records(&scope.blocked_topics))?;
+            if scope.has_only_settings_left() {
+                if self.options.goal == Goal::Mirroring {
+                    self.operator
+                        .confirm(Question::Resume(scope))
+                        .await
+                        .map_err(Error::Operator)?;
+                }
+                return Ok(PhaseOutcome::NothingToCopy);
+            }
             self.operator.show(Event::NothingFailedOver);
-            self.ending = Ending::Reached(Goal::Mirroring);
             return Ok(PhaseOutcome::NothingFailedOver);
         }
-        let previews = Box::pin(self.preview_start(scope)).await?;
+        let previews = match Box::pin(self.preview_start(scope)).await {
+            // The backfill needs only the operator's own connection to the source.
+            Err(failure)
+                if self.options.goal != Goal::Mirroring
+                    && scope.topics.literals == scope.stopped_topics =>
+            {
+                self.operator.show(Event::CannotResumeYet(Box::new(failure)));
+                Vec::new()
+            }
+            previews => previews?,
+        };
+        refuse_if_any(scope.staying_topics_in(&previews))?;
         refuse_if_any(Blocker::uncopied_records(&scope.uncopied_topics(&previews)))?;
         if self.options.goal != Goal::Mirroring {
             // No start follows, so even topics without new records need the backfill's drain.
             if scope.stopped_topics.is_empty() {
-                return Ok(self.backfill_was_finished());
+                return Ok(PhaseOutcome::NothingToCopy);
             }
         } else if !scope.needs_backfill(self.admin, &previews).await? {
             self.operator.show(Event::TopicsRemain(&scope.unmirrored_topics()));
@@ -46,7 +65,7 @@ impl<O: Operator> Failback<'_, O> {
         let is_finished = preview.partitions.is_empty() && new_topics.returning.is_empty();
         if is_finished && self.options.goal != Goal::Mirroring {
             self.operator.show(Event::BackfillEnded(&preview));
-            return Ok(self.backfill_was_finished());
+            return Ok(PhaseOutcome::NothingToCopy);
         }
         let creation = Box::pin(new_topics.plan(self.admin, &source, stopped_topics)).await?;
         let allows_schemas = self.options.allows_conflicting_schemas;
@@ -72,8 +91,6 @@ impl<O: Operator> Failback<'_, O> {
             // The new topics cannot be opened, because the source does not have them yet.
             topics: Some(TopicSelector::names(stopped_topics.clone())),
             left_behind: [left_behind.clone(), new_topics.names()].concat(),
-            // Without a preference, the preview names the groups that need one.
-            preferred_offsets: None,
             ..self.backfill_options.clone()
         };
         let now = self.operator.now();

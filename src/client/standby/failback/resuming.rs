@@ -5,7 +5,7 @@ use super::error::{Error, Failure, refuse_if_any};
 use super::operator::{Event, Operator, Question};
 use super::phase::PhaseOutcome;
 use super::scope::{Scope, port_leads_to_standby};
-use super::{Ending, Failback, PhaseResult};
+use super::{Failback, PhaseResult};
 use crate::mirrors::backfill::{self, Cluster};
 use crate::mirrors::outcome::Change;
 use crate::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
@@ -14,10 +14,16 @@ use crate::standby::create::copying_topics;
 
 impl<O: Operator> Failback<'_, O> {
     pub(super) async fn resume(&mut self) -> PhaseResult<O> {
+        if self.scope.has_only_settings_left() {
+            return Box::pin(self.restore_settings()).await;
+        }
         // The new topics have joined the mirror meanwhile.
         let scope = &Box::pin(Scope::find(self.admin, self.options)).await?;
         let previews = Box::pin(self.preview_start(scope)).await?;
-        if self.plan.is_some() {
+        refuse_if_any(scope.staying_topics_in(&previews))?;
+        // A confirmed plan leads here only through a drain, after which nobody can write.
+        let has_drained = self.plan.is_some();
+        if has_drained {
             self.operator.show(Event::TopicsRemain(&scope.unmirrored_topics()));
         } else if scope.needs_backfill(self.admin, &previews).await? {
             return Err(Error::Blocked(vec![Blocker::StandbyInUse]));
@@ -40,9 +46,30 @@ impl<O: Operator> Failback<'_, O> {
             return Err(Failure::NotResumed(report).into());
         }
         if scope.turns_port {
-            Box::pin(self.ensure_port_is_turned(scope)).await?;
+            Box::pin(self.ensure_port_is_turned(&scope.topics.literals)).await?;
         }
-        self.operator.show(Event::Resumed(&report));
+        self.operator.show(Event::Resumed { report: &report, has_backfilled: has_drained });
+        Ok(PhaseOutcome::Completed)
+    }
+
+    /// Changes the patterns, the exclusions and the port when no topic is left to start. The
+    /// request names the running topics, because only a start of some topic turns the port.
+    async fn restore_settings(&self) -> PhaseResult<O> {
+        let scope = self.scope;
+        let topics =
+            TopicSelector { literals: scope.running_topics.clone(), ..scope.topics.clone() };
+        let request = TopicRequest { topics: &topics, ..scope.start_request() };
+        refuse_if_any(scope.staying_topics_in(&self.admin.preview_start(&request).await?))?;
+        let mut outcomes = self.admin.start(&request, LocalRecordsPolicy::Keep).await?;
+        outcomes.retain(|outcome| {
+            outcome.failure.is_some() && topics.literals.contains(&outcome.topic)
+        });
+        if !outcomes.is_empty() {
+            return Err(Failure::CannotMirror(outcomes).into());
+        }
+        if scope.turns_port {
+            Box::pin(self.ensure_port_is_turned(&topics.literals)).await?;
+        }
         Ok(PhaseOutcome::Completed)
     }
 
@@ -68,12 +95,12 @@ impl<O: Operator> Failback<'_, O> {
 
     /// A start turns the bootstrap port only if it succeeds for every topic, including those that
     /// are new at the source.
-    async fn ensure_port_is_turned(&self, scope: &Scope) -> Result<(), Error<O::Error>> {
+    async fn ensure_port_is_turned(&self, started: &[String]) -> Result<(), Error<O::Error>> {
         let mirror = &self.options.mirror;
         if !port_leads_to_standby(&self.admin.describe(Some(mirror)).await?) {
             return Ok(());
         }
-        let topics = TopicSelector::names(scope.topics.literals.clone());
+        let topics = TopicSelector::names(started.to_vec());
         let request =
             TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
         let outcomes = self.admin.start(&request, LocalRecordsPolicy::Keep).await?;
@@ -97,7 +124,7 @@ impl<O: Operator> Failback<'_, O> {
             let offset_errors = &catch_up::copy_group_offsets(admin, mirror, topics).await;
             operator.show(Event::CaughtUp { offset_errors });
         } else {
-            self.ending = Ending::StillCatchingUp;
+            return Ok(PhaseOutcome::NotAwaited);
         }
         Ok(PhaseOutcome::Completed)
     }

@@ -39,8 +39,18 @@ pub struct Scope {
     pub new_topics: NewTopics,
     pub backfill: BackfillState,
     pub route: Route,
-    /// The stopped topics that are not selected, and can fail back later.
+    /// The stopped topics that are neither selected nor backfilled, and can fail back later.
     pub postponed_topics: Vec<String>,
+    /// Those of `stopped_topics` whose backfill has not finished.
+    pub unfinished_topics: Vec<String>,
+    /// The topics that Resuming excludes from the mirror for good.
+    pub abandoned_topics: Vec<String>,
+    /// Whether some topics are mirrored or backfilled, so that applications may use the source.
+    pub has_other_topics_at_source: bool,
+    /// Whether the bootstrap port leads to the standby until a later run.
+    pub postpones_port: bool,
+    /// The topics that are mirrored already.
+    pub(super) running_topics: Vec<String>,
     /// What Resuming starts: the stopped topics and those whose start was interrupted, by name,
     /// and the patterns that the failover has removed.
     pub(super) topics: TopicSelector,
@@ -80,61 +90,194 @@ impl BackfillState {
     }
 }
 
+/// What the standby reports, before the operator's selection is applied.
+#[derive(Default)]
+struct Standby {
+    rows: Vec<PartitionRow>,
+    exclusions: Vec<String>,
+    stopped_patterns: Vec<String>,
+    new_topics: NewTopics,
+    /// The route, if the mirror forwards writes.
+    forwarding: Option<Route>,
+}
+
+impl Standby {
+    /// The topics that have failed over, and are left for a later run. New topics do not count,
+    /// because they cannot fail back alone.
+    fn postponed_topics(&self, options: &Options) -> Result<BTreeSet<String>> {
+        let is_selected = selection(options)?;
+        Ok(self.failed_over_topics()?.into_iter().filter(|topic| !is_selected(topic)).collect())
+    }
+
+    fn failed_over_topics(&self) -> Result<BTreeSet<String>> {
+        let excluded = PatternSet::new(&self.exclusions)?;
+        Ok(topics_where(&self.rows, |row| {
+            row.has_left_source() && !is_only_attached(row) && !excluded.matches(&row.topic)
+        }))
+    }
+
+    /// Returns the first rule that the operator's choice of topics breaks.
+    fn selection_error(&self, options: &Options) -> Result<Option<Blocker>> {
+        let Options { left_behind, taken_along, .. } = options;
+        let excluded = PatternSet::new(&self.exclusions)?;
+        let is_selected = selection(options)?;
+        let may_return = |topic: &String| is_selected(topic) && !left_behind.contains(topic);
+        let mut known = topics_where(&self.rows, |_| true);
+        known.extend(self.new_topics.names());
+
+        let named = options.topics.iter().flat_map(|topics| &topics.literals);
+        let topics = Vec::from_iter(named.filter(|name| left_behind.contains(name)).cloned());
+        if !topics.is_empty() {
+            return Ok(Some(Blocker::AlsoLeftBehind { topics }));
+        }
+        if let Some(blocker) = unknown_topics(options, &known)? {
+            return Ok(Some(blocker));
+        }
+        let topics = Vec::from_iter(topics_where(&self.rows, |row| {
+            left_behind.contains(&row.topic)
+                && !row.has_left_source()
+                && !row.is(MirroringState::Failed)
+        }));
+        if !topics.is_empty() {
+            return Ok(Some(Blocker::RunningTopicsLeftBehind { topics }));
+        }
+        let (topics, selected): (Vec<String>, Vec<String>) = known
+            .iter()
+            .filter(|topic| may_return(topic))
+            .cloned()
+            .partition(|topic| excluded.matches(topic));
+        if !topics.is_empty() && options.topics.is_some() {
+            return Ok(Some(Blocker::ExcludedTopics { topics }));
+        }
+        if selected.is_empty() && !known.is_empty() {
+            return Ok(Some(Blocker::NoTopicSelected));
+        }
+        let (mut topics, unselected): (Vec<String>, Vec<String>) =
+            self.new_topics.names().into_iter().partition(&is_selected);
+        topics.extend(taken_along.iter().filter(|name| !known.contains(*name)).cloned());
+        if !topics.is_empty() && !self.failed_over_topics()?.iter().any(may_return) {
+            return Ok(Some(Blocker::OnlyNewTopics { topics }));
+        }
+        if options.goal != Goal::Mirroring {
+            return Ok(None);
+        }
+        let topics = Vec::from_iter(self.postponed_topics(options)?);
+        if topics.is_empty() && !unselected.is_empty() {
+            return Ok(Some(Blocker::NewTopicsUnselected { topics: unselected }));
+        }
+        let needs_all = self.forwarding == Some(Route::Forwarded { with_transactions: true });
+        Ok((needs_all && !topics.is_empty())
+            .then_some(Blocker::TransactionsNeedAllTopics { topics }))
+    }
+}
+
 impl Scope {
     pub(super) async fn find(admin: &MirrorAdmin, options: &Options) -> Result<Scope> {
         let Options { mirror, left_behind, taken_along, .. } = options;
         let settings = StoredSettings::of(admin, mirror).await?;
-        let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
-        let is_selected = selection(options)?;
+        let exclusions = settings.list(EXCLUDE);
+        let excluded = PatternSet::new(&exclusions)?;
         let rows = Box::pin(compared_rows(admin, mirror)).await?;
+        let candidates = rows.iter().filter(|row| {
+            row.has_left_source()
+                && !left_behind.contains(&row.topic)
+                && !excluded.matches(&row.topic)
+        });
+        let candidates = Vec::from_iter(candidates.cloned());
+        let finding = NewTopics::find(admin, &settings, &candidates, left_behind, taken_along);
+        let standby = Standby {
+            new_topics: Box::pin(finding).await?,
+            stopped_patterns: admin.stopped_patterns(mirror).await?,
+            forwarding: forwarding(&settings),
+            rows,
+            exclusions,
+        };
+        Scope::of(standby, options)
+    }
+
+    /// Applies the operator's choice of topics. No I/O.
+    fn of(standby: Standby, options: &Options) -> Result<Scope> {
+        let Options { mirror, left_behind, .. } = options;
+        let selection_error = standby.selection_error(options)?;
+        let postponed = standby.postponed_topics(options)?;
+        let Standby { rows, exclusions, mut stopped_patterns, mut new_topics, forwarding } =
+            standby;
+        let excluded = PatternSet::new(&exclusions)?;
+        let is_selected = selection(options)?;
+        let may_return = |topic: &String| is_selected(topic) && !left_behind.contains(topic);
         let blocked = topics_where(&rows, |row| {
             is_blocked(row) && !is_restarting(row) && is_selected(&row.topic)
         });
-        let may_return = |topic: &String| is_selected(topic) && !left_behind.contains(topic);
         let restarting = topics_where(&rows, |row| is_restarting(row) && may_return(&row.topic));
-        let stopped = topics_where(&rows, PartitionRow::has_left_source);
-        let (mut staying, mut postponed): (Vec<String>, Vec<String>) =
-            stopped.into_iter().partition(|topic| excluded.matches(topic));
-        staying.extend_from_slice(left_behind);
-        postponed.retain(|topic| !is_selected(topic));
-
-        let returning = rows.iter().filter(|row| {
-            row.has_left_source() && may_return(&row.topic) && !excluded.matches(&row.topic)
-        });
-        let mut returning = Vec::from_iter(returning.cloned());
-        let finding = NewTopics::find(admin, &settings, &returning, left_behind, taken_along);
-        let mut new_topics = Box::pin(finding).await?;
+        let mut staying =
+            topics_where(&rows, |row| row.has_left_source() && excluded.matches(&row.topic));
+        staying.extend(left_behind.iter().cloned());
         new_topics.restrict(&is_selected);
-        returning.retain(|row| !new_topics.returning.contains_key(&row.topic));
+        let returning = rows.iter().filter(|row| {
+            row.has_left_source()
+                && is_selected(&row.topic)
+                && !staying.contains(&row.topic)
+                && !new_topics.returning.contains_key(&row.topic)
+        });
+        let returning = Vec::from_iter(returning.cloned());
         let stopped_topics = topics_where(&returning, |_| true);
+        let unfinished = topics_where(&rows, |row| {
+            row.has_left_source() && row.backfill != Some(BackfillPhase::Finished)
+        });
 
         // The patterns and the port concern all topics, so they wait for the last of them.
         let is_last = postponed.is_empty();
-        let patterns = if is_last { admin.stopped_patterns(mirror).await? } else { Vec::new() };
-        let newly_excluded = left_behind.iter().filter(|_| is_last);
+        // The start of an excluded pattern would lift its exclusion.
+        stopped_patterns.retain(|pattern| is_last && !exclusions.contains(pattern));
+        let abandoned = left_behind.iter().filter(|topic| is_last && !excluded.matches(topic));
+        let abandoned_topics = Vec::from_iter(abandoned.cloned());
         let turns_port = is_last && port_leads_to_standby(&rows);
-        let mut known_topics = topics_where(&rows, |_| true);
-        let returns_nothing = !known_topics.is_empty() && !known_topics.iter().any(may_return);
-        known_topics.extend(new_topics.names());
         Ok(Scope {
             mirror: mirror.clone(),
             topics: TopicSelector {
                 literals: Vec::from_iter(&stopped_topics | &(&restarting - &blocked)),
-                patterns,
+                patterns: stopped_patterns,
             },
+            has_other_topics_at_source: rows.iter().any(|row| !unfinished.contains(&row.topic)),
+            unfinished_topics: Vec::from_iter(&stopped_topics & &unfinished),
             stopped_topics: Vec::from_iter(stopped_topics),
+            running_topics: Vec::from_iter(topics_where(&rows, |row| {
+                row.is(MirroringState::Mirroring)
+            })),
             new_topics,
             backfill: BackfillState::of(&returning),
-            route: route(&settings, turns_port),
-            postponed_topics: postponed,
-            left_behind: staying,
+            route: forwarding.unwrap_or(if turns_port {
+                Route::BootstrapPort
+            } else {
+                Route::Direct
+            }),
+            postponed_topics: Vec::from_iter(&postponed & &unfinished),
+            left_behind: Vec::from_iter(staying),
             blocked_topics: Vec::from_iter(blocked),
             turns_port,
-            selection_error: unknown_topics(options, &known_topics)?
-                .or(returns_nothing.then_some(Blocker::NoTopicSelected)),
+            postpones_port: !is_last && port_leads_to_standby(&rows),
+            selection_error,
             grown_topics: topics_where(&returning, is_only_attached),
-            newly_excluded: newly_excluded.map(|topic| exact_pattern(topic)).collect(),
+            newly_excluded: abandoned_topics.iter().map(|topic| exact_pattern(topic)).collect(),
+            abandoned_topics,
         })
+    }
+
+    /// Whether all topics are back or given up, but the port, the patterns or the exclusions still
+    /// have to be changed.
+    pub(super) fn has_only_settings_left(&self) -> bool {
+        let has_changes = self.route == Route::BootstrapPort
+            || !self.topics.patterns.is_empty()
+            || !self.newly_excluded.is_empty();
+        has_changes && self.topics.literals.is_empty() && !self.running_topics.is_empty()
+    }
+
+    /// Refuses a start that would include a topic that stays behind, and so truncate it.
+    pub(super) fn staying_topics_in(&self, previews: &[TopicPreview]) -> Option<Blocker> {
+        let starting = previews.iter().filter(|preview| preview.outcome.failure.is_none());
+        let names = starting.map(|preview| preview.outcome.topic.clone());
+        let topics = Vec::from_iter(names.filter(|name| self.left_behind.contains(name)));
+        (!topics.is_empty()).then_some(Blocker::StayingTopicsWouldStart { topics })
     }
 
     /// The options of the backfill, once Binding has created the new topics.
@@ -144,7 +287,8 @@ impl Scope {
             mirror: self.mirror.clone(),
             topics: Some(TopicSelector::names(topics)),
             shifts_offsets: options.shifts_offsets,
-            preferred_offsets: Some(options.preferred_offsets),
+            preferred_offsets: options.preferred_offsets,
+            allows_conflicting_schemas: options.allows_conflicting_schemas,
             left_behind: self.left_behind.clone(),
             rate_mb: options.rate_mb,
             drain: (options.goal != Goal::Copied).then_some(options.drain),
@@ -268,15 +412,9 @@ fn topics_where(rows: &[PartitionRow], test: impl Fn(&PartitionRow) -> bool) -> 
     rows.iter().filter(|row| test(row)).map(|row| row.topic.clone()).collect()
 }
 
-fn route(settings: &StoredSettings, turns_port: bool) -> Route {
-    if config::forwards_writes(&settings.readable()) {
-        let with_transactions = !settings.list(config::TRANSACTIONAL_IDS).is_empty();
-        Route::Forwarded { with_transactions }
-    } else if turns_port {
-        Route::BootstrapPort
-    } else {
-        Route::Direct
-    }
+fn forwarding(settings: &StoredSettings) -> Option<Route> {
+    let with_transactions = !settings.list(config::TRANSACTIONAL_IDS).is_empty();
+    config::forwards_writes(&settings.readable()).then_some(Route::Forwarded { with_transactions })
 }
 
 /// Whether the mirror of these rows has a bootstrap port that sends clients to the standby.
@@ -305,4 +443,96 @@ async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<Partitio
 /// interruption of Resuming leaves it so.
 fn is_restarting(row: &PartitionRow) -> bool {
     is_blocked(row) && matches!(row.reason, Some(Problem::StartWouldRemoveRecords { .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use config::schema::split_list;
+
+    use super::*;
+    use crate::mirrors::rows::PartitionState;
+
+    /// `a` and `b` have failed over, `moved` is excluded too, and `running` is mirrored.
+    fn standby() -> Standby {
+        let rows = ["a", "b", "moved", "running"].map(|topic| {
+            let state = if topic == "running" {
+                MirroringState::Mirroring
+            } else {
+                MirroringState::Stopped
+            };
+            let mut row = PartitionRow {
+                topic: topic.to_owned(),
+                state: PartitionState::Known(state),
+                ..PartitionRow::default()
+            };
+            row.stop.failover.time_ms = Some(1);
+            row
+        });
+        Standby {
+            rows: rows.to_vec(),
+            exclusions: split_list("mov.*"),
+            stopped_patterns: split_list(".*,mov.*"),
+            ..Standby::default()
+        }
+    }
+
+    fn scope(standby: Standby, topics: &str, left_behind: &str) -> Scope {
+        let options = Options {
+            mirror: "main".to_owned(),
+            goal: Goal::Mirroring,
+            topics: (!topics.is_empty()).then(|| TopicSelector::parse(topics)),
+            left_behind: split_list(left_behind),
+            taken_along: Vec::new(),
+            shifts_offsets: false,
+            preferred_offsets: backfill::Cluster::Standby,
+            allows_conflicting_schemas: false,
+            rate_mb: None,
+            drain: backfill::Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },
+        };
+        Scope::of(standby, &options).unwrap()
+    }
+
+    #[test]
+    fn unsafe_selections_are_refused() {
+        for (topics, left_behind, with_transactions, code) in [
+            ("", "", true, None),
+            ("a", "b", false, None),
+            ("a,b,new", "", true, None),
+            ("typo", "", false, Some("unknown-topics")),
+            ("a,b", "b", false, Some("also-left-behind")),
+            ("a", "running", false, Some("running-topics-left-behind")),
+            ("moved", "", false, Some("excluded-topics")),
+            ("a.*", "a", false, Some("no-topic-selected")),
+            ("new", "", false, Some("only-new-topics")),
+            ("a,b", "", false, Some("new-topics-unselected")),
+            ("a", "b", true, Some("transactions-need-all-topics")),
+        ] {
+            let mut standby = standby();
+            standby.new_topics.returning.insert("new".to_owned(), false);
+            standby.forwarding = Some(Route::Forwarded { with_transactions });
+            let error = serde_json::json!(scope(standby, topics, left_behind).selection_error);
+            assert_eq!(error["code"].as_str(), code, "{topics} without {left_behind}");
+        }
+    }
+
+    #[test]
+    fn only_the_last_stage_excludes_topics_and_restores_the_patterns_that_are_not_excluded() {
+        let early = scope(standby(), "a", "b");
+        assert_eq!(early.postponed_topics, ["b"]);
+        assert!(early.abandoned_topics.is_empty() && early.topics.patterns.is_empty());
+        let last = scope(standby(), "", "b");
+        assert_eq!(last.abandoned_topics, ["b"]);
+        assert_eq!(last.topics, TopicSelector::parse("a,.*"));
+        assert!(!last.has_only_settings_left());
+        assert!(scope(standby(), "", "a,b").has_only_settings_left());
+    }
+
+    #[test]
+    fn backfilled_topic_is_not_said_to_stay_on_the_standby() {
+        let mut standby = standby();
+        standby.rows.truncate(2);
+        standby.rows[0].backfill = Some(BackfillPhase::Finished);
+        let scope = scope(standby, "b", "");
+        assert!(scope.postponed_topics.is_empty() && scope.has_other_topics_at_source);
+    }
 }

@@ -52,6 +52,8 @@ pub struct Conversation<'a> {
     discard_progress: RefCell<export::View>,
     phase: Cell<Phase>,
     route: Cell<Route>,
+    /// This run's topics, if other topics are in use on Kafka.
+    stage: OnceCell<Vec<String>>,
     /// What earlier runs have done; `None` if nothing has failed over.
     earlier_runs: Cell<Option<BackfillState>>,
     /// What to do about the applications' state; set once this run has completed its backfill.
@@ -84,6 +86,9 @@ impl Operator for Conversation<'_> {
     }
 
     async fn on_growing_backlog(&self, backlog: GrowingBacklog) -> BacklogChoice {
+        if let Some(rate) = self.options.rate_mb {
+            self.dialog.say(&format!("--rate limits the copy to {rate} MB per second."));
+        }
         self.backlog.ask(backlog).await
     }
 
@@ -125,7 +130,11 @@ impl Operator for Conversation<'_> {
             )),
             Event::DiscardProgress(event) => self.discard_progress.borrow_mut().show(event),
             Event::StartEnded(report) => self.show_start(report),
-            Event::Resumed(report) => self.show_resumed(report),
+            Event::Resumed { report, has_backfilled } => self.show_resumed(report, has_backfilled),
+            Event::CannotResumeYet(failure) => {
+                self.dialog.say("This run goes on, but step 4 would fail now:");
+                self.dialog.say(&self.ended_run().failure_text(*failure));
+            }
             Event::CaughtUp { offset_errors } => {
                 self.dialog.say_all(wording::wait::offset_warnings(offset_errors));
             }
@@ -156,6 +165,7 @@ impl<'a> Conversation<'a> {
             discard_progress: RefCell::default(),
             phase: Cell::new(Phase::Planning),
             route: Cell::new(Route::Direct),
+            stage: OnceCell::new(),
             earlier_runs: Cell::new(None),
             state_advice: OnceCell::new(),
             last_lines: RefCell::default(),
@@ -164,21 +174,30 @@ impl<'a> Conversation<'a> {
 
     /// Says how the run has ended, and what to do next.
     pub async fn end(&self, result: Result<Ending, Error<Halt>>) -> DialogResult {
-        let Conversation { dialog, connection, options, ref discard_path, .. } = *self;
-        let (kafka, phase) = (self.kafka.get(), self.phase.get());
+        let (dialog, phase) = (self.dialog, self.phase.get());
         self.progress.borrow_mut().hide_spinner();
         let ended = match result {
             Ok(ending) => Box::pin(self.show_ending(ending)).await,
-            Err(error) => {
-                Err(EndedRun { dialog, connection, kafka, options, phase, discard_path }
-                    .halt(error))
-            }
+            Err(error) => Err(self.ended_run().halt(error)),
         };
         if phase > Phase::Resuming {
             self.remind_of_exports();
         }
         dialog.say_all(self.last_lines.take());
         ended
+    }
+
+    fn ended_run(&self) -> EndedRun<'_> {
+        EndedRun {
+            dialog: self.dialog,
+            connection: self.connection,
+            kafka: self.kafka.get(),
+            options: self.options,
+            phase: self.phase.get(),
+            repetition: self.arguments.repetition(),
+            stage: self.stage.get(),
+            discard_path: &self.discard_path,
+        }
     }
 
     /// Connects on the first call. A Kafka without security is reached at the mirror's addresses.
@@ -251,6 +270,23 @@ impl<'a> Conversation<'a> {
     fn show_scope(&self, scope: &Scope) {
         self.route.set(scope.route);
         self.earlier_runs.set(Some(scope.backfill));
+        if scope.has_other_topics_at_source {
+            self.stage.get_or_init(|| {
+                [scope.unfinished_topics.clone(), scope.new_topics.names()].concat()
+            });
+        }
+        if !scope.abandoned_topics.is_empty() && self.options.goal == Goal::Mirroring {
+            self.dialog.say(&format!(
+                "This failback excludes these topics from the mirror for good: {}.",
+                some_of(&scope.abandoned_topics)
+            ));
+        }
+        if scope.postpones_port && scope.route == Route::Direct {
+            self.dialog.say(
+                "The bootstrap port leads to the standby until the last topics fail back. The \
+                 applications of the selected topics must connect to Kafka directly.",
+            );
+        }
         if !scope.postponed_topics.is_empty() {
             self.dialog.say(&format!(
                 "These topics and their applications stay on the standby until a later failback: \
@@ -319,9 +355,9 @@ impl<'a> Conversation<'a> {
         self.dialog.say_all(wording::notes::lines(&report.outcome.notes, Mode::Real));
     }
 
-    fn show_resumed(&self, report: &client::mirrors::export::Report) {
+    fn show_resumed(&self, report: &client::mirrors::export::Report, has_backfilled: bool) {
         self.dialog.say_all(start_failures(report, self.connection));
-        let step = if self.state_advice.get().is_some() { "4/4  " } else { "" };
+        let step = if has_backfilled { "4/4  " } else { "" };
         self.dialog.say(&format!("{step}The standby follows Kafka again."));
         if matches!(self.route.get(), Route::Forwarded { .. }) {
             let advice = "Wait until the standby has caught up, and then start your applications.";
@@ -362,18 +398,24 @@ impl<'a> Conversation<'a> {
                 dialog.say("");
                 Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
             }
+            Ending::ReadOnlyButIncomplete => dialog.say(&format!(
+                "The failback is not complete, but an earlier run has made the standby read-only. \
+                 {next} To cancel the failback, and stay on the standby, run:\n{}",
+                self.ended_run().stop_command(self.stage.get().map(Vec::as_slice))
+            )),
             Ending::StillCatchingUp => dialog.say(&format!(
                 "The standby keeps copying. To follow its progress, run:\n{}",
                 connection.command("status --watch")
             )),
         }
-        Ok(())
+        if self.arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(()) }
     }
 
     /// The saved records are the one thing that is left for the operator to do.
     fn remind_of_exports(&self) {
         let path = self.export_path.display();
-        let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory";
+        let earlier = "any only-on-kafka-*.jsonl that an earlier run has left in its directory \
+                       (or the file that you gave it with --export)";
         let files = match (self.export_path.exists(), self.continues_earlier_run()) {
             (true, true) => format!("{path}, and {earlier}"),
             (true, false) => path.to_string(),

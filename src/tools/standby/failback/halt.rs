@@ -22,6 +22,10 @@ pub struct EndedRun<'a> {
     pub kafka: Option<&'a Kafka>,
     pub options: &'a Options,
     pub phase: Phase,
+    /// The arguments that repeat the run.
+    pub repetition: String,
+    /// The topics to stop if the failback is cancelled; `None` for all.
+    pub stage: Option<&'a Vec<String>>,
     /// The file to suggest for the records that only the standby has.
     pub discard_path: &'a Path,
 }
@@ -30,13 +34,14 @@ impl EndedRun<'_> {
     /// Explains the error, and the state in which it has left the clusters.
     pub fn halt(&self, error: Error<Halt>) -> Halt {
         let is_refusal = matches!(error, Error::Blocked(_));
+        self.dialog.set("blocked", is_refusal);
         let mut lines = match error {
             Error::Operator(halt) => return halt,
             Error::Blocked(blockers) => self.refusal_lines(&blockers),
             Error::Failed(failure) => {
-                let code = failure.code();
+                let (code, fields) = (failure.code(), failure.fields());
                 let text = self.failure_text(*failure);
-                self.dialog.set("errors", json!([{"code": code, "fields": {}, "text": text}]));
+                self.dialog.set("errors", json!([{"code": code, "fields": fields, "text": text}]));
                 vec![text]
             }
         };
@@ -45,14 +50,23 @@ impl EndedRun<'_> {
                 "The failback is not complete, so do not start applications on Kafka. To continue \
                  it, run this again, with the same options:\n{}\nTo cancel the failback, and stay \
                  on the standby, run:\n{}",
-                self.connection.command("failback"),
-                self.connection.command("failover --force")
+                self.connection.command(&self.repetition),
+                self.stop_command(self.stage.map(Vec::as_slice))
             ));
         } else if is_refusal {
             lines.extend((self.phase == Phase::Planning).then(|| "Nothing was changed.".into()));
             return Halt::Refused(lines.join("\n"));
         }
         Halt::failed(&lines)
+    }
+
+    /// The command that makes these topics writable on the standby, or all topics.
+    pub fn stop_command(&self, topics: Option<&[String]>) -> String {
+        let Some(topics) = topics else { return self.connection.command("failover --force") };
+        let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
+            .with("--mirror", &self.connection.mirror)
+            .with("--topics", &topics.join(","));
+        self.paste(&[stop]).join("\n")
     }
 
     fn refusal_lines(&self, blockers: &[Blocker]) -> Vec<String> {
@@ -97,7 +111,8 @@ impl EndedRun<'_> {
         Paste { connection: self.connection, is_kafka_secured }.lines(commands)
     }
 
-    fn failure_text(&self, failure: Failure) -> String {
+    /// Explains a failure.
+    pub fn failure_text(&self, failure: Failure) -> String {
         let with_causes = |error: client::Error| {
             mirror::problem::escape(&format!("{:#}", anyhow::Error::new(error))).into_owned()
         };
@@ -115,7 +130,7 @@ impl EndedRun<'_> {
                 "The new topics are not ready on Kafka, so run the command again: {}",
                 with_causes(error)
             ),
-            Failure::Backfill(error) => backfill_text(&error, self.options),
+            Failure::Backfill(error) => backfill_text(&error),
             Failure::Discard(error) => format!("{:#}", export::explain(error)),
             Failure::NotResumed(report) => start_failures(&report, self.connection).join("\n"),
             Failure::PortNotTurned => {

@@ -12,7 +12,7 @@ use crate::standby::dialog::Dialog;
 pub fn set_preview(dialog: &Dialog, preview: &Report) {
     dialog.set("recordsToCopy", preview.records());
     dialog.set("recordsOnlyOnKafka", preview.records_only_at_source());
-    let conflicts = preview.offset_conflicts().iter().map(conflict_json);
+    let conflicts = preview.offset_conflicts.iter().map(conflict_json);
     dialog.set("offsetConflicts", Vec::from_iter(conflicts));
     set_details(dialog, preview);
 }

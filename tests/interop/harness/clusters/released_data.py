@@ -4,6 +4,8 @@ An archive has two clusters of one node each, `source` and `standby`. save_relea
 it, and server/test_released_data.py checks it.
 """
 
+import json
+
 from confluent_kafka import KafkaError, TopicPartition
 
 import harness
@@ -48,6 +50,12 @@ class Cluster(servers.Cluster):
     def configure(self, kind, name, setting):
         self.tool("kafka-configs", "--entity-type", kind, "--entity-name", name, "--alter",
                   "--add-config", setting)
+
+    def checked_ms(self, mirror):
+        """When the mirror was last compared with its source, or None."""
+        preview = self.mirrors().must(
+            "--stop", "--mirror", mirror, "--topics", ".*", "--dry-run", "--json")
+        return json.loads(preview)["check"]["checkedMs"]
 
     def read(self, topic, isolation="read_committed"):
         """All records of partition 0."""

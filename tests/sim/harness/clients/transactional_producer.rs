@@ -24,6 +24,9 @@ use protocol::messages::{
 /// How a producer reaches a cluster. A request is repeated until it succeeds or gets a final
 /// error.
 pub trait Transport {
+    /// Whether a successful EndTxn response may lack the next producer id.
+    const MAY_OMIT_PRODUCER_ID: bool = false;
+
     fn settings(&self) -> ProducerSettings;
 
     /// Adds a line to the trace.
@@ -219,7 +222,8 @@ impl<T: Transport> TransactionalProducer<T> {
         };
         let code_of = |response: &EndTxnResponse| response.error_code;
         let response = self.call(Coordinator::Transaction, request.into(), code_of).await?;
-        if self.settings.has_own_epochs && response.producer_id != ProducerId::NONE.0 {
+        let is_omitted = T::MAY_OMIT_PRODUCER_ID && response.producer_id == ProducerId::NONE.0;
+        if self.settings.has_own_epochs && !is_omitted {
             self.set_identity(response.producer_id, response.producer_epoch);
         }
         Ok(())

@@ -259,6 +259,8 @@ impl Connection {
 }
 
 impl Transport for Connection {
+    const MAY_OMIT_PRODUCER_ID: bool = true;
+
     fn settings(&self) -> ProducerSettings {
         ProducerSettings {
             transactional_id: self.name.clone(),

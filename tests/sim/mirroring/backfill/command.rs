@@ -1,14 +1,12 @@
-//! The operator's side of a backfill: runs the client's operation until it succeeds, answers its
-//! questions, and keeps what it exports.
+//! The operator's side of a backfill: runs the client's operation until it succeeds, and keeps
+//! what it exports.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::backfill::{
-    Backfill, BackfillRefusal, BacklogChoice, Cluster, Ending, Error, Options, Report,
-};
+use client::mirrors::backfill::{Backfill, BacklogChoice, Ending, Error, Options, Report};
 use client::mirrors::export::sink::{Sink, SinkError};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
@@ -77,7 +75,7 @@ impl Command {
                             self.tool.faults.end().await;
                             return report;
                         }
-                        Ending::Refused(refusals) => self.answer(refusals),
+                        Ending::Refused(refusals) => panic!("refused: {refusals:?}"),
                         Ending::Failed(_) => {}
                     }
                 }
@@ -85,14 +83,6 @@ impl Command {
             sleep(QUIET_PERIOD).await;
         }
         panic!("the backfill did not succeed in {RUNS_MAX} runs");
-    }
-
-    fn answer(&mut self, refusals: &[BackfillRefusal]) {
-        assert!(
-            matches!(refusals, [BackfillRefusal::OffsetConflicts(_)]),
-            "refused: {refusals:?}"
-        );
-        self.options.preferred_offsets = Some(Cluster::Standby);
     }
 }
 

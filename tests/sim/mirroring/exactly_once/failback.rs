@@ -23,6 +23,7 @@ use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::site::{Records, Site, accepted, batches, retry};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD, RUNS_MAX, Tool};
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// Another producer overwrites the keys of the latest transactions, which may still be open.
 pub async fn replace_status(story: &Story<'_>) {
@@ -100,6 +101,7 @@ async fn backfill_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str
     let pair = &story.clusters.pair;
     let shift = if story.happens(4) { "--shift-offsets" } else { "" };
     let command = format!("{command} --until read-only --quiet-period {QUIET_PERIOD:?} {shift}");
+    let command = format!("{command} --timeout {WAIT_TIMEOUT:?}");
     tool.faults.allow(pair.below(2) * pair.below(FAULTS_MAX));
     for _ in 0..RUNS_MAX {
         let laptop = Laptop::new(pair, tool);
@@ -107,6 +109,7 @@ async fn backfill_with_faults(story: &Story<'_>, tool: &Arc<Tool>, command: &str
             continue;
         };
         assert_ne!(result["result"], "refused", "{result}");
+        assert_ne!(result["blocked"], true, "{result}");
         if result["result"] == "done" {
             assert_eq!(result["readOnly"], true, "{result}");
             return tool.faults.end().await;

@@ -17,7 +17,7 @@ use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::options::Cluster;
-use crate::mirrors::backfill::plan::refusal::{BackfillRefusal, OffsetConflict};
+use crate::mirrors::backfill::report::OffsetConflict;
 
 /// What a group's offsets here are compared with.
 struct Comparison {
@@ -27,12 +27,9 @@ struct Comparison {
 }
 
 impl Backfill<'_> {
-    /// Marks the offsets to leave alone at the source. Returns a refusal if groups have new
-    /// offsets on both clusters, and the operator has not chosen between them.
-    pub(crate) async fn compare_offsets(
-        &mut self,
-        groups: &mut [Group],
-    ) -> Result<Option<BackfillRefusal>> {
+    /// Marks the offsets to leave alone at the source. Also notes the groups that have new
+    /// offsets on both clusters.
+    pub(crate) async fn compare_offsets(&mut self, groups: &mut [Group]) -> Result<()> {
         let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_left_out()));
         let reads = groups.iter().map(|group| self.read_comparison(group));
         let comparisons = Box::pin(concurrently(reads)).await?;
@@ -51,7 +48,8 @@ impl Backfill<'_> {
                 self.forwards_transactions,
             ));
         }
-        Ok((!conflicts.is_empty()).then_some(BackfillRefusal::OffsetConflicts(conflicts)))
+        self.offset_conflicts = conflicts;
+        Ok(())
     }
 
     /// Waits for the source's transactions that hold offsets of these groups. Moving a group waits
@@ -135,7 +133,7 @@ fn choose_offsets(
     group: &mut Group,
     comparison: &Comparison,
     checkpoints: &BTreeMap<&TopicPartition, &Checkpoint>,
-    preferred: Option<Cluster>,
+    preferred: Cluster,
     forwards_transactions: bool,
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
@@ -149,19 +147,17 @@ fn choose_offsets(
             at_source: theirs.offset,
             forwarded_max: forwards_transactions.then_some(checkpoints[id].start),
         };
-        match checkpoints[id].known_offsets.choose(&position, preferred) {
-            Some(Cluster::Standby) => {}
-            Some(Cluster::Source) => {
-                group.left_alone.insert(id.clone());
-            }
-            None => {
-                conflict = Some(OffsetConflict {
-                    group: group.id.clone(),
-                    partition: id.clone(),
-                    destination: ours.offset,
-                    at_source: theirs.offset,
-                });
-            }
+        let known = &checkpoints[id].known_offsets;
+        if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {
+            group.left_alone.insert(id.clone());
+        }
+        if known.choose(&position, None).is_none() {
+            conflict = Some(OffsetConflict {
+                group: group.id.clone(),
+                partition: id.clone(),
+                destination: ours.offset,
+                at_source: theirs.offset,
+            });
         }
     }
     conflict

@@ -7,11 +7,11 @@ use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 
-use super::refusal::StayingTopics;
 use crate::admin::Admin;
 use crate::admin::offsets::{OffsetSpec, topic_names};
 use crate::admin::topics::TopicDescription;
 use crate::mirrors::backfill::Backfill;
+use crate::mirrors::backfill::Blocker;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::report::Warning;
 use crate::mirrors::rows::PartitionRow;
@@ -64,21 +64,21 @@ impl Backfill<'_> {
     /// Fails if a changed topic would stay behind without the operator's consent.
     pub(crate) async fn check_nothing_stays_behind(&mut self) -> Result<()> {
         match self.staying_topics().await? {
-            Some(topics) => Err(Error::TopicsStayBehind(topics)),
+            Some(blocker) => Err(Error::Refused(vec![blocker])),
             None => Ok(()),
         }
     }
 
     /// Finds changed topics that would stay behind without the operator's consent.
-    pub(crate) async fn staying_topics(&mut self) -> Result<Option<StayingTopics>> {
+    pub(crate) async fn staying_topics(&mut self) -> Result<Option<Blocker>> {
         let mut unmirrored = self.unmirrored_topics().await?;
         unmirrored.retain(|topic| !self.options.left_behind.contains(&topic.name));
         let changed = self.changed_since_stop(&unmirrored).await?;
         if !changed.is_empty() {
-            return Ok(Some(StayingTopics::Unmirrored(changed)));
+            return Ok(Some(Blocker::UnmirroredTopicsChanged { topics: changed }));
         }
         let written = Box::pin(self.written_unselected_topics()).await?;
-        Ok((!written.is_empty()).then_some(StayingTopics::Unselected(written)))
+        Ok((!written.is_empty()).then_some(Blocker::UnselectedTopicsChanged { topics: written }))
     }
 
     /// The mirror's topics that are neither selected nor left behind on purpose, and that were

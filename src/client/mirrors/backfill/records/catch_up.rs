@@ -5,9 +5,10 @@ use std::time::Duration;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
+use super::activity::Activity;
 use crate::mirrors::backfill::Backfill;
 use crate::mirrors::backfill::checkpoint::Shift;
-use crate::mirrors::backfill::error::Result;
+use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::topics::partition::Partition;
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
@@ -39,11 +40,13 @@ pub enum BacklogChoice {
 impl Backfill<'_> {
     /// Backfills what is committed now. Before a drain, it repeats that until little is left, and
     /// calls `ask` whenever the backlog grows. Nothing is backfilled until the answer is there.
+    /// The drain's timeout also limits the passes that follow the first answer.
     pub async fn copy(
         &mut self,
         ask: impl AsyncFn(GrowingBacklog) -> BacklogChoice,
     ) -> Result<()> {
         let mut previous_pass = Duration::MAX;
+        let mut first_answer: Option<Instant> = None;
         loop {
             let fillers_before =
                 Vec::from_iter(self.partitions.iter().map(|partition| partition.totals.fillers));
@@ -52,6 +55,11 @@ impl Backfill<'_> {
             let last_pass = began.elapsed();
             if last_pass < SHORT_PASS || !has_backfilled || self.options.drain.is_none() {
                 return Ok(());
+            }
+            if let (Some(since), Some(drain)) = (first_answer, self.options.drain)
+                && since.elapsed() > drain.timeout
+            {
+                return Err(Error::DrainTimedOut(vec![Activity::UnsettledPartitions(self.ids())]));
             }
             let Some(growth) = last_pass.checked_sub(previous_pass) else {
                 previous_pass = last_pass;
@@ -63,6 +71,7 @@ impl Backfill<'_> {
             let slowed = slowed_by_fillers(&mut self.partitions, &fillers_before);
             let slowed_by_fillers = slowed.iter().map(|partition| partition.id.clone()).collect();
             let choice = ask(GrowingBacklog { last_pass, slowed_by_fillers }).await;
+            first_answer.get_or_insert_with(Instant::now);
             if choice == BacklogChoice::ShiftOffsets {
                 for partition in slowed {
                     partition.checkpoint.shift.get_or_insert(Shift::Requested);

@@ -1,0 +1,60 @@
+//! The fields of a [`Blocker`] that no other code has.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::sentences::{Show, Style};
+use super::{Blocker, Field, List};
+
+/// What a failback must be allowed to do at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FailbackPermission {
+    CreateTopics,
+    WriteTopics,
+    AddPartitions,
+    CommitOffsets,
+    /// Needed to keep offsets equal. It applies to the whole cluster.
+    WriteFillers,
+}
+
+impl Blocker {
+    /// Returns `None` if there are no such topics.
+    #[must_use]
+    pub fn uncopied_records(topics: &[String]) -> Option<Blocker> {
+        (!topics.is_empty()).then(|| Blocker::UncopiedRecords { topics: topics.to_vec() })
+    }
+}
+
+impl Field for FailbackPermission {
+    fn to_json(&self) -> Value {
+        json!(self)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        Self::deserialize(json).ok()
+    }
+}
+
+impl Show for FailbackPermission {
+    fn show(&self, _: Style) -> String {
+        self.to_json().as_str().unwrap_or_default().to_owned()
+    }
+}
+
+/// All names are kept, because remedies need them. Only the sentence abbreviates them.
+impl Field for Vec<String> {
+    fn to_json(&self) -> Value {
+        json!(self)
+    }
+
+    fn from_json(json: &Value) -> Option<Self> {
+        Self::deserialize(json).ok()
+    }
+}
+
+impl Show for Vec<String> {
+    fn show(&self, style: Style) -> String {
+        List::abbreviated(self.iter().cloned()).show(style)
+    }
+}
