@@ -77,6 +77,11 @@ impl Problem {
                 (_, "group" | "groups") | ("group", "name") => Permission::DescribeGroup(name),
                 ("new-topics" | "new-topic-names-taken", "topics")
                 | ("topic-in-mirror", "topic") => Permission::DescribeTopic(name),
+                // The item is a topic or a group, and the message may name others too.
+                ("item-refused", "item") if is_allowed(Permission::DescribeGroup(name)) => {
+                    Permission::DescribeTopic(name)
+                }
+                ("item-refused", _) => Permission::AlterMirror,
                 _ => return true,
             };
             is_allowed(Permission::AlterMirror) || is_allowed(needed)

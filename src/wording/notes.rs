@@ -6,6 +6,7 @@ use client::mirrors::note::Note;
 use client::mirrors::stop::INCLUDE;
 use client::text::plural;
 use mirror::patterns::is_everything;
+use mirror::problem::quote;
 
 use crate::line::Line;
 use crate::text::{partition_list, some_of, some_phrases};
@@ -102,7 +103,11 @@ fn text(note: &Note, mode: Mode) -> String {
 
 fn rewound_groups(distances: &BTreeMap<String, i64>) -> String {
     let groups = distances.iter().map(|(group, distance)| {
-        let group = if group.is_empty() { "groups that you may not describe" } else { group };
+        let group = if group.is_empty() {
+            "groups that you may not describe".into()
+        } else {
+            quote(group)
+        };
         format!("{group} (by {})", plural(distance, "offset"))
     });
     Vec::from_iter(groups).join(", ")
@@ -161,5 +166,11 @@ mod tests {
     fn rare_writes_name_their_partitions() {
         let note = Note::RareWrites(vec![TopicPartition::new("a", 0)]);
         assert!(text(&note, Mode::Real).contains("writes to a 0 are so rare"));
+    }
+
+    #[test]
+    fn group_with_spaces_is_quoted() {
+        let distances = BTreeMap::from([("a b".to_owned(), 1)]);
+        assert_eq!(rewound_groups(&distances), r#""a\x20b" (by 1 offset)"#);
     }
 }

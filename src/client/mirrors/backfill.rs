@@ -238,14 +238,17 @@ impl<'a> Backfill<'a> {
 
     /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
     /// registered after the plan was made.
-    fn check_schemas(&self, ends: &Offsets) -> Result<()> {
-        let has_conflict = self.partitions.iter().any(|Partition { id, checkpoint, .. }| {
-            id.topic.as_str() == SCHEMAS_TOPIC
-                && checkpoint.exported_end > 0
-                && ends[id] > checkpoint.next
-        });
-        if has_conflict && !self.options.allows_conflicting_schemas {
-            return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
+    async fn check_schemas(&self, ends: &Offsets) -> Result<()> {
+        if self.options.allows_conflicting_schemas {
+            return Ok(());
+        }
+        for partition in &self.partitions {
+            if partition.id.topic.as_str() == SCHEMAS_TOPIC
+                && partition.checkpoint.exported_end > 0
+                && records::steps::has_records(partition, ends[&partition.id]).await?
+            {
+                return Err(Error::Refused(vec![Blocker::ConflictingSchemas]));
+            }
         }
         Ok(())
     }

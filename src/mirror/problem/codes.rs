@@ -341,6 +341,8 @@ codes! {
         UnknownTopics { topics: Vec<String> } = "unknown-topics",
         /// All topics are left out or left behind.
         NoTopicSelected = "no-topic-selected",
+        /// Only the mirror's settings are left to change, which needs a topic that is mirrored.
+        NoRunningTopic = "no-running-topic",
         /// These topics are both selected by name and left behind.
         AlsoLeftBehind { topics: Vec<String> } = "also-left-behind",
         /// These topics are left behind, but have not failed over.

@@ -159,8 +159,15 @@ fn released_codes_stay_readable() {
     for line in include_str!("released.txt").lines() {
         let (code, fields) = line.split_once(' ').unwrap();
         let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
-        let read = (Problem::from_json(&json).unwrap(), Item::from_json(&json).unwrap());
-        assert!(!matches!(read, (Problem::Unknown(_), Item::Unknown(_))), "{line}");
+        let read = (
+            Problem::from_json(&json).unwrap(),
+            Item::from_json(&json).unwrap(),
+            Blocker::from_json(&json).unwrap(),
+        );
+        assert!(
+            !matches!(read, (Problem::Unknown(_), Item::Unknown(_), Blocker::Unknown(_))),
+            "{line}"
+        );
     }
 }
 
@@ -186,4 +193,19 @@ fn names_that_need_a_permission_are_hidden_at_any_depth() {
     problem.hide_names(&|needed| needed == Permission::DescribeGroup("public"));
     let json = problem.to_json().to_string();
     assert!(json.contains("public") && !json.contains("secret"), "{json}");
+}
+
+#[test]
+fn refused_item_and_its_message_need_permissions() {
+    fn shown(is_allowed: &dyn Fn(Permission<'_>) -> bool) -> String {
+        let mut problem =
+            Problem::ItemRefused { item: "a".to_owned(), message: "b exists".to_owned() };
+        problem.hide_names(is_allowed);
+        problem.to_string()
+    }
+    assert_eq!(shown(&|_| true), "a: b exists");
+    assert_eq!(shown(&|needed| needed == Permission::AlterMirror), "a: b exists");
+    assert_eq!(shown(&|needed| needed != Permission::AlterMirror), "a: <hidden>");
+    assert_eq!(shown(&|needed| needed == Permission::DescribeTopic("a")), "<hidden>: <hidden>");
+    assert_eq!(shown(&|needed| needed == Permission::DescribeGroup("a")), "<hidden>: <hidden>");
 }

@@ -3,7 +3,7 @@
 use client::mirrors::backfill::{Activity, BlockedGroups, Obstacle, Shift};
 use protocol::ids::TopicPartition;
 
-use crate::text::some_phrases;
+use crate::text::some_of;
 
 /// Names a partition of Kafka whose last records may never be committed.
 pub fn open_transaction(partition: &TopicPartition) -> String {
@@ -57,8 +57,18 @@ pub(super) fn shift_reason(shift: Shift) -> &'static str {
     }
 }
 
-/// The first few items, and the number of the others.
+/// The first few names, quoted where necessary, and the number of the others.
 pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
     let names = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
-    some_phrases(&names)
+    some_of(&names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_with_spaces_is_listed_as_one_word() {
+        assert_eq!(short_list(["a", "b c"]), r#"a, "b\x20c""#);
+    }
 }

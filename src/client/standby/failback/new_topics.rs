@@ -65,7 +65,8 @@ pub struct Creation {
 }
 
 impl NewTopics {
-    /// Finds the topics. `stopped` has the mirror's partitions that return to the source.
+    /// Finds the topics. `stopped` has the mirror's stopped partitions that it does not exclude.
+    /// Those that are left behind count too, because they tell when the failover was.
     pub(super) async fn find(
         admin: &MirrorAdmin,
         settings: &StoredSettings,
@@ -78,7 +79,7 @@ impl NewTopics {
             return Ok(found);
         }
         for rows in stopped.chunk_by(|a, b| a.topic == b.topic) {
-            if rows.iter().all(is_only_attached) {
+            if rows.iter().all(is_only_attached) && !left_behind.contains(&rows[0].topic) {
                 found.returning.insert(rows[0].topic.clone(), true);
             }
         }

@@ -20,12 +20,8 @@ impl<O: Operator> Failback<'_, O> {
         if scope.topics.literals.is_empty() {
             refuse_if_any(Blocker::uncopied_records(&scope.blocked_topics))?;
             if scope.has_only_settings_left() {
-                if self.options.goal == Goal::Mirroring {
-                    self.operator
-                        .confirm(Question::Resume(scope))
-                        .await
-                        .map_err(Error::Operator)?;
-                }
+                refuse_if_any(scope.settings_blocker(self.options.goal))?;
+                self.operator.confirm(Question::Resume(scope)).await.map_err(Error::Operator)?;
                 return Ok(PhaseOutcome::NothingToCopy);
             }
             self.operator.show(Event::NothingFailedOver);

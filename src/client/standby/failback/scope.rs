@@ -178,13 +178,10 @@ impl Scope {
         let exclusions = settings.list(EXCLUDE);
         let excluded = PatternSet::new(&exclusions)?;
         let rows = Box::pin(compared_rows(admin, mirror)).await?;
-        let candidates = rows.iter().filter(|row| {
-            row.has_left_source()
-                && !left_behind.contains(&row.topic)
-                && !excluded.matches(&row.topic)
-        });
-        let candidates = Vec::from_iter(candidates.cloned());
-        let finding = NewTopics::find(admin, &settings, &candidates, left_behind, taken_along);
+        let stopped =
+            rows.iter().filter(|row| row.has_left_source() && !excluded.matches(&row.topic));
+        let stopped = Vec::from_iter(stopped.cloned());
+        let finding = NewTopics::find(admin, &settings, &stopped, left_behind, taken_along);
         let standby = Standby {
             new_topics: Box::pin(finding).await?,
             stopped_patterns: admin.stopped_patterns(mirror).await?,
@@ -269,7 +266,16 @@ impl Scope {
         let has_changes = self.route == Route::BootstrapPort
             || !self.topics.patterns.is_empty()
             || !self.newly_excluded.is_empty();
-        has_changes && self.topics.literals.is_empty() && !self.running_topics.is_empty()
+        has_changes && self.topics.literals.is_empty()
+    }
+
+    /// Why a run that has only settings left cannot change them. That takes the start of a running
+    /// topic, and only Resuming makes one.
+    pub(super) fn settings_blocker(&self, goal: Goal) -> Option<Blocker> {
+        if goal != Goal::Mirroring {
+            return Some(Blocker::NoTopicSelected);
+        }
+        self.running_topics.is_empty().then_some(Blocker::NoRunningTopic)
     }
 
     /// Refuses a start that would include a topic that stays behind, and so truncate it.
@@ -504,6 +510,7 @@ mod tests {
             ("moved", "", false, Some("excluded-topics")),
             ("a.*", "a", false, Some("no-topic-selected")),
             ("new", "", false, Some("only-new-topics")),
+            ("", "a,b", false, Some("only-new-topics")),
             ("a,b", "", false, Some("new-topics-unselected")),
             ("a", "b", true, Some("transactions-need-all-topics")),
         ] {
@@ -534,5 +541,23 @@ mod tests {
         standby.rows[0].backfill = Some(BackfillPhase::Finished);
         let scope = scope(standby, "b", "");
         assert!(scope.postponed_topics.is_empty() && scope.has_other_topics_at_source);
+    }
+
+    #[test]
+    fn run_with_only_settings_left_must_go_on_to_mirroring() {
+        let scope = scope(standby(), "", "a,b");
+        assert_eq!(scope.settings_blocker(Goal::Mirroring), None);
+        for goal in [Goal::Copied, Goal::ReadOnly] {
+            assert_eq!(scope.settings_blocker(goal), Some(Blocker::NoTopicSelected));
+        }
+    }
+
+    #[test]
+    fn run_with_only_settings_left_needs_a_running_topic() {
+        let mut standby = standby();
+        standby.rows[3].state = PartitionState::Known(MirroringState::Paused);
+        let scope = scope(standby, "", "a,b");
+        assert!(scope.has_only_settings_left());
+        assert_eq!(scope.settings_blocker(Goal::Mirroring), Some(Blocker::NoRunningTopic));
     }
 }

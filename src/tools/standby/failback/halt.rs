@@ -97,9 +97,10 @@ impl EndedRun<'_> {
             .with("--mirror", &self.connection.mirror)
             .with("--topics", &topics.join(","));
         format!(
-            "To take those records to Kafka, fail over again, and then repeat the failback:\n{}\n\
+            "To take those records to Kafka, stop mirroring these topics, and then repeat the \
+             failback.\n{}\n\
              Or save the records to a file, and discard them.\n{}",
-            self.connection.command("failover --force"),
+            self.stop_command(Some(topics)),
             self.paste(&[discard]).join("\n")
         )
     }

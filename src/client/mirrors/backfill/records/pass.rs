@@ -23,7 +23,7 @@ impl Backfill<'_> {
         .await?;
         let backlog = self.backlog(&ends);
         if backlog > 0 {
-            self.check_schemas(&ends)?;
+            Box::pin(self.check_schemas(&ends)).await?;
             // Records can be positions too, as in Kafka Connect's topic of offsets.
             Box::pin(self.check_nothing_stays_behind()).await?;
         }

@@ -162,6 +162,19 @@ fn fill_towards(partition: &mut Partition, offset: i64) -> Option<WriteStep<'sta
     (count > 0).then_some(WriteStep::Fill(count))
 }
 
+/// Whether the steps up to `end` would write a record. The backlog does not tell, because it
+/// includes control records, such as the one that a stop appends.
+pub async fn has_records(partition: &Partition, end: i64) -> Result<bool> {
+    let log_start = partition.topic.destination.start(partition.index()).await?;
+    let offsets = partition.checkpoint.next.max(log_start)..end;
+    if offsets.is_empty() {
+        return Ok(false);
+    }
+    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
+        .with_stranded(partition.checkpoint.start, &partition.stranded);
+    Ok(chunks.next().await?.is_some())
+}
+
 /// Advances the partition in memory to `end`, as if every step had succeeded.
 pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
     let slot = partition.topic.destination.read_slot();
