@@ -115,7 +115,7 @@ async fn copy(
             None => error,
         });
     }
-    let remarks = remarks(&image, long_holdup, source.skipped, &committed.incomplete);
+    let remarks = remarks(image, long_holdup, source.skipped, &committed.incomplete);
     let partitions = committed.incomplete;
     let groups_in_use = committed.refused;
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
