@@ -236,7 +236,7 @@ mod tests {
             assert!(text.contains(error), "{text}");
             let copy = copy_offsets(&context, CopyMirrorOffsetsRequest::default()).await;
             assert_ne!(copy.error_code, 0);
-            assert_eq!(copy.error_message, Some(text));
+            assert_eq!(Problem::decode(copy.error_message.unwrap()).to_string(), text);
         }
     }
 }
