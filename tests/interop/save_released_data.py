@@ -16,6 +16,9 @@ from harness.protocol import wire
 
 # The controller writes a snapshot after this many entries of the metadata log.
 SNAPSHOT_ENTRIES = 2000
+# No test listens on this address, so the archive's mirrors never reach another cluster. Changing
+# their address afterwards would retry the failed partition, and so clear its stored reason.
+SOURCE_ADDRESS = "127.0.0.99:7099"
 
 
 def write(producer, topic, key, value="value", **fields):
@@ -56,7 +59,7 @@ def add_mirror(source, standby, name):
     """The mirror has one topic of the same name."""
     harness.create_topic(source, name, 1)
     confluent.produce(source, name, 2, "copied-")
-    standby.mirrors().create(name, source.bootstrap)
+    standby.mirrors().create(name, SOURCE_ADDRESS)
     standby.mirrors().start(name, name)
     standby.mirrors().wait_state(name, name, "MIRRORING", lag=0)
 
@@ -106,9 +109,6 @@ def fill(source, standby):
     harness.eventually(lambda: standby.checked_ms("running"))
     add_metadata_snapshot(standby)
     add_transactions(standby)
-    # When the archive is opened, the source's port may belong to another cluster.
-    for mirror in "running", "stopped", "failed":
-        standby.configure("mirrors", mirror, "bootstrap.servers=127.0.0.1:1")
 
 
 def main():
@@ -116,6 +116,9 @@ def main():
     if path.exists():
         sys.exit(f"{path} exists. Never replace the archive of a published version.")
     with Cluster() as source, Cluster() as standby:
+        settings = source.nodes[1].settings
+        settings["listeners"] += f",MIRRORS://{SOURCE_ADDRESS}"
+        settings["listener.security.protocol.map"] += ",MIRRORS:PLAINTEXT"
         source.start()
         standby.start()
         fill(source, standby)
