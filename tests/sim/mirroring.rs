@@ -8,6 +8,7 @@ mod backfill;
 mod delayed_deletion;
 mod drain;
 mod exactly_once;
+mod failback;
 mod forwarding;
 mod gaps;
 mod group_offsets;
