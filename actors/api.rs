@@ -434,7 +434,18 @@ apis! {
         UpdateBackfill, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing), audit_if(mirrors::backfill::changes_phase):
             mirrors::backfill::update(&context, request).await;
+        StageMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::stage), audit_if(mirrors::staging::is_change):
+            mirrors::staging::stage(&context, request).await;
+        DescribeStagedTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::describe_staged), audit_if(audit::only_denials):
+            mirrors::staging::describe::describe(&context, request).await;
+        SwapMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
+        also_needs(mirror_permissions::swap):
+            mirrors::staging::swap::swap(&context, request).await;
 
+        InspectStagingLogs, Brokers, Cluster(ClusterAction):
+            mirrors::staging::replica::inspect(&context.broker, request).await;
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
         DescribeBootstrapPort, Brokers, Cluster(ClusterAction):
@@ -617,7 +628,7 @@ mod tests {
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors, ApiKey::DescribeMirrorDetails];
-        let changes: [Request; 13] = [
+        let changes: [Request; 16] = [
             CreateMirrorRequest::default().into(),
             DeleteMirrorRequest::default().into(),
             StartMirrorTopicsRequest::default().into(),
@@ -631,6 +642,9 @@ mod tests {
             messages::LeaseMirrorDrainRequest::default().into(),
             messages::AttachMirrorTopicsRequest::default().into(),
             messages::UpdateBackfillRequest::default().into(),
+            messages::StageMirrorTopicsRequest::default().into(),
+            messages::DescribeStagedTopicsRequest::default().into(),
+            messages::SwapMirrorTopicsRequest::default().into(),
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {

@@ -15,6 +15,7 @@ mod older_cluster;
 mod pattern_work;
 pub(crate) mod requests;
 mod sessions;
+mod staging_leases;
 mod superseded;
 mod survivors;
 mod transport;

@@ -170,7 +170,7 @@ impl MirrorsState {
             delta.mirrors.iter().cloned().chain(configured).chain(elsewhere).collect();
         changed.iter().for_each(|name| self.reconcile(name));
         // The offsets of a topic's groups should be here soon after its records.
-        let topics = delta.topics.iter().filter_map(|id| image.topics.by_id(*id));
+        let topics = delta.topics.iter().filter_map(|id| image.topics.visible_by_id(*id));
         let members = topics.filter_map(|topic| topic.mirror.as_ref());
         let active = members.filter(|member| member.desired == MirrorDesired::Active);
         let started: BTreeSet<&MirrorName> = active.map(|member| &member.mirror).collect();

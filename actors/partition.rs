@@ -14,6 +14,7 @@ pub(crate) mod mirror;
 pub(crate) mod pending;
 pub(crate) mod reads;
 pub(crate) mod same_epochs;
+pub(crate) mod staging;
 pub(crate) mod waiters;
 
 mod damage;
@@ -422,6 +423,7 @@ impl Worker for PartitionState {
             tick_at: None,
             myself,
         };
+        state.commit_verified_records();
         state.recheck_if_reported();
         state.on_image_changed();
         state.schedule_tick();
@@ -525,8 +527,8 @@ impl PartitionState {
     }
 
     /// Passes the current settings to the log if they have changed.
-    fn configure_log(&mut self) {
-        let config = self.shared.log_config(&self.host);
+    fn configure_log(&mut self, image: &raft::MetadataImage) {
+        let config = self.shared.log_config(&self.host, image);
         let Ok(log_dir) = self.host.log_dir() else { return };
         if config == self.log_config {
             return;

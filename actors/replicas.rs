@@ -8,6 +8,7 @@ mod replica_fetcher;
 
 mod follower_throttle;
 mod repair;
+mod staging;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,8 @@ pub(crate) struct ReplicasState {
     /// Whether the image has this broker's current registration. An older image may name leaders
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
+    /// Whether a staging log may have lost its purpose since the last check.
+    has_removed_replicas: bool,
     myself: ActorRef<ReplicasMsg>,
     _isr_sender: AbortOnDrop,
     /// Runs once caught up: an older image may lack replicas that were added since.
@@ -131,6 +134,7 @@ impl Supervisor for ReplicasState {
             offline: BTreeSet::new(),
             repairs: BTreeMap::new(),
             caught_up: false,
+            has_removed_replicas: false,
             myself,
             _isr_sender: sender,
             _replica_warning: None,
@@ -158,7 +162,7 @@ impl Supervisor for ReplicasState {
 
     async fn restart(&mut self, child: ReplicasChild) -> ActorResult {
         match child {
-            ReplicasChild::Partition(id) => self.spawn_partition(id),
+            ReplicasChild::Partition(id) => self.spawn_partition(&self.host.image(), id),
             ReplicasChild::Fetcher(leader) => self.spawn_fetcher(leader),
         }
         Ok(())
@@ -231,7 +235,8 @@ impl ReplicasState {
             shared.fence();
             self.partitions.remove(&id);
             // The topic was deleted while this actor was down.
-            if is_deleted(&image, shared)
+            if !shared.is_current(&image)
+                && !staging::is_left_to_swap(&image, &shared.log_id(), self.host.node_id())
                 && let Ok(log_dir) = self.host.log_dir()
             {
                 delete_log(&log_dir, shared.log_id());
@@ -245,7 +250,7 @@ impl ReplicasState {
             self.waiters.remove(&id);
             self.isr_changes.forget(id);
             // The partition moved to other brokers while this actor was down.
-            if let Some(topic) = partition.and(image.topics.by_id(id.topic_id))
+            if let Some(topic) = partition.and(image.topics.visible_by_id(id.topic_id))
                 && let Ok(log_dir) = self.host.log_dir()
             {
                 let TopicIdPartition { topic_id, partition } = id;
@@ -254,7 +259,7 @@ impl ReplicasState {
                 strays::set_aside(&log_dir, log, self.host.clock.wall_time());
             }
         }
-        for (id, _) in image.topics.partitions() {
+        for (id, _) in image.topics.partitions_with_staging() {
             self.reconcile(&image, id, true);
         }
     }
@@ -267,12 +272,15 @@ impl ReplicasState {
         for id in &delta.removed_partitions {
             // The image may be newer than the delta, and what runs here may already be the
             // successor.
-            if self.shared.get(id).is_none_or(|shared| is_deleted(&image, shared)) {
-                self.remove(*id, delta.from_snapshot);
+            if self.shared.get(id).is_none_or(|shared| !shared.is_current(&image)) {
+                self.remove(&image, *id, delta.from_snapshot);
             }
         }
         for id in &delta.partitions {
             self.reconcile(&image, *id, delta.from_snapshot);
+        }
+        if std::mem::take(&mut self.has_removed_replicas) {
+            self.delete_dropped_staging_logs();
         }
         for broker in &delta.brokers {
             self.on_broker_changed(&image, *broker);
@@ -324,6 +332,9 @@ impl ReplicasState {
         let Some(topic) = image.topics.by_id(topic_id) else {
             return;
         };
+        if let Some(staging) = image.topics.staging_of(topic_id) {
+            self.notify_topic(image, staging.id);
+        }
         for partition in topic.partitions.keys() {
             let id = TopicIdPartition { topic_id, partition: *partition };
             if let Some(handle) = self.partitions.get(&id) {
@@ -340,8 +351,9 @@ impl ReplicasState {
             return;
         };
         if !partition.is_replica(me) {
-            return self.remove(id, keep_log);
+            return self.remove(image, id, keep_log);
         }
+        self.prepare_related_replicas(image, id);
         if let Some(handle) = self.partitions.get(&id) {
             handle.image_changed();
         } else if !self.shared.contains_key(&id)
@@ -353,7 +365,7 @@ impl ReplicasState {
             let shared =
                 PartitionShared::new(name, id.topic_id, id.partition, incarnation, waiters);
             self.shared.insert(id, Arc::new(shared));
-            self.spawn_partition(id);
+            self.spawn_partition(image, id);
         }
         self.assign(image, id);
         self.repair_if_due(image, id);
@@ -373,7 +385,7 @@ impl ReplicasState {
         let me = self.host.node_id();
         let wanted = image.topics.partition(id).and_then(|partition| {
             let leader = partition.leader.filter(|leader| *leader != me)?;
-            self.partitions.get(&id)?;
+            self.partitions.get(&id).filter(|it| it.shared().is_current(image))?;
             partition.is_replica(me).then_some((leader, partition.leader_epoch))
         });
         let before = self.assigned.get(&id).copied();
@@ -399,7 +411,7 @@ impl ReplicasState {
     }
 
     /// Ends a replica. Its log is deleted, or set aside if `keep_log`.
-    fn remove(&mut self, id: TopicIdPartition, keep_log: bool) {
+    fn remove(&mut self, image: &MetadataImage, id: TopicIdPartition, keep_log: bool) {
         if let Some(leader) = self.assigned.remove(&id)
             && let Some(fetcher) = self.fetchers.get(&leader)
         {
@@ -415,22 +427,31 @@ impl ReplicasState {
         shared.fence();
         self.waiters.remove(&id);
         self.isr_changes.forget(id);
+        self.host.replica_reports.forget(id);
+        self.has_removed_replicas = true;
+        if staging::is_left_to_swap(image, &shared.log_id(), self.host.node_id()) {
+            return;
+        }
+        // If a takeover has failed, the log still has the incarnation from before the swap.
+        let log =
+            LogId { incarnation: shared.view().map(|_| shared.incarnation), ..shared.log_id() };
         let Ok(log_dir) = self.host.log_dir() else { return };
         match keep_log {
-            true => strays::set_aside(&log_dir, shared.log_id(), self.host.clock.wall_time()),
-            false => delete_log(&log_dir, shared.log_id()),
+            true => strays::set_aside(&log_dir, log, self.host.clock.wall_time()),
+            false => delete_log(&log_dir, log),
         }
     }
 
-    fn spawn_partition(&mut self, id: TopicIdPartition) {
-        let Some(shared) = self.shared.get(&id) else {
+    fn spawn_partition(&mut self, image: &MetadataImage, id: TopicIdPartition) {
+        // An outdated replica is removed by a delta that is on its way.
+        let Some(shared) = self.shared.get(&id).filter(|it| it.is_current(image)) else {
             return;
         };
         let shared = Arc::clone(shared);
         // Request the lease now, not when the actor starts: if the topic is deleted meanwhile, the
         // log writer creates the log first and then deletes it, so nothing blocks a new topic of
         // the same name.
-        let lease = shared.request_lease(&self.host);
+        let lease = shared.request_lease(&self.host, image);
         let args = PartitionArgs {
             host: Arc::clone(&self.host),
             isr_changes: self.isr_changes.clone(),
@@ -473,19 +494,13 @@ impl ReplicasState {
         for (id, _) in self.assigned.iter().filter(|(_, to)| **to == leader) {
             if let (Some(shared), Some(partition)) =
                 (self.shared.get(id), image.topics.partition(*id))
+                && shared.is_current(&image)
             {
                 fetcher.assign(*id, partition.leader_epoch, Arc::clone(shared));
             }
         }
         self.fetchers.insert(leader, fetcher);
     }
-}
-
-/// Whether a partition's topic is gone. Clients can choose ids, so its id may now be that of a
-/// topic with another name, and thus with other ACLs.
-fn is_deleted(image: &MetadataImage, shared: &PartitionShared) -> bool {
-    let topic = image.topics.by_id(shared.topic_id);
-    topic.is_none_or(|it| it.log_incarnation != shared.incarnation || it.name != shared.topic)
 }
 
 fn delete_log(log_dir: &storage::LogDir, log: LogId) {

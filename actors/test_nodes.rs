@@ -117,7 +117,20 @@ impl TestNodes {
 
     /// Applies records to the image of every node.
     pub fn agree(&mut self, records: &[MetadataRecord]) {
-        let delta = Arc::new(self.image.replay_batch(records).unwrap());
+        let delta = self.image.replay_batch(records).unwrap();
+        self.publish(delta);
+    }
+
+    /// As [`Self::agree`], but the nodes see only the result, as in a snapshot.
+    pub fn agree_by_snapshot(&mut self, records: &[MetadataRecord]) {
+        let before = self.image.clone();
+        self.image.replay_batch(records).unwrap();
+        let delta = raft::MetadataDelta::between(&before, &self.image);
+        self.publish(raft::MetadataDelta { from_snapshot: true, ..delta });
+    }
+
+    fn publish(&mut self, delta: raft::MetadataDelta) {
+        let delta = Arc::new(delta);
         self.version += 1;
         let image = Arc::new(self.image.clone());
         for node in self.nodes.values() {

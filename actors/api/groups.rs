@@ -86,7 +86,7 @@ async fn call_coordinator(
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
     match shard.call_for(context.sender(), command, timeout).await.map_err(|error| error.code())? {
-        GroupResponse::TooEarly => Err(ErrorCode::CoordinatorLoadInProgress),
+        GroupResponse::Sealed => Err(ErrorCode::CoordinatorLoadInProgress),
         response => Ok(response),
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod pause;
 pub(crate) mod readiness;
 pub(crate) mod retry;
 pub(crate) mod source_check;
+pub(crate) mod staging;
 pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod stop_check;

@@ -98,6 +98,7 @@ impl IncomingRequest {
             Request::CreateTopics(request) => request.topics.len(),
             Request::StartMirroring(request) => request.topics.len(),
             Request::PreviewMirrorStart(request) => request.topics.len(),
+            Request::StageMirrorTopics(request) => request.topics.len(),
             _ => 0,
         }
     }
@@ -254,6 +255,13 @@ fn decide_request(
         }
         Decidable::UpdateBackfill(request) => {
             to_response(whole, image.decide_update_backfill(request))
+        }
+        Decidable::StageMirrorTopics(request) => {
+            let (ids, seed) = (&inputs.topic_ids, inputs.seed);
+            to_response(whole, image.decide_stage_mirror_topics(request, ids, seed))
+        }
+        Decidable::SwapMirrorTopics(request) => {
+            to_response(whole, image.decide_swap_mirror_topics(request, inputs.now))
         }
         Decidable::StopMirroring(request) => {
             to_response(whole, image.decide_stop_mirror_topics(request))

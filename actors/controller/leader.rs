@@ -20,6 +20,7 @@ use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::sessions::Sessions;
+use super::staging_leases::StagingLeases;
 use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -137,6 +138,7 @@ pub struct ControllerLeaderState {
     committed: u64,
     sessions: Sessions,
     survivors: Survivors,
+    staging_leases: StagingLeases,
     mutation_quotas: MutationQuotas,
     pattern_threads: Arc<LongWork>,
     /// When automatic leader elections were last considered.
@@ -208,6 +210,7 @@ impl Worker for ControllerLeaderState {
             committed: 0,
             sessions,
             survivors: Survivors::new(session),
+            staging_leases: StagingLeases::default(),
             balanced_at: now,
             balanced: false,
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
@@ -250,6 +253,7 @@ impl ControllerLeaderState {
             }
         };
         self.record_heartbeat(incoming.request());
+        self.staging_leases.on_request(incoming.request());
         if let Request::BrokerRegistration(registration) = incoming.request()
             && self.is_back_from_power_cut(registration)
         {
@@ -456,6 +460,10 @@ impl ControllerLeaderState {
                 }
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
+        }
+        let expired = self.staging_leases.expire(self.working.image(), Instant::now());
+        if !expired.is_empty() {
+            self.propose(expired, None)?;
         }
         self.elect_survivors()?;
         self.balance()

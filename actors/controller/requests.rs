@@ -68,4 +68,6 @@ decidable! {
     UpdateFeatures(UpdateFeaturesRequest),
     AttachMirrorTopics(AttachMirrorTopicsRequest),
     UpdateBackfill(UpdateBackfillRequest),
+    StageMirrorTopics(StageMirrorTopicsRequest),
+    SwapMirrorTopics(SwapMirrorTopicsRequest),
 }

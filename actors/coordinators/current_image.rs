@@ -6,9 +6,8 @@ use std::sync::Arc;
 use coordinator::MirroredPartitions;
 use coordinator::groups::{ClusterMetadata, GroupKind, GroupTiming, StreamsSettings};
 use coordinator::transactions::TransactionMetadata;
-use mirror::patterns::TopicPatterns;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
-use protocol::offset_origin::OffsetOrigin;
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
+use protocol::offset_change::OffsetChange;
 use raft::ResourceKind;
 use uuid::Uuid;
 
@@ -23,14 +22,18 @@ impl MirroredPartitions for CurrentImage {
         self.0.image().topics.partition(id).map_or(0, |found| found.history.last_truncation())
     }
 
-    fn truncation_after(
+    fn change_after(
         &self,
         id: TopicIdPartition,
         number: i32,
-    ) -> Option<(Offset, LeaderEpoch)> {
-        let image = self.0.image();
-        let lowest = image.topics.partition(id)?.history.lowest_truncation_after(number)?;
-        Some((lowest.offset, lowest.leader_epoch))
+        group_id: &str,
+        offset: i64,
+    ) -> Option<OffsetChange> {
+        self.0.image().topics.partition(id)?.history.change_after(number, group_id, offset)
+    }
+
+    fn is_sealed(&self, topic_id: TopicId) -> bool {
+        self.0.image().is_sealed(topic_id)
     }
 
     fn leader_epoch(&self, id: TopicIdPartition) -> Option<LeaderEpoch> {
@@ -55,20 +58,6 @@ impl MirroredPartitions for CurrentImage {
             return now;
         }
         self.stopped_at(id)
-    }
-
-    fn owes_backfilled_offset(
-        &self,
-        id: TopicIdPartition,
-        group_id: &str,
-        origin: OffsetOrigin,
-    ) -> bool {
-        let image = self.0.image();
-        let Some(mirror) = image.mirror_owing_offset(id, origin) else { return false };
-        image.mirror_config(mirror).is_ok_and(|config| {
-            TopicPatterns::new(&config.groups_include, &config.groups_exclude)
-                .is_ok_and(|copied| copied.matches(group_id))
-        })
     }
 
     fn stopped_at(&self, id: TopicIdPartition) -> TimestampMs {
@@ -127,7 +116,7 @@ impl ClusterMetadata for CurrentImage {
     }
 
     fn topic_name(&self, id: Uuid) -> Option<String> {
-        self.0.image().topics.name_of(TopicId(id)).map(ToString::to_string)
+        self.0.image().topics.visible_name_of(TopicId(id)).map(ToString::to_string)
     }
 
     fn timing(&self, kind: GroupKind, group_id: &str) -> GroupTiming {

@@ -138,7 +138,7 @@ impl Operation for ReadOperation {
         };
         let mut results = Vec::new();
         for topic in response.topics {
-            let id = image.topics.id_of(&topic.name);
+            let id = image.topics.id_with_staging(&topic.name);
             let incarnation =
                 id.map_or(MirrorIncarnation::NONE, |id| image.mirror_incarnation(id));
             for row in topic.partitions {
@@ -301,7 +301,7 @@ async fn send<O: Operation>(
         }
     };
     for (topic, partition, result) in O::results(&image, response) {
-        if let Some(topic_id) = image.topics.id_of(&topic) {
+        if let Some(topic_id) = image.topics.id_with_staging(&topic) {
             batch.reply(
                 TopicIdPartition { topic_id, partition: PartitionIndex(partition) },
                 result,

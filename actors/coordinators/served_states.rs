@@ -89,7 +89,7 @@ async fn call(
 
 /// The id of a topic by its name, for requests that carry no ids.
 fn id_of(shards: &Shards, name: &str) -> Option<TopicId> {
-    shards.host.image().topics.id_of(name)
+    shards.host.image().topics.id_with_staging(name)
 }
 
 /// Handles a ReadMirrorStates request.

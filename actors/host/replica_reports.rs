@@ -81,6 +81,11 @@ impl ReplicaReports {
         }
     }
 
+    /// Withdraws the report about a replica that has ended, which says nothing about a successor.
+    pub(crate) fn forget(&self, id: TopicIdPartition) {
+        self.pending.lock().remove(&id);
+    }
+
     /// The reports for the next heartbeat.
     pub(crate) fn pending(&self, image: &MetadataImage) -> Vec<ReplicaReport> {
         let mut pending = self.pending.lock();

@@ -68,7 +68,7 @@ fn listed(
     list: fn(&config::TopicConfig) -> &config::ThrottledReplicas,
 ) -> Option<bool> {
     let (image, settings) = (host.image(), host.settings());
-    let topic = settings.topic(image.topics.name_of(id.topic_id)?);
+    let topic = settings.topic(image.topics.by_id(id.topic_id)?.live_name());
     let partition = image.topics.partition(id)?;
     list(topic).contains(id.partition.0, host.node_id().0).then(|| partition.is_in_sync(follower))
 }

@@ -20,6 +20,7 @@ mod positions;
 mod request;
 mod responses;
 mod sizing;
+mod staging;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,13 +56,13 @@ use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
 use contact::{Contact, ContactReports};
-use epoch_check::EpochCheck;
 use gap::PendingGap;
 use history_check::HistoryCheck;
 use offset_topics::{AwaitedLimit, OffsetTopics};
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
+use staging::StagingTopics;
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
@@ -218,6 +219,7 @@ pub struct MirrorFetcherState {
     config: MirrorFetchConfig,
     offset_topics: OffsetTopics,
     sizing: Sizing,
+    staging: StagingTopics,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
@@ -323,6 +325,7 @@ impl Worker for MirrorFetcherState {
             config,
             offset_topics: OffsetTopics::default(),
             sizing: Sizing::default(),
+            staging: StagingTopics::default(),
             failing: false,
             was_interrupted: false,
             contacts: ContactReports::default(),
@@ -359,13 +362,14 @@ impl MirrorFetcherState {
     fn on_assign(&mut self, assignment: Assignment) {
         let Assignment { partition, leader_epoch, source_epoch } = assignment;
         let id = partition.id();
+        let first_check = self.staging.on_assign(&partition, source_epoch, &self.host.image());
         let before = self.partitions.get(&id).filter(|before| !before.parked);
         let same_leader = before.filter(|before| before.source_epoch == source_epoch);
         let assigned = AssignedPartition {
             partition,
             leader_epoch,
             source_epoch,
-            history: same_leader.map_or(HistoryCheck::Due, |before| before.history),
+            history: same_leader.map_or(first_check, |before| before.history),
             gap: None,
             valid_from: self.number + 1,
             parked: false,
@@ -386,7 +390,8 @@ impl MirrorFetcherState {
     }
 
     fn on_release(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
-        if self.partitions.remove(&id).is_some() {
+        if let Some(assigned) = self.partitions.remove(&id) {
+            self.release_if_staging(&assigned);
             self.unchecked.remove(&id);
             self.sizing.set_behind(id, false);
             self.session.remove(id);
@@ -442,7 +447,7 @@ impl MirrorFetcherState {
             broker: self.id.broker,
             lane: self.lane(),
             client_id: self.client_id.clone(),
-            request: self.session.next_request(limits),
+            request: self.next_request(limits),
             unchecked: self.unchecked_positions(),
             timeout: wait + self.config.fetch.request_timeout,
             probe: self.sizing.is_probe_due(Instant::now()),
@@ -461,17 +466,6 @@ impl MirrorFetcherState {
     fn lane(&self) -> u16 {
         let within = 2 * u16::from(self.id.throttled) + u16::from(self.second_lane);
         1 + 4 * u16::from(self.id.index) + within
-    }
-
-    /// The new positions in the next request. An empty log has nothing to compare.
-    fn unchecked_positions(&self) -> Vec<EpochCheck> {
-        let positions = self.unchecked.keys().filter(|id| self.session.has_sent(**id));
-        positions
-            .filter_map(|id| {
-                Some(EpochCheck { id: *id, position: self.session.position(*id)?.clone() })
-            })
-            .filter(|check| check.position.last_fetched_epoch >= LeaderEpoch(0))
-            .collect()
     }
 
     fn on_responded(&mut self, number: u64, outcome: Result<SourceResponse, CallError>) {

@@ -135,7 +135,8 @@ impl MirrorServices for NodeMirrorServices {
         log: Arc<ReadView>,
     ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>> {
         let mirror = self.mirror(mirror);
-        let timeout = SOURCE_TIMEOUT;
+        // Each of its requests times out if the source is silent.
+        let timeout = net::SLOW_CALL_MAX;
         Box::pin(async move { mirror?.compare_logs(partition, epoch, log, timeout).await })
     }
 

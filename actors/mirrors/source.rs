@@ -16,6 +16,7 @@ use mirror::epochs::EpochEnd;
 use net::{
     Client, ClientOptions, Owner, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
 };
+use protocol::api::Response;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -342,7 +343,11 @@ pub async fn sample(
     from: Offset,
     timeout: Duration,
 ) -> Result<Option<PartitionData>, CallError> {
-    let request = FetchRequest {
+    read_sample(partition, client.call(leader, sample_request(partition, from), timeout).await?)
+}
+
+fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
+    FetchRequest {
         max_bytes: SAMPLE_BYTES,
         topics: vec![FetchTopic {
             topic: partition.topic.to_string(),
@@ -355,8 +360,14 @@ pub async fn sample(
             }],
         }],
         ..FetchRequest::default()
-    };
-    let response = FetchResponse::try_from(client.call(leader, request, timeout).await?)?;
+    }
+}
+
+fn read_sample(
+    partition: &SourcePartition,
+    response: Response,
+) -> Result<Option<PartitionData>, CallError> {
+    let response = FetchResponse::try_from(response)?;
     check_partition("Fetch", partition, response.error_code)?;
     if response.is_withheld() {
         // The caller retries after this error.

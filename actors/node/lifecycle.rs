@@ -317,12 +317,19 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
 fn complete_replicas(log_dir: &LogDir) -> Vec<CompleteTopic> {
     let was_clean =
         log_dir.previous_broker_epoch().is_some_and(|epoch| epoch != BrokerEpoch::NONE);
-    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    let mut topics: BTreeMap<(Uuid, i64), Vec<i32>> = BTreeMap::new();
     for log in log_dir.found_whole().filter(|_| was_clean || log_dir.was_killed()) {
-        topics.entry(log.topic_id.0).or_default().push(log.partition.0);
+        let incarnation = log.incarnation.map_or(-1, |known| known.0);
+        topics.entry((log.topic_id.0, incarnation)).or_default().push(log.partition.0);
     }
     let topics = topics.into_iter();
-    topics.map(|(topic_id, partitions)| CompleteTopic { topic_id, partitions }).collect()
+    topics
+        .map(|((topic_id, log_incarnation), partitions)| CompleteTopic {
+            topic_id,
+            log_incarnation,
+            partitions,
+        })
+        .collect()
 }
 
 /// Warns if the broker's file requires more in-sync replicas than the cluster's default.

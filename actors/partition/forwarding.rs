@@ -51,7 +51,7 @@ impl ForwardingRunner {
 impl PartitionState {
     /// Starts, updates or ends forwarding according to the image, while this replica leads.
     pub(super) fn configure_forwarding(&mut self, image: &MetadataImage) {
-        let topic = image.topics.by_id(self.shared.topic_id);
+        let topic = image.topics.visible_by_id(self.shared.topic_id);
         let mirror = topic.and_then(|topic| Some(&topic.mirror.as_ref()?.mirror));
         let settings = |mirror: &str| image.configs.settings(ResourceKind::Mirror, mirror);
         let Some(mirror) = mirror.filter(|name| config::forwards_writes(settings(name))) else {
@@ -208,11 +208,11 @@ impl PartitionState {
         let original = request.append.original.as_ref();
         let myself = self.myself.clone();
         let forwarded = ForwardedBatch {
-            partition: SourcePartition {
-                topic: self.shared.topic.clone(),
-                topic_id: self.shared.topic_id,
-                partition: self.shared.partition,
-            },
+            partition: SourcePartition::new(
+                self.shared.topic.clone(),
+                self.shared.topic_id,
+                self.shared.partition,
+            ),
             header: batch.header,
             transactional_id: original.and_then(|it| it.transactional_id.clone()),
             records: Arc::downgrade(batch),

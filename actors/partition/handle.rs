@@ -13,8 +13,9 @@ use protocol::ids::{
     TopicIdPartition, TopicName,
 };
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
+use raft::MetadataImage;
 use storage::epochs::EpochStart;
-use storage::{Lease, LogConfig, LogId, ReadView};
+use storage::{Lease, LogConfig, LogId, ReadView, WritePriority};
 use tokio::sync::oneshot;
 
 use super::follower_ranges::FollowerRanges;
@@ -122,6 +123,14 @@ impl PartitionShared {
         }
     }
 
+    /// Whether its log is that of the topic in `image`. The topic may have been swapped, or
+    /// deleted. Clients can choose ids, so its id may even be that of a topic with another name by
+    /// now, and thus with other ACLs.
+    pub(crate) fn is_current(&self, image: &MetadataImage) -> bool {
+        let topic = image.topics.by_id(self.topic_id);
+        topic.is_some_and(|it| it.log_incarnation == self.incarnation && it.name == self.topic)
+    }
+
     /// What can be read of the log; `None` until the first actor has taken its lease.
     pub fn view(&self) -> Option<Arc<ReadView>> {
         self.view.read().clone()
@@ -129,9 +138,16 @@ impl PartitionShared {
 
     /// The settings for its log. Until a mirror topic is STOPPED, only the log start of its source
     /// decides what is deleted, unless its mirror has `mirror.local.retention`.
-    pub(crate) fn log_config(&self, host: &Host) -> LogConfig {
+    pub(crate) fn log_config(&self, host: &Host, image: &MetadataImage) -> LogConfig {
+        if let Some(topic) = image.topics.by_id(self.topic_id).filter(|it| it.is_staging()) {
+            return LogConfig {
+                retention: None,
+                priority: WritePriority::Staging,
+                file_delete_delay_ms: 0,
+                ..host.settings().log_config(topic.live_name())
+            };
+        }
         let mut config = host.settings().log_config(&self.topic);
-        let image = host.image();
         let mirrors = image.mirror_of(self.topic_id, self.partition);
         if let Some(compaction) = &mut config.compaction
             && let Some(raft::MirrorRole::Stopped { mirror, stop }) = &mirrors
@@ -153,13 +169,18 @@ impl PartitionShared {
     ///
     /// # Errors
     /// The log directory is not open.
-    pub fn request_lease(&self, host: &Host) -> Result<PendingLease, Error> {
+    pub fn request_lease(
+        &self,
+        host: &Host,
+        image: &MetadataImage,
+    ) -> Result<PendingLease, Error> {
         let log_dir = host.log_dir()?;
-        let config = self.log_config(host);
+        let config = self.log_config(host, image);
         let (sender, receiver) = oneshot::channel();
-        log_dir.lease(
+        log_dir.lease_related(
             self.log_id(),
             config.clone(),
+            self.lineage(image),
             Box::new(move |lease| drop(sender.send(lease))),
         );
         Ok(PendingLease { config, receiver })

@@ -143,6 +143,8 @@ impl LogChange {
 #[derive(Debug, Clone)]
 pub struct MirrorReport {
     pub state: MirroringState,
+    /// See [`PartitionMirror::is_settled`].
+    pub is_settled: bool,
     /// The newest durable row, while the machine has one.
     pub row: Option<StoredState>,
     /// One past the last offset.
@@ -181,6 +183,8 @@ pub struct MirrorRunner {
     shared: Arc<PartitionShared>,
     lease: Lease,
     partition: ActorRef<PartitionMsg>,
+    /// The source's partition that this one copies.
+    source: SourcePartition,
     mirror: MirrorName,
     /// The incarnation of the topic: stored states of an earlier one do not apply to this
     /// partition.
@@ -220,7 +224,9 @@ impl MirrorRunner {
     ) -> Option<Box<Self>> {
         let Demands { mirror, desired, record } =
             Demands::of(&partition.host, role, &partition.lease.view)?;
+        let (image, id) = (partition.host.image(), partition.shared.id());
         Some(Box::new(MirrorRunner {
+            source: SourcePartition::of(image.topics.by_id(id.topic_id)?, id.partition),
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
             shared: Arc::clone(&partition.shared),
@@ -293,15 +299,6 @@ impl MirrorRunner {
         }
     }
 
-    /// The source's partition that this one copies.
-    fn source_partition(&self) -> SourcePartition {
-        SourcePartition {
-            topic: self.shared.topic.clone(),
-            topic_id: self.shared.topic_id,
-            partition: self.shared.partition,
-        }
-    }
-
     fn facts(&self) -> LogFacts {
         own_log::facts(&self.lease.view)
     }
@@ -310,6 +307,7 @@ impl MirrorRunner {
         MirrorReport {
             forwarding: partition.forwarding_status(),
             state: self.machine.state(),
+            is_settled: self.machine.is_settled(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
             backfill_phase: self.backfill_phase,

@@ -21,13 +21,15 @@ const BUMP_RETRY: Duration = Duration::from_secs(10);
 impl PartitionState {
     /// Compares this replica with the image, and takes the role that the image assigns to it.
     pub(super) fn on_image_changed(&mut self) {
-        self.configure_log();
         let image = self.host.image();
         let id = self.shared.id();
-        let Some(registration) = image.topics.partition(id) else {
+        // After a swap, the registration describes another log. This actor is about to end.
+        let registration = image.topics.partition(id).filter(|_| self.shared.is_current(&image));
+        let Some(registration) = registration else {
             self.become_idle();
             return;
         };
+        self.configure_log(&image);
         self.clear_reported_loss(registration);
         self.report_fault();
         let me = self.host.node_id();
@@ -175,7 +177,10 @@ impl PartitionState {
     pub(super) fn report_fault(&self) {
         let (epoch, offset) = self.lease.view.newest_epoch_end();
         let log_end = (!self.is_being_truncated()).then_some(LogEnd { epoch, offset });
-        self.host.replica_reports.set(&self.host.image(), self.shared.id(), self.fault(), log_end);
+        let image = self.host.image();
+        if self.shared.is_current(&image) {
+            self.host.replica_reports.set(&image, self.shared.id(), self.fault(), log_end);
+        }
     }
 
     fn follow(&mut self, leader_epoch: LeaderEpoch) {

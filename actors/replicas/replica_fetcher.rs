@@ -16,6 +16,7 @@
 
 mod response;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -157,6 +158,8 @@ pub struct ReplicaFetcherState {
     broker_epoch: BrokerEpoch,
     /// Cheap to clone: each round has a snapshot of its own.
     followers: OrdMap<TopicIdPartition, Follower>,
+    /// Partitions assigned since the last request, which may have been for another log.
+    newly_assigned: BTreeSet<TopicIdPartition>,
     throttle: FollowerThrottle,
     round: Round,
     retries: Retries,
@@ -197,6 +200,7 @@ impl Worker for ReplicaFetcherState {
             session: FetchSession::default(),
             broker_epoch: BrokerEpoch::NONE,
             followers: OrdMap::new(),
+            newly_assigned: BTreeSet::new(),
             throttle: FollowerThrottle::default(),
             round: Round::Idle,
             retries: Retries::doubling_ms(LINK_BACKOFF_MIN_MS, longest_pause_ms),
@@ -244,6 +248,7 @@ impl ReplicaFetcherState {
                 retries: PARTITION_RETRIES,
             };
             self.followers.insert(id, follower);
+            self.newly_assigned.insert(id);
             self.throttle.on_assignment();
             self.locate(id);
         }
@@ -315,6 +320,7 @@ impl ReplicaFetcherState {
     }
 
     fn start_round(&mut self) {
+        self.newly_assigned.clear();
         let fetcher = ReplicaFetcherHandle::new(self.myself.clone());
         let wake = move || fetcher.send(ReplicaFetcherMsg::ThrottleChanged);
         let followers = || self.followers.keys().copied().collect();
@@ -421,7 +427,7 @@ impl ReplicaFetcherState {
                     follower.retries.reset();
                     follower.is_compared = match applied {
                         Applied::Nothing => follower.is_compared,
-                        Applied::Continued => true,
+                        Applied::Continued => !self.newly_assigned.contains(&id),
                         Applied::Truncated => false,
                     };
                 }

@@ -5,7 +5,7 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{LogDir, LogId};
 
-use super::{ReplicasState, delete_log};
+use super::{ReplicasState, delete_log, staging};
 
 impl ReplicasState {
     /// Sets aside the logs found at startup that belong to no replica. Most likely their topics
@@ -18,7 +18,8 @@ impl ReplicasState {
         if self.host.consensus().is_some_and(|own| own.is_outdated()) {
             return;
         }
-        for gone in log_dir.missing() {
+        self.delete_dropped_staging_logs();
+        for gone in log_dir.missing().iter().filter(|log| !raft::is_staging_name(&log.topic)) {
             let topic = image.topics.by_name(&gone.topic);
             let known = topic.and_then(|topic| topic.partitions.get(&gone.partition));
             if known.is_none_or(|partition| !partition.is_replica(me)) {
@@ -27,7 +28,7 @@ impl ReplicasState {
                 delete_log(&log_dir, LogId { topic, topic_id, partition, incarnation });
             }
         }
-        for log in log_dir.found() {
+        for log in log_dir.found().iter().filter(|log| !staging::is_left_to_swap(image, log, me)) {
             let id = TopicIdPartition { topic_id: log.topic_id, partition: log.partition };
             if is_of_a_forgotten_incarnation(log, image) {
                 set_aside(&log_dir, log.clone(), self.host.clock.wall_time());

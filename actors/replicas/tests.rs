@@ -36,7 +36,7 @@ async fn followers_fetch_new_and_restarted_partitions_at_once_and_in_one_session
 }
 
 /// Writes a record with acks=all as soon as the leader accepts it, and returns its offset.
-async fn acknowledged(nodes: &TestNodes, id: TopicIdPartition) -> i64 {
+pub(super) async fn acknowledged(nodes: &TestNodes, id: TopicIdPartition) -> i64 {
     for _ in 0..1_000 {
         match nodes.produce(1, id, -1, WAIT_TIMEOUT / 2).await {
             Ok(offset) => return offset,
@@ -69,8 +69,9 @@ async fn a_follower_starts_over_with_its_leader_before_there_is_another_record()
         is_automatic: false,
     })]);
     let leader = nodes.node(1).partitions.get(&id).unwrap();
+    let host = &nodes.node(1).host;
     let lease =
-        leader.shared().request_lease(&nodes.node(1).host).unwrap().receive().await.unwrap().0;
+        leader.shared().request_lease(host, &host.image()).unwrap().receive().await.unwrap().0;
     let dir = nodes.node(1).host.log_dir().unwrap();
     stored(|reply| dir.reset(&lease, Offset(500), Follows::Source, reply)).await;
     leader.cell().kill();

@@ -202,8 +202,11 @@ impl Worker for SharePartitionState {
 
 impl SharePartitionState {
     /// Brings the state machine up to date with the clock, the group's settings and the leader
-    /// epoch. Returns the log if this node leads the partition.
+    /// epoch. Returns the log if this node leads the partition, and its topic is not sealed.
     fn catch_up(&mut self) -> Option<Log> {
+        if self.args.shards.host.image().is_sealed(self.key.id().topic_id) {
+            return None;
+        }
         let settings = settings_of(&self.args.shards.host, &self.key.group);
         let log = Log::find(&self.args.partitions, &self.key, &settings)?;
         if log.serving.leader_epoch != self.leader_epoch {

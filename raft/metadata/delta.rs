@@ -18,7 +18,7 @@ pub struct MetadataDelta {
     pub cluster: bool,
     /// Brokers that registered, unregistered or changed status.
     pub brokers: BTreeSet<NodeId>,
-    /// Existing topics that were created or whose mirror membership changed.
+    /// Existing topics that were created or whose mirror membership, seal or logs changed.
     pub topics: BTreeSet<TopicId>,
     /// Removed topics and their names. One that is in `topics` too was recreated under its old id,
     /// as mirrors do: handle removals before creations.
@@ -79,7 +79,10 @@ impl MetadataDelta {
             MetadataRecord::Partition(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::PartitionChange(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::ClearElr => {
-                let tracking = before.topics.partitions().filter(|(_, image)| image.tracks_elr());
+                let tracking = before
+                    .topics
+                    .partitions_with_staging()
+                    .filter(|(_, image)| image.tracks_elr());
                 self.partitions.extend(tracking.map(|(at, _)| at));
             }
             MetadataRecord::Config(r) => {
@@ -116,6 +119,11 @@ impl MetadataDelta {
                 self.note_mirror_topic(before, r.topic_id);
                 self.mirrors.insert(r.mirror.clone());
             }
+            MetadataRecord::Staging(r) => {
+                self.topics.insert(r.topic_id);
+                self.note_mirror_topic(before, r.staging.live_id);
+            }
+            MetadataRecord::Swap(r) => self.note_mirror_topic(before, r.topic_id),
             MetadataRecord::MirrorTopicRemoved(r) => self.note_mirror_topic(before, r.topic_id),
             MetadataRecord::MirrorPartitionStopped(r) => {
                 self.note_partition(r.topic_id, r.partition);
@@ -148,10 +156,18 @@ impl MetadataDelta {
         self.mirrors.extend(topic.mirror.as_ref().map(|mirror| mirror.mirror.clone()));
     }
 
+    /// A live topic changes with its staging topic, which holds its seal.
+    fn note_live_topic(&mut self, image: &MetadataImage, topic: &TopicImage) {
+        if topic.is_staging() && image.topics.by_id(topic.live_id()).is_some() {
+            self.note_mirror_topic(image, topic.live_id());
+        }
+    }
+
     fn note_removed(&mut self, before: &MetadataImage, topic_id: TopicId) {
         self.topics.remove(&topic_id);
         let Some(topic) = before.topics.by_id(topic_id) else { return };
         self.removed_topics.insert(topic_id, topic.name.clone());
+        self.note_live_topic(before, topic);
         for at in partitions_of(topic) {
             self.partitions.remove(&at);
             self.removed_partitions.insert(at);
@@ -188,7 +204,14 @@ impl MetadataDelta {
             }
         }
         for id in differing(before.topics.map(), after.topics.map()) {
-            delta.compare_topic(id, before.topics.by_id(id), after.topics.by_id(id));
+            let (old, new) = (before.topics.by_id(id), after.topics.by_id(id));
+            delta.compare_topic(id, old, new);
+            if let Some(topic) = old.or(new)
+                && old.map(|it| &it.staging) != new.map(|it| &it.staging)
+            {
+                delta.topics.extend(new.map(|it| it.id));
+                delta.note_live_topic(after, topic);
+            }
         }
         delta
     }
@@ -202,7 +225,8 @@ impl MetadataDelta {
         // The topic may have been deleted and recreated under its id in between.
         let gone = before.filter(|before| {
             after.is_none_or(|after| {
-                after.log_incarnation != before.log_incarnation || after.name != before.name
+                after.first_incarnation() != before.first_incarnation()
+                    || after.name != before.name
             })
         });
         if let Some(gone) = gone {
@@ -212,7 +236,8 @@ impl MetadataDelta {
         }
         let before = before.filter(|_| gone.is_none());
         let Some(after) = after else { return };
-        let same_mirror = before.is_some_and(|before| before.mirror == after.mirror);
+        let same_mirror = before
+            .is_some_and(|before| before.mirror == after.mirror && before.swap == after.swap);
         if !same_mirror {
             self.topics.insert(id);
             self.mirrors.extend(after.mirror.as_ref().map(|mirror| mirror.mirror.clone()));

@@ -177,6 +177,18 @@ pub enum Error {
         state: &'static str,
         remedy: &'static str,
     },
+    /// A run's checkpoints, staging topics or seal are no longer what it knows.
+    #[error(
+        "This failback has been overtaken by a failover, another failback or a change of its \
+         topics, or it was interrupted for too long. Run it again."
+    )]
+    StagingFenced,
+    /// The staging replicas were not verified, or have changed since.
+    #[error("The new copy of partition {partition} of topic '{topic}' has to be verified again.")]
+    StagingNotVerified { topic: TopicName, partition: PartitionIndex },
+    /// A request about staging topics that our tool never sends.
+    #[error("A failback's request has an unknown action, a repeated topic or impossible offsets.")]
+    MalformedStaging,
     /// All producer ids have been allocated.
     #[error("no producer ids are left after {last}")]
     ProducerIdsExhausted { last: i64 },
@@ -213,15 +225,19 @@ impl Error {
             Self::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor.code(),
             Self::InvalidReplicaAssignment { .. } => ErrorCode::InvalidReplicaAssignment.code(),
             Self::InvalidConfig { .. } => ErrorCode::InvalidConfig.code(),
-            Self::InvalidRequest { .. } => ErrorCode::InvalidRequest.code(),
+            Self::InvalidRequest { .. } | Self::MalformedStaging => {
+                ErrorCode::InvalidRequest.code()
+            }
             Self::MirrorTopic { .. }
             | Self::TopicNeeded { .. }
             | Self::TooManyPartitions { .. } => ErrorCode::PolicyViolation.code(),
             Self::AheadOfController { .. } => ErrorCode::NotController.code(),
-            Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch.code(),
-            Self::InvalidUpdateVersion { .. } | Self::FeatureUpdate { .. } => {
-                ErrorCode::InvalidUpdateVersion.code()
+            Self::FencedLeaderEpoch { .. } | Self::StagingNotVerified { .. } => {
+                ErrorCode::FencedLeaderEpoch.code()
             }
+            Self::InvalidUpdateVersion { .. }
+            | Self::FeatureUpdate { .. }
+            | Self::StagingFenced => ErrorCode::InvalidUpdateVersion.code(),
             Self::IneligibleReplica { .. } => ErrorCode::IneligibleReplica.code(),
             Self::FeatureLevel { .. } | Self::UnsupportedFeature { .. } => {
                 ErrorCode::UnsupportedVersion.code()

@@ -11,6 +11,7 @@ mod mirrors;
 mod replicas;
 mod responses;
 mod snapshot;
+mod staging;
 mod topics;
 
 pub use cluster::ClusterImage;
@@ -121,6 +122,8 @@ impl MetadataImage {
             MetadataRecord::MirrorTopicListing(r) => self.replay_topic_listing(r),
             MetadataRecord::RequestCompleted(r) => self.replay_request_completed(r),
             MetadataRecord::DeletedMirrorTopics(r) => self.mirrors.note_deleted(*r),
+            MetadataRecord::Staging(r) => self.replay_staging(r)?,
+            MetadataRecord::Swap(r) => self.replay_swap(r)?,
         }
         Ok(())
     }

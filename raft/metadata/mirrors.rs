@@ -10,10 +10,12 @@ mod history;
 mod hold;
 pub(crate) mod patterns;
 mod source_ids;
+mod staging;
 mod start;
 mod status;
 mod stop;
 mod stopped;
+mod swap;
 mod transactions;
 
 use mirror::names::name_fault;
@@ -24,7 +26,9 @@ use protocol::messages::{
 };
 
 pub use history::MirrorEventKind;
+pub use staging::is_staging_name;
 pub use start::StartArgs;
+pub use swap::StagedTopic;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;
@@ -95,7 +99,8 @@ impl MetadataImage {
                 log_incarnation: topic.log_incarnation,
             })
         });
-        let mut records: Vec<MetadataRecord> = stopped.collect();
+        let mut records = self.releasing_records(&mirror);
+        records.extend(stopped);
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         records.extend(config_changes(
             ResourceKind::Mirror,

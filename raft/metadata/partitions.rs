@@ -40,7 +40,8 @@ impl MetadataImage {
         broker: NodeId,
         status: impl Fn(TopicIdPartition) -> BrokerStatus,
     ) -> Vec<MetadataRecord> {
-        let own = self.topics.partitions().filter(|(_, image)| image.is_replica(broker));
+        let own =
+            self.topics.partitions_with_staging().filter(|(_, image)| image.is_replica(broker));
         let changes = own.filter_map(|(at, _)| {
             self.settle(PartitionChange::new(at.topic_id, at.partition), Some(status(at)))
         });

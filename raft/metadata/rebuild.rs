@@ -69,6 +69,7 @@ impl MetadataImage {
         let mut records = vec![MetadataRecord::ClusterCreated(created)];
         let mut recoveries = Vec::new();
         for topic in self.topics.iter_by_name() {
+            records.extend(self.staging_removal(topic.id));
             for (&partition, image) in &topic.partitions {
                 let at = TopicIdPartition { topic_id: topic.id, partition };
                 let (eligibility, recovery) = self.plan_recovery(at, image, args);

@@ -7,15 +7,19 @@
 //! `heliograph.version` on.
 
 mod eligibility;
+mod mirror_history;
 mod mirror_status;
 mod mirror_stop;
 mod numbers;
+mod staging;
 
 pub use eligibility::{
     Eligibility, LastKnownReplica, LogEnd, ReplicaFault, SurvivorElection, TruncationCause,
 };
+pub use mirror_history::{LogSwap, MirrorHistory, MirrorPartitionHistory, Truncation};
 pub use mirror_status::{MirrorHold, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns};
 pub use mirror_stop::{Backfill, Failover, MirrorStop};
+pub use staging::{Staging, StagingRecord, StagingStart, Swap, SwapRecord};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -24,8 +28,8 @@ use std::fmt;
 
 use config::{ScramCredential, ScramMechanism};
 use protocol::ids::{
-    BrokerEpoch, DirectoryId, LeaderEpoch, MirrorIncarnation, NodeId, Offset, PartitionEpoch,
-    PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
+    BrokerEpoch, DirectoryId, LeaderEpoch, MirrorIncarnation, NodeId, PartitionEpoch,
+    PartitionIndex, ProducerId, TopicId, TopicName,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -104,6 +108,10 @@ pub enum MetadataRecord {
     DeletedMirrorTopics(DeletedMirrorTopics),
     /// The history of a mirror partition changed.
     MirrorPartitionHistory(MirrorPartitionHistory),
+    /// A topic is the staging topic of another.
+    Staging(StagingRecord),
+    /// A topic has taken over the logs of its staging topic.
+    Swap(SwapRecord),
 }
 
 /// The identity of the cluster.
@@ -488,70 +496,6 @@ pub struct MirrorPartitionStarted {
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,
-}
-
-/// The new history of a mirror partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorPartitionHistory {
-    /// The topic.
-    pub topic_id: TopicId,
-    /// The partition's index in it.
-    pub partition: PartitionIndex,
-    /// Replaces the earlier history.
-    pub history: MirrorHistory,
-}
-
-/// What mirroring has done to a partition, across leaders, stops and mirrors.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorHistory {
-    /// The latest truncations, oldest first. A stop counts as one at the log end: the log may have
-    /// lost records, or its copy may have begun again.
-    pub truncations: Vec<Truncation>,
-    /// The wall time of the last stop; `NONE` without one.
-    pub stopped_at: TimestampMs,
-    /// Whether the offsets of the source's groups were copied since then. Not recorded for a
-    /// partition that was never writable.
-    pub has_copied_offsets: bool,
-    /// A recent wall time at which the partition was fetched; only kept for compacted topics.
-    pub fetched_at: TimestampMs,
-    /// Whether the source may have removed tombstones and transaction markers before they were
-    /// copied.
-    pub may_lack_tombstones: bool,
-    /// Where the copy begins, if it was started late; otherwise 0.
-    pub copy_start: Offset,
-    /// The last election of a replica that may have lacked copied records.
-    pub survivor_election: Option<SurvivorElection>,
-}
-
-impl Default for MirrorHistory {
-    fn default() -> Self {
-        Self {
-            truncations: Vec::new(),
-            stopped_at: TimestampMs::NONE,
-            has_copied_offsets: false,
-            fetched_at: TimestampMs::NONE,
-            may_lack_tombstones: false,
-            copy_start: Offset::ZERO,
-            survivor_election: None,
-        }
-    }
-}
-
-/// A point from which the offsets of a mirror partition were given to other records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Truncation {
-    /// Counts the partition's truncations from 1.
-    pub number: i32,
-    /// The log end afterwards.
-    pub offset: Offset,
-    /// The epoch of the record before it; `NONE` if unknown.
-    pub leader_epoch: LeaderEpoch,
-    /// The lowest leader epoch of the discarded records; `NONE` without any.
-    pub first_discarded_epoch: LeaderEpoch,
-    /// The highest one.
-    pub last_discarded_epoch: LeaderEpoch,
-    /// The wall time at which the leader announced it; `NONE` for a stop.
-    pub time: TimestampMs,
 }
 
 /// How discovery treats a topic name, before it applies any pattern.

@@ -187,7 +187,14 @@ impl Admin {
             let peer = "The cluster".to_owned();
             let mut last = net::Error::Unreachable { peer, reason: "it lists no brokers".into() };
             for node in nodes {
-                match self.client.call(node, request.clone(), self.timeout).await {
+                let (client, request) = (&self.client, request.clone());
+                // A preview compares logs over the link to the source, which may be slow.
+                let outcome = if request.api_key() == ApiKey::PreviewMirrorStart {
+                    Box::pin(client.call_while_alive(node, request, self.timeout)).await
+                } else {
+                    client.call(node, request, self.timeout).await
+                };
+                match outcome {
                     Err(error) if error.had_no_effect() => last = error,
                     outcome => return Ok(outcome?),
                 }

@@ -7,6 +7,7 @@ pub mod bootstrap;
 pub mod catch_up;
 pub mod check;
 pub mod export;
+pub mod staging;
 pub mod start;
 pub mod stop;
 pub mod verify;

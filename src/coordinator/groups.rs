@@ -388,7 +388,7 @@ impl Machine for GroupMachine {
     ) -> Effects<Self> {
         let reply = |response| vec![Effect::Reply { to: request, response }];
         match command {
-            _ if self.is_too_early(&command) => reply(GroupResponse::TooEarly),
+            _ if self.names_sealed_topic(&command) => reply(GroupResponse::Sealed),
             GroupCommand::JoinGroup { request: body, api_version, client, fresh_id } => {
                 let join = Join { to: request, request: body, api_version, client, fresh_id };
                 self.on_join(now, join)
@@ -558,7 +558,6 @@ impl Machine for GroupMachine {
 
 #[cfg(test)]
 mod tests {
-    mod awaited_offsets;
     mod copied_offsets;
     mod missing_offsets;
     mod properties;
@@ -566,4 +565,5 @@ mod tests {
     mod shard;
     mod share;
     mod streams;
+    mod swapped_offsets;
 }

@@ -116,12 +116,14 @@ pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
+pub mod positions;
 pub mod problem;
 pub mod producer_order;
 pub mod protection;
 pub mod recovery_point;
 pub mod removal;
 pub mod retry;
+pub mod staging;
 pub mod states;
 pub mod stored;
 pub mod sync_step;
@@ -131,9 +133,9 @@ pub mod watermarks;
 mod wire;
 
 pub use machine::{
-    ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent,
-    PartitionMirror, SourceError, SourceEvent, SourceFacts, StopEvent, StoreEvent, WriteAccess,
-    next,
+    ControllerRecord, CopyOrigin, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect,
+    MirrorEvent, PartitionMirror, SourceError, SourceEvent, SourceFacts, StopEvent, StoreEvent,
+    WriteAccess, next,
 };
 pub use states::{DesiredState, MirroringState};
 pub use stored::{NEVER_COMPARED, StoredState};

@@ -4,7 +4,8 @@
 //!
 //! # Transitions
 //!
-//! - UNKNOWN goes to PREPARING, or to STOPPING if the topic is to be stopped.
+//! - UNKNOWN goes to PREPARING, or to STOPPING if the topic is to be stopped. A staged or swapped
+//!   log is already a copy, and goes straight to MIRRORING.
 //! - PREPARING goes to MIRRORING once the log agrees with the source's and no follower holds more.
 //!   If the leader epoch is too low, it goes to EPOCH_FENCING first.
 //! - EPOCH_FENCING goes to MIRRORING once the leader epoch is far enough above the source's.
@@ -49,7 +50,7 @@ use crate::stored::StoredState;
 
 pub use effects::MirrorEffect;
 pub use events::{
-    ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent, SourceError,
+    ControllerRecord, CopyOrigin, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent, SourceError,
     SourceEvent, SourceFacts, StopEvent, StoreEvent,
 };
 pub use failed::PartitionFailure;
@@ -364,6 +365,16 @@ impl PartitionMirror {
     pub fn is_repairing(&self) -> bool {
         let PartitionMirror::Mirroring { step, .. } = self else { return false };
         !matches!(step, MirroringStep::Fetching { .. })
+    }
+
+    /// Whether the log is a copy that is not being compared with the source's, truncated or
+    /// emptied. It then loses no record in the current leader epoch.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        use MirroringState::{EpochFencing, Failed, Mirroring};
+        let Some(row) = self.row() else { return false };
+        let state = if row.state == Failed { row.previous } else { row.state };
+        [Mirroring, EpochFencing].contains(&state) && !row.has_diverged && !self.is_repairing()
     }
 
     /// Whether the operator has requested a stop, which begins once the current step is over.

@@ -3,10 +3,14 @@
 //! A leader epoch is unique only within a cluster. After failovers, two clusters can have written
 //! different records in epochs of the same number, and only the records distinguish them.
 
+mod search;
+
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use protocol::record::Record;
+
+pub use search::{Finding, Probe, Sample, Search};
 
 /// What a part of two logs shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -134,7 +134,7 @@ impl MirroringState {
             Unknown,
         };
         match self {
-            Unknown => matches!(next, Unknown | Preparing | Stopping),
+            Unknown => matches!(next, Unknown | Preparing | Mirroring | Stopping),
             Preparing => {
                 matches!(next, Preparing | EpochFencing | Mirroring | Stopping | Failed)
             }

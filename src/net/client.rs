@@ -2,6 +2,7 @@
 //! broker and lane. The caller decides whether to retry a failed call.
 
 pub(crate) mod peek;
+pub(crate) mod slow_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -137,6 +138,8 @@ struct Inner {
     view: Arc<Mutex<ClusterView>>,
     connections: Mutex<BTreeMap<(i32, u16), Arc<Reconnecting>>>,
     peeks: Mutex<peek::Peeks>,
+    /// Counts the bulk calls to each broker, which take its lanes in turn.
+    bulk_calls: Mutex<BTreeMap<i32, u16>>,
     jitter: Mutex<Jitter>,
 }
 
@@ -165,6 +168,7 @@ impl Client {
                 view: Arc::default(),
                 connections: Mutex::default(),
                 peeks: Mutex::default(),
+                bulk_calls: Mutex::default(),
                 jitter: Mutex::new(jitter),
             }),
         }

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -116,6 +116,7 @@ struct Link {
     has_keepalives: AtomicBool,
     closed: CancellationToken,
     outstanding: Mutex<Outstanding>,
+    received_bytes: Arc<AtomicU64>,
 }
 
 /// Requests that await a response, in order; after the close, its reason.
@@ -167,6 +168,7 @@ impl Connection {
             peer,
             is_between_nodes: options.link_to.is_some(),
             has_keepalives: AtomicBool::new(false),
+            received_bytes: reader.received_counter(),
             closed: CancellationToken::new(),
             outstanding: Mutex::new(Outstanding::Open(VecDeque::new())),
         });
@@ -257,6 +259,10 @@ impl Connection {
     /// Like [`Connection::close`], with the reason that callers get.
     pub(crate) fn close_because(&self, reason: impl Into<String>) {
         self.inner.link.close(reason);
+    }
+
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.inner.link.received_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn expire_after(&self, lifetime: Duration) {

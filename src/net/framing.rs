@@ -8,6 +8,8 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -64,7 +66,7 @@ pub struct FrameReader<R> {
     /// Whether the next frame begins with a read of [`PROBE_BYTES`].
     probes: bool,
     stall_timeout: Duration,
-    received: u64,
+    received: Arc<AtomicU64>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -80,7 +82,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             whole: PREFIX_BYTES,
             probes: true,
             stall_timeout: STALL_TIMEOUT,
-            received: 0,
+            received: Arc::default(),
         }
     }
 
@@ -96,7 +98,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// The bytes read so far, including those of an incomplete frame.
     pub(crate) fn received(&self) -> u64 {
-        self.received
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// The counter behind [`FrameReader::received`], for other tasks.
+    pub(crate) fn received_counter(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.received)
     }
 
     /// Disconnects a peer that sends nothing for this long inside a frame.
@@ -130,7 +137,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     Err(_) => return Err(self.stalled()),
                 }
             };
-            self.received += read as u64;
+            self.received.fetch_add(read as u64, Ordering::Relaxed);
             if read == 0 && self.buffer.is_empty() {
                 return Ok(None);
             }

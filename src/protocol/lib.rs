@@ -19,6 +19,7 @@ pub mod inspect;
 pub mod items;
 pub mod messages;
 mod mirror_commands;
+pub mod offset_change;
 pub mod offset_origin;
 pub mod queries;
 pub mod reader;

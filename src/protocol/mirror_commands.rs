@@ -57,7 +57,6 @@ impl PreviewMirrorStartRequest {
             keep_local_records: false,
             discard_local_records: false,
             copy_starts: self.copy_starts.clone(),
-            replaced_topics: Vec::new(),
         }
     }
 }

@@ -10,6 +10,7 @@ use protocol::ids::{Offset, TimestampMs};
 use crate::config::LogConfig;
 use crate::disk::DiskFile;
 use crate::error::Error;
+use crate::hard_links;
 use crate::log_sync::sync_if_there;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
@@ -50,6 +51,8 @@ pub(crate) struct ActiveSegment {
     is_summary_durable: bool,
     /// Determines the segment's share of `segment.jitter.ms`.
     jitter_seed: u32,
+    /// Whether the file is known to belong to this log alone. No seed links an active segment.
+    is_unshared: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -64,7 +67,7 @@ impl ActiveSegment {
         let indexes = Some(Indexes::new(base));
         let segment = Segment::new(dir, base, 0, TimestampMs::NONE, indexes);
         segment.create_file(files)?;
-        Ok(Self::over(segment))
+        Ok(Self { is_unshared: true, ..Self::over(segment) })
     }
 
     /// The writer's side of a segment whose batches must still be [noted](Self::note).
@@ -73,6 +76,7 @@ impl ActiveSegment {
         Self {
             jitter_seed,
             extent: Extent::empty(segment.base),
+            is_unshared: false,
             is_summary_due: false,
             is_summary_durable: false,
             segment,
@@ -192,6 +196,9 @@ impl ActiveSegment {
     /// Writes everything staged at once; readers see it after [`Self::publish`].
     pub(crate) fn write_staged(&mut self, files: &Files) -> Result<(), Error> {
         let position = self.staged_position();
+        if !self.staged.is_empty() {
+            self.unshare(files, position)?;
+        }
         let failed = |error| Error::io("write", self.segment.path(), &error);
         if let Some(pending) = self.pending.take() {
             pending.complete().map_err(failed)?;
@@ -212,6 +219,7 @@ impl ActiveSegment {
         assert!(self.pending.is_none(), "a segment has one pending write at most");
         let position = self.staged_position();
         self.check_staged(position);
+        self.unshare(files, position)?;
         let (file, chunks) = (self.segment.file(files)?, std::mem::take(&mut self.staged));
         let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
         Ok(Arc::clone(self.pending.insert(write)))
@@ -393,10 +401,24 @@ impl ActiveSegment {
         self.segment.set_max_timestamp(self.largest.timestamp);
     }
 
+    /// Ends the file of the batches after the last noted one.
+    pub(crate) fn truncate_batches(&mut self, files: &Files) -> Result<(), Error> {
+        self.unshare(files, self.bytes)?;
+        set_len(&*self.segment.file(files)?, self.bytes, self.segment.path())
+    }
+
+    /// Must precede every change of the file from `position` on.
+    fn unshare(&mut self, files: &Files, position: u64) -> Result<(), Error> {
+        if !self.is_unshared {
+            hard_links::unshare(files, &self.segment, position)?;
+            self.is_unshared = true;
+        }
+        Ok(())
+    }
+
     /// Truncates the segment's files to what [`Self::truncate`] left.
     pub(crate) fn truncate_files(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
-        let file = self.segment.file(files)?;
-        set_len(&file, self.bytes, self.segment.path())?;
+        self.truncate_batches(files)?;
         let kept = self.segment.change_indexes(|indexes| Persisted {
             offsets: indexes.offsets.len(),
             times: indexes.times.len(),

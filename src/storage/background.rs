@@ -1,6 +1,7 @@
 //! Slow work of a log directory, done outside its writer so that appends do not wait: syncing
 //! sealed segments, recovering logs that closed themselves, compaction, writing checkpoints,
-//! removing files, the large writes of mirrors. The writer receives each outcome as a command.
+//! removing files, the large writes of mirrors, seeds. The writer receives each outcome as a
+//! command.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,10 +18,13 @@ use crate::checkpoints::{Changes, Checkpoints};
 use crate::command::{Command, Queue};
 use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
+use crate::hard_links;
 use crate::open_files::Files;
+use crate::partition_log::seed::{SeedJob, SeedOutcome};
 use crate::partition_log::{PartitionLog, Recovery, RecoveryOutcome};
 use crate::pending_write::PendingWrite;
 use crate::sealed_segments::{SyncJob, SyncOutcome};
+use crate::segment::Segment;
 
 /// Work that would take the writer too long.
 pub(crate) enum Job {
@@ -34,6 +38,10 @@ pub(crate) enum Job {
     Compact(Box<CompactionJob>),
     /// Wait until a compaction has put a segment in the place of others, in the log of this slot.
     AwaitSwap(usize, Arc<Mutex<()>>),
+    /// Build the seed of a staging log.
+    Seed(Box<SeedJob>),
+    /// Replace a shared file with a copy, in the log of this slot.
+    Unshare(usize, Arc<Segment>, Arc<Mutex<()>>),
     /// Write the checkpoint files.
     Checkpoint(Arc<Mutex<Checkpoints>>, Box<Changes>),
     /// Remove a file that no log uses.
@@ -49,6 +57,7 @@ pub(crate) enum Outcome {
     Synced(SyncOutcome),
     Recovered(Box<RecoveryOutcome>),
     Compacted(Box<CompactionOutcome>),
+    Seeded(Box<SeedOutcome>),
     /// The swap in the log of this slot has ended.
     Swapped(usize),
     /// The job panicked. The writer resumes the panic, as if it had run the job itself.
@@ -70,6 +79,15 @@ impl Job {
                 drop(sealed.lock());
                 return Some(Outcome::Swapped(slot));
             }
+            Job::Seed(job) => return Some(Outcome::Seeded(Box::new(job.run(files)))),
+            Job::Unshare(slot, segment, sealed) => {
+                let bytes = segment.bytes();
+                let copied = hard_links::replace_with_copy(files, &segment, bytes, Some(&sealed));
+                if let Err(error) = copied {
+                    tracing::debug!(%error, "the writer has to copy a shared segment itself");
+                }
+                return Some(Outcome::Swapped(slot));
+            }
             Job::Checkpoint(checkpoints, changes) => {
                 if let Err(error) = checkpoints.lock().write(&files.disk, *changes) {
                     tracing::warn!(%error, "checkpoints not written");
@@ -85,7 +103,8 @@ impl Job {
         match self {
             Job::Copy(..) => ThreadKind::Copy,
             Job::Sync(_) => ThreadKind::Sync,
-            Job::Recover(_) => ThreadKind::Recover,
+            Job::Recover(_) | Job::Unshare(..) => ThreadKind::Recover,
+            Job::Seed(_) => ThreadKind::Seed,
             Job::Compact(job) => ThreadKind::Compact(job.thread),
             Job::AwaitSwap(..) => ThreadKind::AwaitSwap,
             Job::Checkpoint(..) => ThreadKind::Checkpoint,
@@ -110,6 +129,7 @@ enum ThreadKind {
     Copy,
     Sync,
     Recover,
+    Seed,
     /// By number: several logs may be compacted at a time.
     Compact(usize),
     AwaitSwap,
@@ -124,6 +144,7 @@ impl ThreadKind {
             ThreadKind::Copy => "copy",
             ThreadKind::Sync => "sync",
             ThreadKind::Recover => "recover",
+            ThreadKind::Seed => "seed",
             ThreadKind::Compact(_) => "compact",
             ThreadKind::AwaitSwap => "swap",
             ThreadKind::Checkpoint => "checkpoint",
@@ -291,8 +312,8 @@ impl Background {
     /// Hands every job to the test instead of running it.
     pub(crate) fn held_back() -> (Self, mpsc::Receiver<Job>) {
         let (sender, jobs) = mpsc::channel();
-        use ThreadKind::{AwaitSwap, Checkpoint, Compact, Copy, Recover, Remove, Sync};
-        let kinds = [Copy, Sync, Recover, Compact(0), AwaitSwap, Checkpoint, Remove];
+        use ThreadKind::{AwaitSwap, Checkpoint, Compact, Copy, Recover, Remove, Seed, Sync};
+        let kinds = [Copy, Sync, Recover, Seed, Compact(0), AwaitSwap, Checkpoint, Remove];
         let worker = |kind| (kind, Worker { jobs: sender.clone(), thread: None });
         let threads = Threads {
             directory: String::new(),

@@ -11,12 +11,20 @@ use crate::background::Outcome;
 use crate::cleaning::Cleaning;
 use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Lineage, Reply, Truncated};
 use crate::log_id::LogId;
+
+/// The arguments of [`Command::Lease`].
+pub(crate) struct LeaseRequest {
+    pub(crate) id: LogId,
+    pub(crate) config: LogConfig,
+    pub(crate) lineage: Lineage,
+    pub(crate) reply: Reply<Lease>,
+}
 
 pub(crate) enum Command {
     /// Create or open a log, and end its older leases.
-    Lease { id: LogId, config: LogConfig, reply: Reply<Lease> },
+    Lease(Box<LeaseRequest>),
     /// Apply new settings.
     Configure { lease: Lease, config: LogConfig, reply: Reply<()> },
     /// Reply once the earlier commands have run.
@@ -33,12 +41,16 @@ pub(crate) enum Command {
     SetLogStart { lease: Lease, start: Offset, reply: Reply<Offset> },
     /// Start a new leader epoch at the log's end.
     StartLeaderEpoch { lease: Lease, epoch: LeaderEpoch, reply: Reply<()> },
+    /// List the logs of some topics.
+    List { has_topic: fn(&str) -> bool, reply: Reply<Vec<LogId>> },
     /// Remove a log and its files.
     Delete { id: LogId, reply: Reply<()> },
     /// Rename a log's directory, so that it is kept but not opened.
     SetAside { id: LogId, now: TimestampMs, reply: Reply<()> },
     /// Process the outcome of a background job.
     Done(Outcome),
+    /// Make a log durable up to its current end.
+    Sync { id: LogId, reply: Reply<Offset> },
     /// Sync the logs with this `flush.ms`.
     SyncDue(Duration),
     /// Measure the disk's free space.
@@ -86,7 +98,9 @@ impl QueueState {
 
     fn push(&mut self, command: Command) {
         match command {
-            Command::Lease { .. } | Command::Delete { .. } => self.directories.push_back(command),
+            Command::Lease(_) | Command::List { .. } | Command::Delete { .. } => {
+                self.directories.push_back(command)
+            }
             Command::Close { .. } => {
                 // Run pending deletions before the close; logs that do not exist yet are not
                 // needed.
@@ -108,6 +122,7 @@ impl QueueState {
             | Command::Done(_)
             | Command::SyncDue(_)
             | Command::MeasureSpace
+            | Command::Sync { .. }
             | Command::Clean { .. }
             | Command::Tick { .. } => self.commands.push_back(command),
         }
@@ -168,9 +183,8 @@ impl Command {
     /// The log whose directory the command creates, opens, removes or renames.
     pub(crate) fn directory(&self) -> Option<&LogId> {
         match self {
-            Command::Lease { id, .. }
-            | Command::Delete { id, .. }
-            | Command::SetAside { id, .. } => Some(id),
+            Command::Lease(lease) => Some(&lease.id),
+            Command::Delete { id, .. } | Command::SetAside { id, .. } => Some(id),
             Command::Configure { .. }
             | Command::Settle { .. }
             | Command::Append { .. }
@@ -182,8 +196,10 @@ impl Command {
             | Command::Done(_)
             | Command::SyncDue(_)
             | Command::MeasureSpace
+            | Command::Sync { .. }
             | Command::Clean { .. }
             | Command::Tick { .. }
+            | Command::List { .. }
             | Command::Close { .. } => None,
         }
     }
@@ -199,14 +215,16 @@ impl Command {
             | Command::DropDamaged { lease, .. }
             | Command::SetLogStart { lease, .. }
             | Command::StartLeaderEpoch { lease, .. } => Some(lease),
-            Command::Lease { .. }
+            Command::Lease(_)
             | Command::Delete { .. }
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
             | Command::MeasureSpace
+            | Command::Sync { .. }
             | Command::Clean { .. }
             | Command::Tick { .. }
+            | Command::List { .. }
             | Command::Close { .. } => None,
         }
     }
@@ -227,13 +245,14 @@ impl Command {
     /// Replies with `error` instead of running the command.
     pub(crate) fn refuse(self, error: Error) {
         match self {
-            Command::Lease { reply, .. } => reply(Err(error)),
+            Command::Lease(lease) => (lease.reply)(Err(error)),
             Command::Append { reply, .. } => reply(Err(error)),
             Command::Truncate { reply, .. }
             | Command::Reset { reply, .. }
             | Command::DropDamaged { reply, .. } => reply(Err(error)),
+            Command::List { reply, .. } => reply(Err(error)),
             Command::Clean { reply, .. } => reply(Err(error)),
-            Command::SetLogStart { reply, .. } => reply(Err(error)),
+            Command::SetLogStart { reply, .. } | Command::Sync { reply, .. } => reply(Err(error)),
             Command::Configure { reply, .. }
             | Command::Settle { reply, .. }
             | Command::StartLeaderEpoch { reply, .. }

@@ -348,6 +348,9 @@ const MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// The space that a rewrite must leave, decided once before it begins. Compaction must not be what
 /// fills a disk. On one that is full already it may use some of the reserve, as it frees space.
 fn bytes_to_leave_free(files: &Files, dir: &Path, priority: WritePriority) -> u64 {
+    if priority == WritePriority::Staging {
+        return priority.refused_below();
+    }
     if !files.space.is_full() {
         // Producers append meanwhile, so they get half of the remaining space.
         let limit = WritePriority::NewRecords.refused_below();

@@ -361,6 +361,14 @@ impl DiskFile {
         }
     }
 
+    /// How many names the file has.
+    pub fn links(&self) -> io::Result<u64> {
+        match self {
+            DiskFile::Os(file) => file.links(),
+            DiskFile::Memory(file) => file.links(),
+        }
+    }
+
     /// Size of the file in bytes.
     pub fn size(&self) -> io::Result<u64> {
         match self {

@@ -33,6 +33,8 @@ const BALLAST_REMOVED_BELOW: u64 = 24 * MIB;
 /// How far into the reserve an append may go. A disk that fills refuses them in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WritePriority {
+    /// The second copy that a failback makes. It must never be what fills a disk.
+    Staging,
     /// Records from a client or a mirror's source. A disk that refuses them is called full.
     NewRecords,
     /// Records that a leader has accepted already. A follower needs them to stay in sync.
@@ -44,12 +46,19 @@ pub enum WritePriority {
 }
 
 impl WritePriority {
-    const ALL: [Self; 4] =
-        [Self::NewRecords, Self::ReplicatedRecords, Self::InternalTopics, Self::Control];
+    const ALL: [Self; 5] = [
+        Self::Staging,
+        Self::NewRecords,
+        Self::ReplicatedRecords,
+        Self::InternalTopics,
+        Self::Control,
+    ];
 
     /// Such appends are refused once fewer bytes are free.
-    pub(crate) const fn refused_below(self) -> u64 {
+    #[must_use]
+    pub const fn refused_below(self) -> u64 {
         match self {
+            Self::Staging => 96 * MIB,
             Self::NewRecords => 64 * MIB,
             Self::ReplicatedRecords => 40 * MIB,
             Self::InternalTopics => 16 * MIB,
@@ -219,6 +228,8 @@ impl DiskSpace {
     fn log_change(&self, priority: WritePriority, free_bytes: u64) {
         let path = self.directory.display();
         let writes = match priority {
+            // This matters only during a failback, which reports it.
+            WritePriority::Staging => return,
             WritePriority::NewRecords => "new records",
             WritePriority::ReplicatedRecords => "records from other replicas",
             WritePriority::InternalTopics => "offset commits and transactions",
@@ -239,7 +250,7 @@ impl DiskSpace {
 
 #[cfg(test)]
 mod tests {
-    use super::WritePriority::{Control, InternalTopics, NewRecords, ReplicatedRecords};
+    use super::WritePriority::{Control, InternalTopics, NewRecords, ReplicatedRecords, Staging};
     use super::*;
     use crate::disk::MemoryDisk;
 
@@ -252,6 +263,8 @@ mod tests {
             space.measure();
             WritePriority::ALL.into_iter().find(|priority| space.claim(*priority, 100).is_ok())
         };
+        assert_eq!(lowest_admitted(97), Some(Staging));
+        assert_eq!(lowest_admitted(95), Some(NewRecords));
         assert_eq!(lowest_admitted(65), Some(NewRecords));
         assert_eq!(lowest_admitted(63), Some(ReplicatedRecords));
         assert_eq!(lowest_admitted(39), Some(InternalTopics));

@@ -25,6 +25,30 @@ pub enum Follows {
     Source,
 }
 
+/// How a log is related to another one in its directory, because of a failback.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Lineage {
+    /// An ordinary log, which starts empty.
+    #[default]
+    None,
+    /// A staging log. It starts with the committed records that `live` has below `divergence`, or
+    /// empty if those cannot be used.
+    Staging {
+        /// The log that it is to replace.
+        live: LogId,
+        /// The two logs differ from this offset on.
+        divergence: Offset,
+    },
+    /// A log that continues a staging log, in place of an earlier incarnation. The lease takes
+    /// the staging log over unless an earlier one has done so.
+    Swapped {
+        /// The staging log, which has the same incarnation.
+        staging: LogId,
+        /// A staging log that ends below this offset has lost records.
+        verified_end: Offset,
+    },
+}
+
 /// Receives the result of a command. Called on the writer's thread, so it must be quick and must
 /// not block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;

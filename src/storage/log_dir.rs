@@ -25,12 +25,12 @@ use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 use crate::cleaning::Cleaning;
-use crate::command::{Command, Queue};
+use crate::command::{Command, LeaseRequest, Queue};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Lineage, Reply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::set_aside::registry::SetAsideFiles;
@@ -217,7 +217,24 @@ impl LogDir {
     /// [`Error::OtherTopic`] if the existing log of that name belongs to another topic, or to a
     /// later incarnation of this one: delete it first.
     pub fn lease(&self, id: LogId, config: LogConfig, reply: Reply<Lease>) {
-        self.push(Command::Lease { id, config, reply });
+        self.lease_related(id, config, Lineage::None, reply);
+    }
+
+    /// As [`Self::lease`], for a log that may get its records from another in this directory.
+    pub fn lease_related(
+        &self,
+        id: LogId,
+        config: LogConfig,
+        lineage: Lineage,
+        reply: Reply<Lease>,
+    ) {
+        self.push(Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));
+    }
+
+    /// Makes a log durable up to its current end, in the background. Replies with the offset below
+    /// which it is durable; that is lower only if the log was truncated meanwhile.
+    pub fn sync(&self, id: LogId, reply: Reply<Offset>) {
+        self.push(Command::Sync { id, reply });
     }
 
     /// Applies new settings, from the next append on.
@@ -278,6 +295,12 @@ impl LogDir {
     /// mirror that is not stopped, whose epochs come only from its batches.
     pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: Reply<()>) {
         self.push(Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply });
+    }
+
+    /// Lists the logs of some topics, after the leases that were requested so far. That includes
+    /// logs that are being seeded, and [missing](Self::missing) ones, which have the zero id.
+    pub fn list(&self, has_topic: fn(&str) -> bool, reply: Reply<Vec<LogId>>) {
+        self.push(Command::List { has_topic, reply });
     }
 
     /// Deletes a log and its files; its leases become stale. Succeeds even if the log does not

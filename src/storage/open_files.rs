@@ -139,6 +139,8 @@ pub(crate) struct FileSlot {
     /// Whether `path` may be another file by now.
     replaced: AtomicBool,
     file: Mutex<Option<Arc<DiskFile>>>,
+    /// Changes, under the lock of `file`, whenever a copy replaces the file.
+    generation: AtomicU8,
     used: AtomicBool,
     /// For how many more checks the file stays open because it was written.
     checks_left: AtomicU8,
@@ -156,6 +158,7 @@ impl FileSlot {
             earlier_paths: Mutex::new(earlier_paths),
             replaced: AtomicBool::new(false),
             file: Mutex::default(),
+            generation: AtomicU8::new(0),
             used: AtomicBool::new(false),
             checks_left: AtomicU8::new(0),
         })
@@ -219,7 +222,7 @@ impl FileSlot {
     fn get_or(
         self: &Arc<Self>,
         files: &Files,
-        open: impl FnOnce(&Disk) -> io::Result<DiskFile>,
+        open: impl Fn(&Disk) -> io::Result<DiskFile>,
     ) -> Result<Arc<DiskFile>, Error> {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
@@ -227,14 +230,29 @@ impl FileSlot {
         if let Some(file) = self.file.lock().clone() {
             return Ok(file);
         }
+        let generation = self.generation.load(Ordering::SeqCst);
         let opened = open(&files.disk).map_err(|error| Error::io("open", &self.path, &error))?;
         self.check_not_replaced()?;
         let opened = Arc::new(opened);
-        let before = self.file.lock().replace(Arc::clone(&opened));
+        let mut file = self.file.lock();
+        if self.generation.load(Ordering::SeqCst) != generation {
+            // This may be the original, which the writer must never get from the cache.
+            drop(file);
+            return self.get_or(files, open);
+        }
+        let before = file.replace(Arc::clone(&opened));
+        drop(file);
         if before.is_none() {
             files.open.admit(self);
         }
         Ok(opened)
+    }
+
+    /// A copy has taken the file's name, and is used from now on.
+    pub(crate) fn reopen(&self) {
+        let mut file = self.file.lock();
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        *file = None;
     }
 
     fn close(&self) {

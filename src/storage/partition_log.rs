@@ -15,6 +15,8 @@
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
 //! | `*.damaged*`, `*.truncated.log` | segments that were set aside | see `set_aside.rs` |
+//! | `incarnation-<n>` | nothing: it marks a staging or swapped log | with the first sync |
+//! | `before-swap-<n>/` | the log that this one has replaced | see `writer/takeovers.rs` |
 //!
 //! Above the recovery point, only `.log` files are trusted after a crash; the others are rebuilt
 //! from them. Below it, only the ends of the indexes are checked, so they have to be durable, too.
@@ -56,7 +58,9 @@ mod open;
 mod producer_state;
 mod recover;
 mod retention;
+pub(crate) mod seed;
 mod stop;
+mod takeover;
 mod truncate;
 
 use append::StagedAppend;
@@ -96,7 +100,7 @@ pub(crate) struct PartitionLog {
     to_sync: Vec<Arc<SealedSegment>>,
     /// Sealed segments whose sync is running.
     syncing: Vec<Arc<SealedSegment>>,
-    /// The running sync that `flush.ms` started, of the segment that was active then.
+    /// The running sync that `flush.ms` or a request started, of the segment that was active then.
     timed_sync: Option<Arc<SealedSegment>>,
     /// Renamed files to remove.
     removed: Vec<PathBuf>,
@@ -180,7 +184,7 @@ impl PartitionLog {
     }
 
     /// Fails with [`Error::Closed`] if the log is closed.
-    fn check_open(&self) -> Result<(), Error> {
+    pub(crate) fn check_open(&self) -> Result<(), Error> {
         match &self.closed {
             None => Ok(()),
             Some(reason) => {
@@ -327,9 +331,14 @@ impl PartitionLog {
             .then(|| Duration::from_millis(self.config.flush_ms.unsigned_abs()))
     }
 
-    /// A job that syncs all written records; `None` if none is needed or one is still running.
+    /// The job that `flush.ms` requires, if any.
     pub(crate) fn timed_sync_job(&mut self, slot: usize) -> Option<SyncJob> {
-        if self.sync_delay().is_none() || self.timed_sync.is_some() {
+        self.sync_delay().and_then(|_| self.full_sync_job(slot))
+    }
+
+    /// A job that syncs all written records; `None` if the log is closed or one is still running.
+    pub(crate) fn full_sync_job(&mut self, slot: usize) -> Option<SyncJob> {
+        if self.closed.is_some() || self.timed_sync.is_some() {
             return None;
         }
         let mut job = self.start_sync(slot)?;

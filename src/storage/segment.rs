@@ -173,6 +173,8 @@ pub(crate) struct Segment {
     used: AtomicBool,
     /// Whether a reader has found a damaged batch in it.
     pub(crate) is_damaged: AtomicBool,
+    /// Whether a background job was started to replace its shared file with a copy.
+    pub(crate) was_copy_started: AtomicBool,
 }
 
 impl Segment {
@@ -222,6 +224,7 @@ impl Segment {
             old: OldBytes::default(),
             used: AtomicBool::new(false),
             is_damaged: AtomicBool::new(false),
+            was_copy_started: AtomicBool::new(false),
         })
     }
 
@@ -260,6 +263,16 @@ impl Segment {
     /// Readers that still hold this segment must look for its replacement.
     pub(crate) fn set_replaced(&self) {
         self.log.set_replaced();
+    }
+
+    /// Fails once the names of its files may belong to another segment.
+    pub(crate) fn check_not_replaced(&self) -> Result<(), Error> {
+        self.log.check_not_replaced()
+    }
+
+    /// A copy has replaced the file of the batches.
+    pub(crate) fn reopen_file(&self) {
+        self.log.reopen();
     }
 
     /// The segment has taken the place of the ones it replaces.

@@ -8,32 +8,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
-use protocol::ids::{
-    BrokerEpoch, MirrorIncarnation, Offset, TimestampMs, TopicId, TopicPartition,
-};
+use protocol::ids::{BrokerEpoch, Offset, TopicPartition};
 
 use crate::background::{Background, Job, Outcome};
 use crate::checkpoint::mark_clean_shutdown;
 use crate::checkpoints::{Checkpoints, NamedCheckpoint};
 use crate::command::{Command, Group};
-use crate::config::LogConfig;
 use crate::disk::DiskLock;
 use crate::error::Error;
 use crate::last_use;
-use crate::lease::{Lease, Reply, is_damaged_id};
+use crate::lease::{Lease, Reply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
-use crate::strays;
 
+use self::seeds::PendingSeed;
+use self::sync_requests::SyncRequest;
 use self::sync_timers::{StartSyncTimer, SyncTimers};
+use self::takeovers::Takeover;
 use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
 use crate::log_id::LogId;
 
 mod appends;
+mod directories;
+mod seeds;
 mod swaps;
+mod sync_requests;
 pub(crate) mod sync_timers;
+mod takeovers;
 mod truncations;
 mod upkeep;
 
@@ -82,10 +85,18 @@ pub(crate) struct Writer {
     must_record_registration: bool,
     /// Commands that wait for the recovery of their log, by slot.
     waiting: BTreeMap<usize, Vec<Command>>,
-    /// Commands to logs in which a compaction is replacing segments, by slot.
+    /// Commands to logs in which a background thread is replacing segments, by slot.
     swapping: BTreeMap<usize, Vec<Command>>,
     /// Truncations that wait for the checkpoints, by slot.
     truncations: BTreeMap<usize, PendingTruncation>,
+    /// Staging logs whose seeds are being built.
+    seeds: BTreeMap<TopicPartition, PendingSeed>,
+    /// Takeovers that wait until no more leases are queued, by the name of the live log.
+    takeovers: BTreeMap<TopicPartition, Takeover>,
+    /// Swapped logs that may still hold the log that they replaced, with their verified ends.
+    old_logs: BTreeMap<LogId, Offset>,
+    /// Callers that wait for a running sync, by slot.
+    sync_requests: BTreeMap<usize, Vec<SyncRequest>>,
     /// A close that waits for recoveries, and whether it is a clean one.
     closing: Option<(bool, Reply<()>)>,
     pub(crate) background: Background,
@@ -157,6 +168,10 @@ impl Writer {
             waiting: BTreeMap::new(),
             swapping: BTreeMap::new(),
             truncations: BTreeMap::new(),
+            seeds: BTreeMap::new(),
+            takeovers: BTreeMap::new(),
+            old_logs: BTreeMap::new(),
+            sync_requests: BTreeMap::new(),
             closing: None,
             background: parts.background,
             lock: parts.lock,
@@ -198,19 +213,17 @@ impl Writer {
             if let Some((clean, reply)) =
                 self.closing.take_if(|(clean, _)| !*clean || self.waiting.is_empty())
             {
-                let waiting = std::mem::take(&mut self.waiting).into_values();
-                let swapping = std::mem::take(&mut self.swapping).into_values();
-                waiting
-                    .chain(swapping)
-                    .flatten()
-                    .chain(commands)
-                    .for_each(|command| command.refuse(self.is_closed()));
+                self.refuse_waiting();
+                commands.for_each(|command| command.refuse(self.is_closed()));
                 self.checkpoints_due |= !self.removed.is_empty();
                 self.write_staged();
                 self.flush();
                 let outcome = if clean { self.stop_cleanly() } else { Ok(()) };
                 return Some(CloseReply { reply, outcome });
             }
+        }
+        if !group.has_more_directories {
+            self.run_takeovers();
         }
         self.checkpoints_due |= !group.has_more_directories && !self.removed.is_empty();
         self.flush();
@@ -226,7 +239,23 @@ impl Writer {
         Error::DirectoryClosed { path: self.path.clone() }
     }
 
+    /// Refuses every command that still waits when the directory closes.
+    fn refuse_waiting(&mut self) {
+        use std::mem::take;
+        let closed = self.is_closed();
+        let waiting = take(&mut self.waiting).into_iter().chain(take(&mut self.swapping));
+        waiting.flat_map(|(_, all)| all).for_each(|command| command.refuse(closed.clone()));
+        let seeds = take(&mut self.seeds).into_values().flat_map(|seed| seed.leases);
+        let takeovers = take(&mut self.takeovers).into_values().map(|takeover| takeover.lease);
+        seeds.chain(takeovers).for_each(|lease| (lease.reply)(Err(closed.clone())));
+        let syncs = take(&mut self.sync_requests).into_values().flatten();
+        syncs.for_each(|request| (request.reply)(Err(closed.clone())));
+    }
+
     fn run_one(&mut self, command: Command) {
+        if !self.takeovers.is_empty() && self.follows_takeover(&command) {
+            self.run_takeovers();
+        }
         if let Some(slot) = self.slot_in_recovery(&command) {
             self.waiting.entry(slot).or_default().push(command);
             return;
@@ -240,10 +269,10 @@ impl Writer {
     fn run_now(&mut self, command: Command) {
         match command {
             Command::Append { lease, append, reply } => self.on_append(&lease, append, reply),
-            Command::Lease { id, config, reply } => {
+            Command::Lease(lease) => {
                 self.write_staged();
                 self.flush();
-                self.on_lease(id, config, reply);
+                self.on_lease(*lease);
             }
             Command::Configure { lease, config, reply } => {
                 self.change(&lease, reply, |log| {
@@ -265,6 +294,7 @@ impl Writer {
             Command::StartLeaderEpoch { lease, epoch, reply } => {
                 self.change(&lease, reply, |log| log.start_leader_epoch(epoch));
             }
+            Command::List { has_topic, reply } => reply(Ok(self.list(has_topic))),
             Command::Delete { id, reply } => {
                 self.write_staged();
                 reply(self.delete(&id));
@@ -274,6 +304,7 @@ impl Writer {
                 reply(self.set_aside(&id, now));
             }
             Command::Done(outcome) => self.on_done(outcome),
+            Command::Sync { id, reply } => self.on_sync(&id, reply),
             Command::SyncDue(delay) => self.on_sync_due(delay),
             Command::MeasureSpace => self.on_measure_space(),
             Command::Clean { cleaning, reply } => {
@@ -309,11 +340,12 @@ impl Writer {
         match outcome {
             Outcome::Copied(slot, write) => self.on_copied(slot, &write),
             Outcome::Synced(synced) => {
-                if let Some(log) = self.logs.get_mut(synced.slot).and_then(Option::as_mut) {
-                    let slot = synced.slot;
+                let slot = synced.slot;
+                if let Some(log) = self.logs.get_mut(slot).and_then(Option::as_mut) {
                     log.on_synced(synced);
                     self.sync_timers.watch(slot, log);
                 }
+                self.continue_syncs(slot);
             }
             Outcome::Recovered(outcome) => {
                 let slot = outcome.slot;
@@ -323,12 +355,13 @@ impl Writer {
                 for command in waiting {
                     match (&recovered, command) {
                         // Another recovery would fail too.
-                        (Err(error), lease @ Command::Lease { .. }) => lease.refuse(error.clone()),
+                        (Err(error), lease @ Command::Lease(_)) => lease.refuse(error.clone()),
                         (_, command) => self.run_one(command),
                     }
                 }
             }
             Outcome::Compacted(outcome) => self.on_compacted(*outcome),
+            Outcome::Seeded(outcome) => self.on_seeded(*outcome),
             Outcome::Swapped(slot) => self.on_swapped(slot),
             Outcome::Panicked(panic) => std::panic::resume_unwind(panic),
         }
@@ -374,131 +407,6 @@ impl Writer {
         if let Some(job) = log.sync_job(slot) {
             self.start(Job::Sync(job));
         }
-    }
-
-    /// Grants a lease. A log that closed itself is recovered first.
-    fn on_lease(&mut self, id: LogId, config: LogConfig, reply: Reply<Lease>) {
-        let slot = match self.slot_for(&id, &config) {
-            Ok(slot) => slot,
-            Err(error) => return reply(Err(error)),
-        };
-        let log = self.logs[slot].as_mut().expect("a named slot holds a log");
-        if log.closed_because().is_some() {
-            let recovery = log.recovery(slot, config.clone());
-            self.waiting.insert(slot, vec![Command::Lease { id, config, reply }]);
-            self.start(Job::Recover(Box::new(recovery)));
-            return;
-        }
-        log.config = config;
-        self.sync_timers.watch(slot, log);
-        self.last_number += 1;
-        log.view.begin_incarnation(self.last_number);
-        let view = Arc::clone(&log.view);
-        reply(Ok(Lease { id, incarnation: self.last_number, view, slot }));
-    }
-
-    /// Finds or creates the log for a lease.
-    fn slot_for(&mut self, id: &LogId, config: &LogConfig) -> Result<usize, Error> {
-        self.finish_deletion(id)?;
-        let slot = match self.slots.get(&id.key()) {
-            Some(slot) => *slot,
-            None => self.create(id, config)?,
-        };
-        let log = self.logs[slot].as_mut().expect("a named slot holds a log");
-        let found = log.id.topic_id;
-        let is_unknown = found == TopicId::ZERO || is_damaged_id(found, id.topic_id);
-        // A truncated `partition.metadata` may have lost only its last line.
-        let is_unnumbered = found == id.topic_id && log.id.incarnation.is_none();
-        if is_unknown || (is_unnumbered && id.incarnation.is_some()) {
-            log.adopt(id)?;
-        }
-        if !log.id.is_same_log(id) {
-            let of = |id: &LogId| (id.topic_id, id.incarnation.unwrap_or(MirrorIncarnation::NONE));
-            let (found, requested) = (of(&log.id), of(id));
-            return Err(Error::OtherTopic { log: id.to_string(), found, requested });
-        }
-        Ok(slot)
-    }
-
-    fn create(&mut self, id: &LogId, config: &LogConfig) -> Result<usize, Error> {
-        if self.removed.contains(&id.key()) {
-            self.write_checkpoints()?;
-        }
-        let log = PartitionLog::create(
-            &self.files,
-            &self.path,
-            id.clone(),
-            config.clone(),
-            self.missing.get(&id.key()).copied(),
-        )?;
-        self.missing.remove(&id.key());
-        let slot = self.free_slots.pop().unwrap_or_else(|| {
-            self.logs.push(None);
-            self.logs.len() - 1
-        });
-        self.logs[slot] = Some(log);
-        self.slots.insert(id.key(), slot);
-        Ok(slot)
-    }
-
-    fn free(&mut self, id: &LogId, slot: usize) {
-        self.slots.remove(&id.key());
-        self.logs[slot] = None;
-        self.free_slots.push(slot);
-    }
-
-    fn delete(&mut self, id: &LogId) -> Result<(), Error> {
-        self.missing.remove(&id.key());
-        self.removed.insert(id.key());
-        let Some(slot) = self.slots.get(&id.key()).copied() else { return Ok(()) };
-        let log = self.logs[slot].as_ref().expect("a named slot holds a log");
-        if !log.id.is_same_log(id) && id.topic_id != TopicId::ZERO {
-            return Ok(());
-        }
-        // Not while a compaction renames files there.
-        let sealed = log.sealed_lock();
-        let _sealed = sealed.lock();
-        log.view.set_deleted();
-        let delay_ms = log.config.file_delete_delay_ms;
-        let from = log.directory();
-        self.last_number += 1;
-        let mark = format!(".{}{DELETE_SUFFIX}", self.last_number);
-        let to = self.path.join(id.marked_directory_name(&mark));
-        let disk = self.files.disk.clone();
-        // Keep the slot until the rename succeeds, or a successor would find the old files.
-        disk.rename(&from, &to).map_err(|error| Error::io("rename", &from, &error))?;
-        self.free(id, slot);
-        disk.sync_dir(&self.path).map_err(|error| Error::io("sync", &self.path, &error))?;
-        self.deleted.push((to, delay_ms));
-        Ok(())
-    }
-
-    /// Deletes the existing log of `id`'s name if an earlier attempt failed, or if its topic was
-    /// recreated without a command to delete the log.
-    fn finish_deletion(&mut self, id: &LogId) -> Result<(), Error> {
-        let log = self.slots.get(&id.key()).and_then(|slot| self.logs[*slot].as_ref());
-        let is_over =
-            |log: &&PartitionLog| log.view.is_deleted() || log.id.is_earlier_incarnation(id);
-        match log.filter(is_over).map(|log| log.id.clone()) {
-            Some(deleted) => self.delete(&deleted),
-            None => Ok(()),
-        }
-    }
-
-    fn set_aside(&mut self, id: &LogId, now: TimestampMs) -> Result<(), Error> {
-        let Some(slot) = self.slots.get(&id.key()).copied() else { return Ok(()) };
-        let log = self.logs[slot].as_ref().expect("a named slot holds a log");
-        if !log.id.is_same_log(id) {
-            return Ok(());
-        }
-        let sealed = log.sealed_lock();
-        let _sealed = sealed.lock();
-        strays::set_aside(&self.files.disk, &self.path, &log.directory(), id, now)?;
-        self.removed.insert(id.key());
-        self.checkpoints_due = true;
-        log.view.set_deleted();
-        self.free(id, slot);
-        Ok(())
     }
 
     /// The checkpoint of every log, by name.

@@ -19,10 +19,14 @@ mod model;
 mod moved_groups;
 mod moving_clients;
 mod offset_expiry;
+mod positions;
 mod processing;
+mod slow_link;
+mod staging_copy;
 mod standby;
 mod story;
 mod survivors;
+mod swap;
 mod transactions;
 
 use tracing::Level;

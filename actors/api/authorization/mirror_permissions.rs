@@ -15,9 +15,10 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
     AttachMirrorTopicsRequest, CreateMirrorRequest, DeleteMirrorRequest,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, LeaseMirrorDrainRequest,
-    PreviewMirrorStartRequest, PreviewMirrorStopRequest, StartMirrorTopicsRequest,
-    StartMirroringRequest, StopMirrorTopicsRequest, StopMirroringRequest,
+    DescribeStagedTopicsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    LeaseMirrorDrainRequest, PreviewMirrorStartRequest, PreviewMirrorStopRequest,
+    StageMirrorTopicsRequest, StartMirrorTopicsRequest, StartMirroringRequest,
+    StopMirrorTopicsRequest, StopMirroringRequest, SwapMirrorTopicsRequest,
 };
 use protocol::reader::STRING_BYTES_MAX;
 use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
@@ -119,10 +120,43 @@ pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequ
     all_or_nothing(request.into(), checked)
 }
 
-/// An attached topic can be replaced with any topic of the source, which deletes its records.
+/// The records of an attached topic can be replaced with those of any topic of the source.
 pub(crate) fn attach(access: &Access<'_>, request: AttachMirrorTopicsRequest) -> Divided {
     let checked = check_admin(access, "The mirror would take over topics of this cluster.");
     all_or_nothing(request.into(), checked)
+}
+
+/// Any action can affect the topics that are staged already, so it needs their permissions too.
+pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> Divided {
+    let (image, mirror) = (access.image(), &request.mirror_name);
+    let staged = image.staging_topics_of(mirror).map(|(_, staging)| &*staging.live_name);
+    let named = request.topics.iter().map(|topic| &*topic.topic_name);
+    let checked = check_swap(access, mirror, &Vec::from_iter(named.chain(staged)));
+    all_or_nothing(request.into(), checked)
+}
+
+/// A failback sends this first, and so learns before any change whether it may swap.
+pub(crate) fn describe_staged(
+    access: &Access<'_>,
+    request: DescribeStagedTopicsRequest,
+) -> Divided {
+    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
+    let checked = check_swap(access, &request.mirror_name, &topics);
+    all_or_nothing(request.into(), checked)
+}
+
+/// A swap needs the same permissions as a start of its topics.
+pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Divided {
+    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
+    let checked = check_swap(access, &request.mirror_name, &topics);
+    all_or_nothing(request.into(), checked)
+}
+
+fn check_swap(access: &Access<'_>, mirror: &str, topics: &[&str]) -> Result<(), CommandRefusal> {
+    check_writes(access, topics.iter().copied())?;
+    let forwards =
+        config::forwards_writes(access.image().configs.settings(ResourceKind::Mirror, mirror));
+    if forwards && !topics.is_empty() { check_admin(access, OPENS_SOURCE) } else { Ok(()) }
 }
 
 /// Checks a stop with our options.
@@ -161,7 +195,7 @@ fn check_start(
     let after = &image.with_patterns(mirror, &request.include_patterns, &request.exclude_patterns);
     Change { access, mirror, before, after, named: BTreeSet::new() }.check()?;
     check_redirect(access, mirror, request.redirect_clients)?;
-    check_writes(access, request)?;
+    check_writes(access, request.topics.iter().map(|topic| &*topic.topic_name))?;
     if config::forwards_writes(before) {
         check_admin(access, OPENS_SOURCE)?;
     }
@@ -387,15 +421,14 @@ impl Change<'_> {
 }
 
 /// Whoever starts a topic may own its source, and so decides which records it gets.
-fn check_writes(
+fn check_writes<'a>(
     access: &Access<'_>,
-    request: &StartMirroringRequest,
+    mut topics: impl Iterator<Item = &'a str>,
 ) -> Result<(), CommandRefusal> {
     if access.allows_on_cluster(Operation::Alter) {
         return Ok(());
     }
-    request.topics.iter().try_for_each(|topic| {
-        let name = &topic.topic_name;
+    topics.try_for_each(|name| {
         access.check(Operation::Write, ResourceType::Topic, name).map_err(|denial| {
             CommandRefusal {
                 code: denial.code().code(),

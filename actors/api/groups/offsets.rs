@@ -123,7 +123,7 @@ fn check_topic(
     mut topic: OffsetCommitRequestTopic,
 ) -> (OffsetCommitResponseTopic, Option<OffsetCommitRequestTopic>) {
     let found = if by_id {
-        image.topics.by_id(TopicId(topic.topic_id))
+        image.topics.visible_by_id(TopicId(topic.topic_id))
     } else {
         image.topics.by_name(&topic.name)
     };
@@ -159,7 +159,7 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     };
     let includes_origins = request.include_origins;
     let groups = merging::groups(groups_of(request, context.version));
-    let fetches = groups.map(|group| fetch_group(context, group, command));
+    let fetches = groups.map(|group| fetch_group(context, group, command, includes_origins));
     let mut groups: Vec<OffsetFetchResponseGroup> = batching::call_all(fetches).await;
     if !includes_origins {
         let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
@@ -172,6 +172,7 @@ async fn fetch_group(
     context: &RequestContext,
     mut group: OffsetFetchRequestGroup,
     command: fn(OffsetFetchRequestGroup) -> GroupCommand,
+    includes_origins: bool,
 ) -> OffsetFetchResponseGroup {
     let access = context.access();
     if let Err(denial) = access.check(Operation::Describe, ResourceType::Group, &group.group_id) {
@@ -184,7 +185,7 @@ async fn fetch_group(
         topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
     }
     if by_id && let Some(topics) = &mut group.topics {
-        topics.retain_mut(|topic| match image.topics.name_of(TopicId(topic.topic_id)) {
+        topics.retain_mut(|topic| match image.topics.visible_name_of(TopicId(topic.topic_id)) {
             Some(name) => {
                 topic.name = name.to_string();
                 true
@@ -203,6 +204,8 @@ async fn fetch_group(
     }
     let command = command(group.clone());
     let result = match call_coordinator(context, &group.group_id, command, CALL_TIMEOUT).await {
+        // A mirror's sync and a failback, which request origins, need the offsets as stored.
+        Ok(GroupResponse::FetchOffsets(result, _)) if includes_origins => result,
         Ok(GroupResponse::FetchOffsets(mut result, mirrored)) => {
             // A consumer names its partitions, and must wait for their leaders. Tools need not.
             match raise_to_log_starts(context, &mut result, &mirrored).await {
@@ -237,8 +240,7 @@ async fn raise_to_log_starts(
     offsets: &mut OffsetFetchResponseGroup,
     mirrored: &BTreeSet<TopicIdPartition>,
 ) -> bool {
-    // The mirror's sync compares the source's offsets with the stored ones.
-    if mirrored.is_empty() || is_from_mirror(context) {
+    if mirrored.is_empty() {
         return true;
     }
     let (host, image) = (&context.broker.host, context.broker.host.image());

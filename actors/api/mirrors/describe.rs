@@ -217,7 +217,7 @@ async fn report(
         && let Some(mirror) = &mirror
     {
         let topic = partition.shared().topic.clone();
-        let copied = SourcePartition { topic, topic_id: at.topic_id, partition: at.partition };
+        let copied = SourcePartition::new(topic, at.topic_id, at.partition);
         described.reason = lack_of_space(&broker.host.image(), at)
             .or_else(|| throttle(&broker.host, mirror, &copied))
             .map(|problem| problem.encode());

@@ -49,11 +49,7 @@ fn unfetched(
             return None;
         }
         let log_end = broker.partitions.get(&id)?.shared().view()?.log_end();
-        let partition = SourcePartition {
-            topic: topic.name.clone(),
-            topic_id: topic.id,
-            partition: id.partition,
-        };
+        let partition = SourcePartition::new(topic.name.clone(), topic.id, id.partition);
         Some(UnfetchedPartition { partition, log_end })
     });
     partitions.collect()

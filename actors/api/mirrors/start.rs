@@ -6,7 +6,6 @@
 //! partition counts are compared with the source's.
 
 mod position;
-mod replacements;
 mod rewinds;
 mod settings;
 pub(crate) mod truncations;
@@ -145,8 +144,7 @@ async fn try_start(
 ) -> Result<Vec<MirrorTopicResult>, StartError> {
     let mirror = request.mirror_name.clone();
     let discard = request.discard_local_records && !request.keep_local_records;
-    let Prepared { mut request, settings, mut refused } = prepare(context, request).await?;
-    refused.extend(Box::pin(replacements::choose(context, &mut request)).await);
+    let Prepared { mut request, settings, refused } = prepare(context, request).await?;
     let ranges =
         Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
     request.copy_starts = ranges.copy_starts();

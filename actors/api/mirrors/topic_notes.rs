@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use mirror::problem::{Item, List, Problem};
-use protocol::ids::{TimestampMs, TopicIdPartition};
+use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
-use protocol::offset_origin::OffsetOrigin;
 use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
@@ -49,9 +48,6 @@ impl TopicNotes {
                     problems.push(Problem::SettingsCopyFailed { cause: error.into() });
                 }
                 None => {}
-            }
-            if owes_backfilled_offsets(image, topic) {
-                problems.push(Problem::GroupsAwaitBackfilledOffsets);
             }
             if status.is_write_denied && image.forwards_writes(topic.id) {
                 problems.push(Problem::WritingDenied);
@@ -135,14 +131,6 @@ fn missing_after_election(
         (complete_ms < Some(election.time.0)).then_some(place)
     });
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
-}
-
-/// Whether the topic may keep consumers waiting after a backfill. They are told only to retry.
-fn owes_backfilled_offsets(image: &MetadataImage, topic: &TopicImage) -> bool {
-    topic.partitions.keys().any(|partition| {
-        let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
-        image.mirror_owing_offset(id, OffsetOrigin::default()).is_some()
-    })
 }
 
 /// Reports the source's settings that the deletion delay holds back.

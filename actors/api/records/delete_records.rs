@@ -115,7 +115,7 @@ async fn delete(
         && let Some(member) = image.topics.by_id(topic_id).and_then(|topic| topic.mirror.as_ref())
     {
         let to = offset_to_forward(context, id, &found.view, to).await?;
-        let at = SourcePartition { topic: topic.into(), topic_id, partition };
+        let at = SourcePartition::new(topic.into(), topic_id, partition);
         return Ok(Deletion::ForSource(member.mirror.clone(), at, to));
     }
     let deleted = found.handle.delete_records(to, timeout).await;

@@ -52,7 +52,10 @@ fn logs(
         let is_requested = requested.as_ref().is_none_or(|requested| {
             requested.get(&topic).is_some_and(|all| all.binary_search(&partition_index).is_ok())
         });
-        if is_requested && let Some(log) = shared.view() {
+        if is_requested
+            && !raft::is_staging_name(&topic)
+            && let Some(log) = shared.view()
+        {
             // Only a log that is moving to another directory has an offset lag.
             topics.entry(topic).or_default().push(DescribeLogDirsPartition {
                 partition_index,

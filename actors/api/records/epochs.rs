@@ -12,7 +12,7 @@ use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochRespon
 use raft::{MetadataImage, MirrorStop, ResourceKind, Truncation};
 use storage::ReadView;
 
-use super::serving_replica::{AllowedReplicas, serving_replica};
+use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
 use crate::request::context::RequestContext;
 
 /// How long after a truncation connected consumers may take to validate their positions: the
@@ -49,6 +49,7 @@ fn find(
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let image = context.broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    check_unsealed(&image, topic_id)?;
     let id = TopicIdPartition { topic_id, partition: PartitionIndex(requested.partition) };
     let current = LeaderEpoch(requested.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
@@ -172,6 +173,7 @@ mod tests {
             first_discarded_epoch: LeaderEpoch(0),
             last_discarded_epoch: epoch,
             time: TimestampMs(1),
+            swap: None,
         };
         assert!(was_skipped(&stop, &at(5), LeaderEpoch(2)));
         assert!(!was_skipped(&stop, &at(100), LeaderEpoch(2)));

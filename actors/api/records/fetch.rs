@@ -21,7 +21,7 @@ use raft::acl::{Operation, ResourceType};
 use storage::ReadUpTo;
 use tokio::time::Instant;
 
-use super::serving_replica::{AllowedReplicas, serving_replica};
+use super::serving_replica::{AllowedReplicas, check_unsealed, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
@@ -421,7 +421,9 @@ fn resolve(
 ) -> Result<TopicIdPartition, ErrorCode> {
     let (topic_id, name) = match &partition.topic {
         TopicRef::Id(id) => {
-            (Some(*id), image.topics.name_of(*id).ok_or(ErrorCode::UnknownTopicId)?)
+            let topic =
+                image.topics.by_id(*id).filter(|it| consumer.is_none() || !it.is_staging());
+            (Some(*id), &topic.ok_or(ErrorCode::UnknownTopicId)?.name)
         }
         TopicRef::Name(name) => (image.topics.id_of(name), name),
     };
@@ -431,6 +433,9 @@ fn resolve(
     });
     checked.map_err(Denial::code)?;
     let topic_id = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if consumer.is_some() {
+        check_unsealed(image, topic_id)?;
+    }
     Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }
 

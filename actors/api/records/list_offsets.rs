@@ -14,7 +14,9 @@ use protocol::messages::list_offsets_response::{
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
 
-use super::serving_replica::{AllowedReplicas, ServingReplica, read_error_code, serving_replica};
+use super::serving_replica::{
+    AllowedReplicas, ServingReplica, check_unsealed, read_error_code, serving_replica,
+};
 use crate::request::context::RequestContext;
 
 /// The end of what the client may read.
@@ -130,6 +132,7 @@ async fn find(
     }
     let image = context.broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    check_unsealed(&image, topic_id)?;
     let id = TopicIdPartition { topic_id, partition: PartitionIndex(partition.partition_index) };
     let current = LeaderEpoch(partition.current_leader_epoch);
     let running = context.broker.partitions.get(&id);

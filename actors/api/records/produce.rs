@@ -25,7 +25,6 @@ use storage::Origin;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::serving_replica::is_current;
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{ActorRefusal, Error};
@@ -138,7 +137,7 @@ async fn begin_topic(
 ) -> PendingTopic {
     let by_id = context.version >= TOPIC_IDS_FROM;
     let found = if by_id {
-        image.topics.by_id(TopicId(topic.topic_id))
+        image.topics.visible_by_id(TopicId(topic.topic_id))
     } else {
         image.topics.by_name(&topic.name)
     };
@@ -202,7 +201,7 @@ async fn begin_partition(
         return refused(id.partition, &Error::from_code(ErrorCode::UnknownTopicOrPartition));
     }
     let running = context.broker.partitions.get(&id);
-    let Some(handle) = running.filter(|it| is_current(it, image, id)) else {
+    let Some(handle) = running.filter(|it| it.shared().is_current(image)) else {
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
     let records = data.records.unwrap_or_default();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{ReadView, Serving, ServingRole};
 
@@ -48,18 +48,13 @@ pub fn serving_replica(
     if image.topics.partition(id).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    let handle =
-        running.filter(|it| is_current(it, image, id)).ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let handle = running
+        .filter(|it| it.shared().is_current(image))
+        .ok_or(ErrorCode::NotLeaderOrFollower)?;
     let view = handle.shared().view().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let serving = view.serving();
     check_serving(serving, leader_epoch, replicas)?;
     Ok(ServingReplica { handle, view, serving })
-}
-
-/// Whether the replica is of the topic whose name was authorized, and not of a deleted one that
-/// had the same id.
-pub fn is_current(replica: &PartitionHandle, image: &MetadataImage, id: TopicIdPartition) -> bool {
-    image.topics.name_of(id.topic_id) == Some(&replica.shared().topic)
 }
 
 /// The code for a failed read of this node's replica. Clients give up at CORRUPT_MESSAGE, so they

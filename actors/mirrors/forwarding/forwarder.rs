@@ -218,11 +218,11 @@ mod tests {
             .record(TimestampMs(1), None, None)
             .build();
         ForwardedBatch {
-            partition: SourcePartition {
-                topic: "orders".into(),
-                topic_id: TopicId::ZERO,
-                partition: PartitionIndex(partition),
-            },
+            partition: SourcePartition::new(
+                "orders".into(),
+                TopicId::ZERO,
+                PartitionIndex(partition),
+            ),
             header: BatchHeader::parse(&bytes).unwrap(),
             transactional_id: id.map(Arc::from),
             records: Weak::new(),

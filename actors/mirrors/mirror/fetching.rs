@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::{FetchEvent, SourceError, SourceEvent};
-use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition, TopicName};
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, RpcReplyPort};
 use tokio::sync::oneshot;
 
@@ -38,6 +38,8 @@ pub(super) struct Fetching {
     down: BTreeMap<FetcherId, TimestampMs>,
     /// The number of fetchers of the brokers for which one was not enough.
     raised_counts: BTreeMap<i32, usize>,
+    /// The staging topics that are fetched for, by the ids of their live topics.
+    staging_ids: BTreeMap<TopicId, TopicId>,
 }
 
 #[derive(Debug)]
@@ -95,8 +97,13 @@ impl MirrorState {
         partition: SourcePartition,
         leader_epoch: LeaderEpoch,
     ) {
+        if !self.claim_source_topic(&partition) {
+            return;
+        }
         let id = partition.id();
         let before = self.fetching.partitions.remove(&id);
+        // Nothing was fetched during the failover, so what is known about the source is outdated.
+        let needs_scan = before.is_none() && partition.staging_id.is_some();
         if before.is_none() {
             self.shared.offsets.begin(id, self.host.clock.now());
         }
@@ -104,6 +111,9 @@ impl MirrorState {
         let fetched =
             FetchedPartition { partition, leader_epoch, placement, notified_unreachable: false };
         self.fetching.partitions.insert(id, fetched);
+        if needs_scan {
+            return self.request_scan();
+        }
         if let Some(since) = self.shared.unreachable_since() {
             self.notify_unreachable(id, since);
         }
@@ -121,6 +131,21 @@ impl MirrorState {
         }
     }
 
+    /// Makes the partition's topic the only one that copies its source topic. Its predecessor may
+    /// be a staging topic whose removal has not been handled yet. Returns false if the partition
+    /// itself belongs to such a topic.
+    fn claim_source_topic(&mut self, partition: &SourcePartition) -> bool {
+        let SourcePartition { topic_id, staging_id, .. } = *partition;
+        if self.host.image().topics.staging_of(topic_id).map(|topic| topic.id) != staging_id {
+            return false;
+        }
+        if self.fetching.staging_ids.get(&topic_id).is_some_and(|id| Some(*id) != staging_id) {
+            self.release_departed();
+        }
+        self.fetching.staging_ids.extend(staging_id.map(|id| (topic_id, id)));
+        true
+    }
+
     /// Stops fetching partitions that this node no longer leads. Usually their state machines do
     /// that, but deleted and reassigned partitions have none left.
     pub(super) fn release_departed(&mut self) {
@@ -134,6 +159,7 @@ impl MirrorState {
             partition.is_some_and(|partition| partition.leader == Some(me))
         };
         self.shared.offsets.retain(is_led);
+        self.fetching.staging_ids.retain(|_, id| image.topics.by_id(*id).is_some());
         let ids = self.fetching.ids().into_iter();
         for id in ids.filter(|id| !is_led(*id)).collect::<Vec<_>>() {
             tracing::debug!(mirror = %self.shared.name, partition = %id, "led elsewhere or gone");

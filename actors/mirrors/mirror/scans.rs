@@ -37,9 +37,6 @@ const MISSING_UNCONFIRMED: Duration = Duration::from_secs(30);
 /// at a few seconds.
 const WATCHED_FAILURES: u32 = 2;
 
-/// Timeout for an epoch query: thousands of partitions may send one at once.
-const EPOCH_QUERY_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// A query that waits for the next scan.
 #[derive(Debug)]
 pub(super) enum Query {
@@ -387,13 +384,7 @@ impl MirrorState {
         let backfilled =
             stop.and_then(|stop| Some(stop.backfill.as_ref()?.backfilled.source_epoch));
         self.spawn(async move {
-            // By then the caller has timed out, and will retry.
-            let result = tokio::time::timeout(
-                EPOCH_QUERY_TIMEOUT,
-                source.common_prefix(&log, epoch, backfilled),
-            )
-            .await;
-            let Ok(end) = result else { return };
+            let end = source.common_prefix(&log, epoch, backfilled).await;
             let end = end.map_err(|failure| match failure {
                 // Only this broker is down; the retry finds the new leader.
                 CallError::Link(why) if shared.unreachable_since().is_none() => {

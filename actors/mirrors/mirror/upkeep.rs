@@ -10,6 +10,7 @@ use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
+use raft::{MetadataImage, TopicImage};
 use tokio::time::Instant;
 
 use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client};
@@ -142,7 +143,7 @@ impl MirrorState {
     /// Notifies all partitions led here, fetched or not, that the source responds.
     pub(super) fn announce_reached(&self) {
         let (image, me) = (self.host.image(), self.host.node_id());
-        for topic in image.mirror_topics(&self.shared.name) {
+        for topic in topics_with_staging(&image, &self.shared.name) {
             for (id, registration) in topic.led_by(me) {
                 self.notify(id, registration.leader_epoch, SourceEvent::Reached);
             }
@@ -293,6 +294,14 @@ fn changed_names<'a>(before: &'a HiddenSettings, after: &'a HiddenSettings) -> B
     names.filter(|name| before.get(*name) != after.get(*name)).collect()
 }
 
+fn topics_with_staging<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+    let staging = image.topics.staging_topics().filter(move |topic| topic.is_active_in(mirror));
+    image.mirror_topics(mirror).chain(staging)
+}
+
 /// Sends an input to all partitions of a mirror that are led here.
 pub(in crate::mirrors) fn notify_partitions(
     host: &Host,
@@ -301,7 +310,7 @@ pub(in crate::mirrors) fn notify_partitions(
     input: fn() -> MirrorInput,
 ) {
     let (image, me) = (host.image(), host.node_id());
-    for topic in image.mirror_topics(mirror) {
+    for topic in topics_with_staging(&image, mirror) {
         for (id, _) in topic.led_by(me) {
             if let Some(partition) = partitions.get(&id) {
                 partition.mirror(input());

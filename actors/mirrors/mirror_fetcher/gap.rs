@@ -49,11 +49,12 @@ impl PendingGap {
 }
 
 impl MirrorFetcherState {
-    /// Whether the deletion delay forbids emptying a log.
-    pub(super) fn keeps_records(&self, log: &ReadView) -> bool {
+    /// Whether a log must not be emptied: it is a staging log, or the deletion delay protects it.
+    pub(super) fn keeps_records(&self, id: TopicIdPartition, log: &ReadView) -> bool {
         let image = self.host.image();
         let settings = image.configs.settings(ResourceKind::Mirror, &self.shared.name);
-        config::deletion_delay_ms(settings) > 0 && log.log_start() < log.log_end()
+        (self.is_staging(id) || config::deletion_delay_ms(settings) > 0)
+            && log.log_start() < log.log_end()
     }
 
     /// Continues fetching at the source's log start, which is above the end of `log`.

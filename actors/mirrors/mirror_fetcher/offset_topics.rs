@@ -60,7 +60,8 @@ impl MirrorFetcherState {
     /// The copy limit of a partition, if it has one.
     pub(super) fn copy_limit(&self, id: TopicIdPartition) -> Option<Offset> {
         let topic = &self.partitions.get(&id)?.partition.topic;
-        if !self.offset_topics.patterns.matches(topic) {
+        // No application reads a staging topic, and all of them are swapped together.
+        if !self.offset_topics.patterns.matches(topic) || self.is_staging(id) {
             return None;
         }
         let running = self.running.get(&id);

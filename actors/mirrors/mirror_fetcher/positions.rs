@@ -6,6 +6,7 @@ use std::time::Duration;
 use mirror::FetchEvent;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 
+use super::epoch_check::EpochCheck;
 use super::history_check::HistoryCheck;
 use super::{MirrorFetcherMsg, MirrorFetcherState};
 use crate::replicas::fetch_session::FetchPosition;
@@ -54,6 +55,17 @@ impl MirrorFetcherState {
                 self.retry_after(id, PARTITION_BACKOFF);
             }
         }
+    }
+
+    /// The new positions in the next request. An empty log has nothing to compare.
+    pub(super) fn unchecked_positions(&self) -> Vec<EpochCheck> {
+        let positions = self.unchecked.keys().filter(|id| self.session.has_sent(**id));
+        positions
+            .filter_map(|id| {
+                Some(EpochCheck { id: *id, position: self.session.position(*id)?.clone() })
+            })
+            .filter(|check| check.position.last_fetched_epoch >= LeaderEpoch(0))
+            .collect()
     }
 
     /// Retries a partition after a delay.

@@ -125,6 +125,7 @@ impl MirrorFetcherState {
             } else {
                 continue;
             };
+            let topic_id = self.staging.receiver_of(topic_id);
             for data in topic.partitions {
                 let partition = PartitionIndex(data.partition_index);
                 self.take_partition(TopicIdPartition { topic_id, partition }, data);
@@ -459,7 +460,7 @@ impl MirrorFetcherState {
         let view = self.running.get(&id).and_then(|partition| partition.shared().view());
         match (start, view) {
             (Ok(source), Some(view))
-                if source.start > view.log_end() && self.keeps_records(&view) =>
+                if source.start > view.log_end() && self.keeps_records(id, &view) =>
             {
                 self.skip_to(id, source, &view);
             }

@@ -45,11 +45,11 @@ impl Fetcher {
     async fn start_with(throttled: bool, copied: Option<i64>) -> Fetcher {
         let nodes = TestNodes::start(1, "log.cleanup.policy=compact").await;
         let host = Arc::clone(&nodes.node(1).host);
-        let partition = SourcePartition {
-            topic: TopicName::from("t"),
-            topic_id: TopicId(Uuid::from_u128(9)),
-            partition: PartitionIndex(0),
-        };
+        let partition = SourcePartition::new(
+            TopicName::from("t"),
+            TopicId(Uuid::from_u128(9)),
+            PartitionIndex(0),
+        );
         let (topic, none) = (partition.topic.clone(), MirrorIncarnation::NONE);
         let shared = PartitionShared::new(
             topic,
@@ -58,7 +58,7 @@ impl Fetcher {
             none,
             Arc::default(),
         );
-        let lease = shared.request_lease(&host).unwrap().receive().await.unwrap().0;
+        let lease = shared.request_lease(&host, &host.image()).unwrap().receive().await.unwrap().0;
         shared.publish_view(&lease, || ());
         if let Some(offset) = copied {
             copy_compacted(&host, &lease, offset).await;

@@ -10,6 +10,7 @@ use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use raft::MetadataImage;
 
 use super::expiry;
 use super::locate::{START, locate_offsets};
@@ -25,6 +26,7 @@ use crate::mirrors::sync::SyncContext;
 /// move forward only as far as that allows.
 pub(super) async fn commit(
     context: &SyncContext,
+    image_before_read: &MetadataImage,
     groups: &GroupOffsets,
     shares: &BTreeSet<String>,
     release: Option<&Release>,
@@ -35,17 +37,12 @@ pub(super) async fn commit(
     }
     let names: Vec<_> =
         groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let StoredOffsets { offsets: mut known, origins } =
+    let StoredOffsets { offsets: known, origins } =
         load_stored(context, &names, &mut committed.errors).await;
     Box::pin(expiry::reset_returned(context, groups, &origins)).await;
-    let image = context.host.image();
-    let is_awaited = |group: &str, id| origins.awaits_backfilled_offset(&image, group, id);
-    for (group, offsets) in &mut known {
-        offsets.retain(|id, _| !is_awaited(group, *id));
-    }
     let mut due = due_offsets(context, groups, &known, &origins);
     if let Some(release) = release {
-        committed.at_log_start = hold_back(&mut due, &known, release, is_awaited);
+        committed.at_log_start = hold_back(&mut due, &known, release);
     }
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
@@ -54,14 +51,12 @@ pub(super) async fn commit(
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
     let mut ready = due.clone();
-    for (group, offsets) in &mut ready {
-        // Consumers begin as soon as an awaited offset is stored, so it must be the final one.
+    let image = context.host.image();
+    for offsets in ready.values_mut() {
+        // An offset that was read before a stop or a swap would undo what has happened since.
         offsets.retain(|id, found| {
-            let is_released = release.is_none_or(|release| release.offset(group, *id).is_some());
-            let at_destination = located.offsets.get(&(*id, found.offset));
-            at_destination.is_some_and(|at_destination| {
-                !is_awaited(group, *id) || (is_released && at_destination.offset >= found.offset)
-            })
+            located.offsets.contains_key(&(*id, found.offset))
+                && last_truncation(&image, *id) == last_truncation(image_before_read, *id)
         });
     }
     let commits = ready
@@ -76,6 +71,10 @@ pub(super) async fn commit(
     ready.retain(|group, _| !failed.contains(group));
     note_results(context, groups, &known, (&due, &ready), &mut committed);
     committed
+}
+
+fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {
+    image.topics.partition(id).map(|partition| partition.history.last_truncation())
 }
 
 /// Remembers which of the source's offsets are dealt with: those that were not `due`, and those
@@ -154,7 +153,6 @@ fn hold_back(
     due: &mut GroupOffsets,
     known: &LocalOffsets,
     release: &Release,
-    is_awaited: impl Fn(&str, TopicIdPartition) -> bool,
 ) -> BTreeMap<TopicId, BTreeSet<String>> {
     let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (group, offsets) in due {
@@ -166,10 +164,6 @@ fn hold_back(
             if let Some(released) = release.offset(group, *id) {
                 found.clone_from(released);
                 return at_destination.is_none_or(|at_destination| at_destination < found.offset);
-            }
-            // Its consumers are waiting, and would begin with any offset that is stored.
-            if is_awaited(group, *id) {
-                return true;
             }
             let start = release.log_starts.get(id).map_or(START, |start| start.0);
             if at_destination.is_none_or(|at_destination| at_destination <= start)

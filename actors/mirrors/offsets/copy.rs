@@ -82,13 +82,14 @@ async fn copy(
     let source = read(context, image, &config).await?;
     Box::pin(group_settings::note_readers(context, &source)).await;
     let release = if config.offsets_wait_for_records {
-        Some(Box::pin(rounds::advance(context, &config, &source, began_at, purpose)).await?)
+        Some(Box::pin(rounds::advance(context, image, &config, &source, began_at, purpose)).await?)
     } else {
         *context.shared.syncs.pending_round.lock() = None;
         None
     };
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
-    let committed = commit(context, &source.offsets, &source.shares, release.as_ref()).await;
+    let committed =
+        commit(context, image, &source.offsets, &source.shares, release.as_ref()).await;
     note_groups_at_log_start(context, image, &committed, source.errors.is_empty());
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;

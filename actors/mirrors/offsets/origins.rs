@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use protocol::ids::TopicIdPartition;
 use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
-use raft::MetadataImage;
 
 /// The origins of this cluster's committed offsets, by group and partition.
 #[derive(Default)]
@@ -35,17 +34,5 @@ impl Origins {
     /// mirror does not rewind the group.
     pub(super) fn has_moved(&self, group: &str, id: TopicIdPartition) -> bool {
         self.get(group, id).is_some_and(|origin| origin.author == OffsetAuthor::MovedClient)
-    }
-
-    /// Whether the group's consumers wait for the offset that a backfill has committed at the
-    /// source. The group's offset on this cluster is obsolete, because the backfilled records may
-    /// have other offsets now.
-    pub(super) fn awaits_backfilled_offset(
-        &self,
-        image: &MetadataImage,
-        group: &str,
-        id: TopicIdPartition,
-    ) -> bool {
-        self.get(group, id).is_some_and(|origin| image.mirror_owing_offset(id, origin).is_some())
     }
 }

@@ -48,7 +48,7 @@ pub(in crate::mirrors) struct Round {
     /// The ends of the partitions of `mirror.offset.topics`.
     offset_topic_ends: Watermarks,
     watermarks: Watermarks,
-    /// The number of the last truncation of each partition here.
+    /// The number of the last truncation of each partition here, before the offsets were read.
     truncations: BTreeMap<TopicIdPartition, i32>,
 }
 
@@ -82,6 +82,7 @@ impl Release {
 /// The source does not list its topics.
 pub(super) async fn advance(
     context: &SyncContext,
+    image_before_read: &MetadataImage,
     config: &MirrorConfig,
     groups: &SourceGroups,
     began_at: TimestampMs,
@@ -91,7 +92,7 @@ pub(super) async fn advance(
     if let Some(round) = pending.lock().as_mut() {
         round.lower_to(&groups.offsets);
     }
-    let newest = Round::read(context, config, groups, began_at).await?;
+    let newest = Round::read(context, image_before_read, config, groups, began_at).await?;
     let CopyStatus { copies, mut holdup } =
         await_copies(context, &newest.watermarks, purpose).await;
     let image = context.host.image();
@@ -162,6 +163,7 @@ impl Round {
     /// topics, then the list of the other topics' partitions, and last their high watermarks.
     async fn read(
         context: &SyncContext,
+        image_before_read: &MetadataImage,
         config: &MirrorConfig,
         groups: &SourceGroups,
         began_at: TimestampMs,
@@ -193,6 +195,7 @@ impl Round {
         let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
             topic.partitions.iter().map(|(index, partition)| {
                 let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+                let partition = image_before_read.topics.partition(id).unwrap_or(partition);
                 (id, partition.history.last_truncation())
             })
         });
@@ -220,7 +223,7 @@ impl Round {
     }
 
     /// Whether a partition was truncated, stopped or deleted here since the round began. A
-    /// partition's history counts a stop as a truncation.
+    /// partition's history counts a stop or a swap as a truncation.
     fn was_truncated(&self, image: &MetadataImage) -> bool {
         self.truncations.iter().any(|(id, number)| {
             let partition = image.topics.partition(*id);
@@ -270,8 +273,7 @@ async fn query_ends(
         };
         for partition in (0..count).map(PartitionIndex) {
             watermarks.0.insert((topic.name.clone(), partition), watermark);
-            let partition =
-                SourcePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
+            let partition = SourcePartition::new(topic.name.clone(), topic.id, partition);
             if let Some(leader) = scan.leader(&partition).ok().and_then(|leader| leader.broker) {
                 by_leader.entry(leader).or_default().push(partition);
             }

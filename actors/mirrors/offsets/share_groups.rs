@@ -194,11 +194,11 @@ fn starts<'a>(
                 if result.error_code != 0 || result.start_offset < 0 {
                     continue;
                 }
-                let partition = SourcePartition {
-                    topic: name.clone(),
-                    topic_id: TopicId(topic.topic_id),
-                    partition: PartitionIndex(result.partition_index),
-                };
+                let partition = SourcePartition::new(
+                    name.clone(),
+                    TopicId(topic.topic_id),
+                    PartitionIndex(result.partition_index),
+                );
                 found.push(StartOffset {
                     group: &group.group_id,
                     partition,
@@ -323,7 +323,7 @@ mod tests {
         let copied = |mut offset, lag, end| {
             let topic = TopicName::from("t");
             let partition = PartitionIndex(0);
-            let partition = SourcePartition { topic, topic_id: TopicId::ZERO, partition };
+            let partition = SourcePartition::new(topic, TopicId::ZERO, partition);
             let mut start = StartOffset { group: "g", partition, offset: &mut offset, lag };
             floors.raise(&mut start, Some(Offset(end)), Some(Offset(end)));
             offset

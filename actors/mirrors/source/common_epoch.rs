@@ -2,30 +2,27 @@
 //! alone is not enough: two clusters can have written different records in epochs of the same
 //! number. So the last records that both logs have in it are compared, too. Truncates nothing.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
-use mirror::overlap::Overlap;
+use mirror::overlap::{Finding, Probe, Sample, Search};
 use mirror::truncation::CommonPrefix;
-use net::{Client, Position};
+use net::{Client, Dialect, PEEK_BYTES, Position};
+use protocol::batch;
 use protocol::ids::{LeaderEpoch, Offset, TopicPartition};
 use protocol::messages::fetch_response::PartitionData;
-use storage::ReadView;
+use storage::{ReadUpTo, ReadView};
 use tokio::sync::SemaphorePermit;
 
 use crate::limits::admission::SamplePermits;
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
+use crate::partition::reads::read_cached_first;
 use crate::partition::same_epochs;
 use crate::runtime::runtimes::run_blocking;
-
-/// How much further back each search for a common record goes, if compaction has removed the last
-/// ones.
-const STEP: i64 = 16;
 
 /// A partition's log at the source.
 #[derive(Debug, Clone)]
@@ -35,7 +32,7 @@ pub struct SourceLog {
     pub partition: SourcePartition,
     /// The broker that leads it.
     pub leader: i32,
-    /// Timeout for each request.
+    /// How long the source may be silent in each request.
     pub timeout: Duration,
     /// The node's permits for samples in memory.
     pub samples: Arc<SamplePermits>,
@@ -69,7 +66,8 @@ impl SourceLog {
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)
-            && self.sample(source_start).await?.is_some_and(|(found, _)| found.is_copy_start)
+            && client.dialect(*timeout).await? == Dialect::Heliograph
+            && self.sample(log, source_start).await?.is_some_and(|(found, _)| found.is_copy_start)
         {
             return Ok(CommonPrefix { source_start: Offset::ZERO, source_end, end, is_proven });
         }
@@ -95,44 +93,20 @@ impl SourceLog {
                 && let Some(offsets) =
                     same_epochs::offsets_of(log, EpochEnd { end_offset: end, ..ours })
             {
-                let differs = self.differs(log, offsets.clone()).await?;
-                if differs != Some(true) {
-                    return Ok((end, differs.is_some()));
+                let mut search = Search::new(offsets);
+                while let Some(probe) = search.probe() {
+                    search.record(self.compare(log, probe).await?);
                 }
-                if let Some(end) = self.common_end(log, offsets).await? {
-                    return Ok((end, true));
+                match search.finding() {
+                    Finding::Same => return Ok((end, true)),
+                    Finding::Deleted => return Ok((end, false)),
+                    Finding::Different { common_end: Some(end) } => return Ok((end, true)),
+                    Finding::Different { common_end: None } => {}
                 }
             }
             epoch = theirs.epoch.min(LeaderEpoch(ours.epoch.0 - 1));
         }
         Ok((Offset::ZERO, true))
-    }
-
-    /// Where the logs part within an epoch whose last records differ, as after a restore of the
-    /// source. `None` if they are not seen to begin it alike.
-    async fn common_end(
-        &self,
-        log: &Arc<ReadView>,
-        mut offsets: Range<Offset>,
-    ) -> Result<Option<Offset>, CallError> {
-        // The first probe settles the usual case: two epochs that only share their number.
-        let (mut common_end, mut probe) = (None, offsets.start);
-        while !offsets.is_empty() {
-            let next = Offset(probe.0 + 1);
-            match self.sample(probe).await? {
-                None => offsets.start = next,
-                Some((theirs, _permit)) => {
-                    let theirs = theirs.records.unwrap_or_default();
-                    let found = same_epochs::compare(log, theirs, probe..offsets.end).await;
-                    match found.map_err(|error| CallError::other(error.to_string()))? {
-                        Overlap::Same => (offsets.start, common_end) = (next, Some(next)),
-                        Overlap::Different | Overlap::Nothing => offsets.end = probe,
-                    }
-                }
-            }
-            probe = Offset(offsets.start.0.midpoint(offsets.end.0));
-        }
-        Ok(common_end)
     }
 
     /// Whether the source's leader epochs say that it has all of `log`.
@@ -157,36 +131,31 @@ impl SourceLog {
         source::epoch_end(client, partition, self.leader, epoch, self.timeout).await
     }
 
-    /// Whether the last record that both logs have at `offsets` differs at the source. `None` if
-    /// the source has deleted them.
-    async fn differs(
+    /// Compares a sample with `log`. Returns `None` if the source's log does not reach there.
+    async fn compare(
         &self,
         log: &Arc<ReadView>,
-        offsets: Range<Offset>,
-    ) -> Result<Option<bool>, CallError> {
-        let mut distance = 1;
-        loop {
-            let from = offsets.start.max(Offset(offsets.end.0.saturating_sub(distance)));
-            let Some((theirs, _permit)) = self.sample(from).await? else { return Ok(None) };
-            let theirs = theirs.records.unwrap_or_default();
-            let found = same_epochs::compare(log, theirs, offsets.clone()).await;
-            match found.map_err(|error| CallError::other(error.to_string()))? {
-                Overlap::Same => return Ok(Some(false)),
-                Overlap::Different => return Ok(Some(true)),
-                Overlap::Nothing if from == offsets.start => return Ok(Some(false)),
-                Overlap::Nothing => distance = distance.saturating_mul(STEP),
-            }
-        }
+        probe: Probe,
+    ) -> Result<Option<Sample>, CallError> {
+        let Some((theirs, _permit)) = self.sample(log, probe.from).await? else { return Ok(None) };
+        let theirs = theirs.records.unwrap_or_default();
+        let first = batch::split(theirs.clone()).next().and_then(Result::ok);
+        let first_batch = first.map(|first| first.header.base_offset..first.header.next_offset());
+        let overlap = same_epochs::compare(log, theirs, probe.offsets).await;
+        let overlap = overlap.map_err(|error| CallError::other(error.to_string()))?;
+        Ok(Some(Sample { overlap, first_batch }))
     }
 
     /// As [`source::sample`], with the permit for its memory. If many partitions need one at once,
-    /// they share a request.
+    /// they share a request, unless `log` shows that the batch is too large for that.
     async fn sample(
         &self,
+        log: &Arc<ReadView>,
         from: Offset,
     ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
         let SourceLog { client, partition, leader, timeout, samples } = self;
-        if samples.fetches.available_permits() == 0 {
+        let is_large = has_large_batch(log, from).await;
+        if !is_large && samples.fetches.available_permits() == 0 {
             let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
             let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
             let at = Position { partition: id, topic_id: partition.topic_id, offset: from.0 };
@@ -195,9 +164,12 @@ impl SourceLog {
             }
         }
         let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
-        Ok(source::sample(client, partition, *leader, from, *timeout)
-            .await?
-            .map(|sample| (sample, permit)))
+        let request = source::sample_request(partition, from);
+        let response = match is_large {
+            true => client.call_bulk(*leader, request, *timeout).await?,
+            false => client.call(*leader, request, *timeout).await?,
+        };
+        Ok(source::read_sample(partition, response)?.map(|sample| (sample, permit)))
     }
 
     /// Whether the source has other records than `log` where their leader epochs say that they
@@ -217,11 +189,20 @@ impl SourceLog {
             }
             Err(failure) => return Err(failure),
         };
-        match offsets.filter(|offsets| !offsets.is_empty()) {
-            Some(offsets) => Ok(self.differs(log, offsets).await? == Some(true)),
-            None => Ok(false),
+        let Some(mut search) = offsets.map(Search::new) else { return Ok(false) };
+        while let Some(probe) = search.probe().filter(|_| !search.has_found_difference()) {
+            search.record(self.compare(log, probe).await?);
         }
+        Ok(search.has_found_difference())
     }
+}
+
+/// Whether the batch at `offset` exceeds a peek. The source most likely has the same batch.
+async fn has_large_batch(log: &Arc<ReadView>, offset: Offset) -> bool {
+    let read = read_cached_first(log, move |log, mode| {
+        log.read(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, false, mode)
+    });
+    offset < log.log_end() && read.await.is_ok_and(|read| read.bytes.is_empty())
 }
 
 /// Whether a truncation at `offset` is known to leave everything below it.

@@ -146,7 +146,7 @@ impl RangeQuery<'_> {
             let Some(requested) = requested else { continue };
             let topic_id = TopicId(requested.topic_id);
             for partition in (0..requested.num_partitions).map(PartitionIndex) {
-                let partition = SourcePartition { topic: topic.clone(), topic_id, partition };
+                let partition = SourcePartition::new(topic.clone(), topic_id, partition);
                 let leader = scan.leader(&partition).ok().and_then(|leader| leader.broker);
                 by_leader.entry(leader.ok_or_else(no_leader)?).or_default().push(partition);
             }

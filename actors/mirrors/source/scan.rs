@@ -310,7 +310,7 @@ impl MetadataScan {
         topic_id: TopicId,
         partition: PartitionIndex,
     ) -> LeaderEpoch {
-        let partition = SourcePartition { topic: topic.clone(), topic_id, partition };
+        let partition = SourcePartition::new(topic.clone(), topic_id, partition);
         self.leader(&partition).map_or(LeaderEpoch::NONE, |leader| leader.epoch)
     }
 

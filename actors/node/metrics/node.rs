@@ -143,7 +143,8 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     let (mut led, mut under_replicated, mut under_min_isr) = (0_u32, 0_u32, 0_u32);
     let mut reassigning = 0_u32;
     let mut damaged = 0_u32;
-    let running = broker.partitions.all();
+    let mut running = broker.partitions.all();
+    running.retain(|partition| !raft::is_staging_name(&partition.shared().topic));
     for partition in &running {
         let shared = partition.shared();
         let Some(agreed) = image.topics.partition(shared.id()) else { continue };

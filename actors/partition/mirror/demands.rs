@@ -1,7 +1,7 @@
 //! Translates a partition's role in the metadata image into the inputs of its state machine.
 
 use mirror::backfill::BackfilledRange;
-use mirror::{ControllerRecord, DesiredState};
+use mirror::{ControllerRecord, CopyOrigin, DesiredState};
 use protocol::ids::{LeaderEpoch, Offset};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::ReadView;
@@ -34,6 +34,7 @@ impl Demands {
                     is_same_source: stop_after_mirroring.is_some()
                         && stop_with_same_source.is_some(),
                     backfilled: backfill.map(|backfill| still_in_log(backfill.backfilled, log)),
+                    origin: origin_of(host, log),
                     ..record_of(stop_after_mirroring)
                 };
                 let desired = match desired {
@@ -49,6 +50,18 @@ impl Demands {
                 record: ControllerRecord { stopped: true, ..record_of(Some(stop)) },
             }),
         }
+    }
+}
+
+fn origin_of(host: &Host, log: &ReadView) -> CopyOrigin {
+    let (image, id) = (host.image(), log.id());
+    let Some(topic) = image.topics.by_id(id.topic_id) else { return CopyOrigin::Start };
+    if topic.is_staging() {
+        CopyOrigin::Staging
+    } else if topic.partitions.get(&id.partition).is_some_and(|it| it.history.is_swapped) {
+        CopyOrigin::Swap
+    } else {
+        CopyOrigin::Start
     }
 }
 
@@ -87,5 +100,6 @@ fn record_of(stop: Option<&MirrorStop>) -> ControllerRecord {
         stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
         is_same_source: true,
         backfilled: None,
+        origin: CopyOrigin::Start,
     }
 }

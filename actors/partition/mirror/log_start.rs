@@ -39,7 +39,8 @@ impl MirrorRunner {
     /// Handles the source's log start from a fetch response.
     pub fn on_source_start(&mut self, start: Offset) {
         let log_start = self.lease.view.log_start();
-        if start < Offset::ZERO || !self.is_copying() {
+        // A staging log has to keep all that the live log has. The delay begins after the swap.
+        if start < Offset::ZERO || !self.is_copying() || self.source.staging_id.is_some() {
             return;
         }
         let is_waiting = self.source_start.wanted.is_some()

@@ -64,7 +64,7 @@ impl From<String> for Obstacle {
     }
 }
 
-/// What a start would remove; `None` if nothing. The records are counted until `until`.
+/// What a start would remove; `None` if nothing.
 ///
 /// # Errors
 /// What keeps the start from comparing the logs.
@@ -72,15 +72,16 @@ pub async fn preview(
     services: &dyn MirrorServices,
     host: &Host,
     partition: PreviewedPartition,
-    until: Instant,
 ) -> Result<Option<PreviewedTruncation>, Obstacle> {
     let PreviewedPartition { source, role, leader_epoch, view, blockage } = partition;
     let Some(Demands { mirror, desired, record }) = Demands::of(host, &role, &view) else {
         return Ok(None);
     };
+    // The time for counting begins once the logs are compared.
+    let until = || Instant::now() + own_log::COUNT_TIME;
     if blockage == Some(Blockage::Outdated) {
         let from = view.log_end();
-        let removal = removal::of_copying_again(host, view, until).await?;
+        let removal = removal::of_copying_again(host, view, until()).await?;
         return Ok(Some(PreviewedTruncation { from, removal }));
     }
     let retries = FailureRetries::default();
@@ -105,7 +106,7 @@ pub async fn preview(
             }
             PreviewStep::Removal(plan) => {
                 let truncates = plan.to < view.log_end();
-                let removal = removal::of_start(host, view, plan, until).await?;
+                let removal = removal::of_start(host, view, plan, until()).await?;
                 let is_changed = truncates || removal != StartRemoval::default();
                 return Ok(is_changed.then_some(PreviewedTruncation { from: plan.to, removal }));
             }

@@ -57,7 +57,7 @@ impl MirrorRunner {
 
     pub(super) fn query_source(&self) {
         let report = self.reporter();
-        let facts = self.services.source_facts(&self.mirror, self.source_partition());
+        let facts = self.services.source_facts(&self.mirror, self.source.clone());
         self.spawn(async move {
             report(facts.await.map_or_else(SourceEvent::Failed, SourceEvent::Facts));
         });
@@ -65,7 +65,7 @@ impl MirrorRunner {
 
     pub(super) fn compare_logs(&self, epoch: LeaderEpoch) {
         let report = self.reporter();
-        let partition = self.source_partition();
+        let partition = self.source.clone();
         let log = Arc::clone(&self.lease.view);
         let end = self.services.compare_logs(&self.mirror, partition, epoch, log);
         self.spawn(async move {
@@ -94,7 +94,7 @@ impl MirrorRunner {
     }
 
     pub(super) fn start_fetching(&mut self, leader_epoch: LeaderEpoch) {
-        let partition = self.source_partition();
+        let partition = self.source.clone();
         let started = self.services.start_fetching(&self.mirror, partition, leader_epoch);
         self.fetching = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(started)));
     }
@@ -103,7 +103,7 @@ impl MirrorRunner {
         crash_point_of("mirror-stop-fetchers", &self.shared.topic);
         self.fetching = None;
         let report = self.reporter();
-        let stopped = self.services.stop_fetching(&self.mirror, self.source_partition());
+        let stopped = self.services.stop_fetching(&self.mirror, self.source.clone());
         let (host, lease) = (Arc::clone(&self.host), self.lease.clone());
         self.spawn(async move {
             match stopped.await {

@@ -15,7 +15,7 @@ use protocol::ids::{
     LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName, TopicPartition,
 };
 use protocol::messages::record_mirror_events_request::PartitionEvent;
-use raft::MirrorName;
+use raft::{MirrorName, TopicImage};
 use storage::ReadView;
 
 use crate::error::Error;
@@ -29,12 +29,28 @@ pub struct SourcePartition {
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: PartitionIndex,
+    /// The staging topic that receives the records instead. The source never sees this id.
+    pub staging_id: Option<TopicId>,
 }
 
 impl SourcePartition {
-    /// Its id here.
+    /// A partition that is copied into the topic of the same name.
+    pub fn new(topic: TopicName, topic_id: TopicId, partition: PartitionIndex) -> SourcePartition {
+        SourcePartition { topic, topic_id, partition, staging_id: None }
+    }
+
+    /// What a partition of `topic` copies. A staging topic goes by its live topic's name and id.
+    pub fn of(topic: &TopicImage, partition: PartitionIndex) -> SourcePartition {
+        let live = SourcePartition::new(topic.live_name().clone(), topic.live_id(), partition);
+        SourcePartition { staging_id: topic.is_staging().then_some(topic.id), ..live }
+    }
+
+    /// The partition here that receives its records.
     pub fn id(&self) -> TopicIdPartition {
-        TopicIdPartition { topic_id: self.topic_id, partition: self.partition }
+        TopicIdPartition {
+            topic_id: self.staging_id.unwrap_or(self.topic_id),
+            partition: self.partition,
+        }
     }
 }
 

@@ -72,6 +72,8 @@ async fn apply_partition(
 ) -> Result<Applied, Error> {
     let leader_epoch = follower.leader_epoch;
     let gone = Error::NoReply { what: "the follower" };
+    // After a swap, the partition that runs has another log than the one that was fetched for.
+    let running = running.filter(|it| it.shared().incarnation == follower.shared.incarnation);
     let partition = running.ok_or(gone)?;
     let start = same_epochs::log_start(&data);
     match ErrorCode::from_code(data.error_code) {

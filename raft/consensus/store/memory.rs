@@ -57,6 +57,13 @@ impl MemoryStore {
         MemoryStore { directory: Arc::new(Mutex::new(directory)) }
     }
 
+    /// Goes back to a backup. No member may have the store open.
+    pub fn restore(&self, backup: &MemoryStore) {
+        let contents = backup.directory.lock().durable.clone();
+        let mut directory = self.directory.lock();
+        (directory.live, directory.durable) = (contents.clone(), contents);
+    }
+
     /// Drops unflushed writes, and makes every later call of the current owner fail.
     pub fn crash(&self) {
         let mut directory = self.directory.lock();

@@ -14,12 +14,13 @@ impl MetadataImage {
     /// - an ISR holds only replicas, a leader is in the ISR and neither fenced nor shutting down;
     /// - eligible replicas are outside the ISR, and exist only while nothing can be committed;
     /// - a reassignment names only replicas, and leaves some whether it completes or not;
-    /// - a mirror topic's mirror exists.
+    /// - a mirror topic's mirror exists;
+    /// - a staging topic has a stopped live topic in the same mirror, with as many partitions.
     ///
     /// # Panics
     /// If any of them is violated.
     pub fn check_invariants(&self) {
-        self.topics.iter().for_each(|topic| self.check_topic_invariants(topic));
+        self.topics.iter_with_staging().for_each(|topic| self.check_topic_invariants(topic));
         assert_eq!(self.topics.names().count(), self.topics.len(), "each topic has one name");
     }
 
@@ -64,7 +65,17 @@ impl MetadataImage {
 
     fn check_topic_invariants(&self, topic: &TopicImage) {
         let name = &topic.name;
-        assert_eq!(self.topics.id_of(name), Some(topic.id), "names and ids agree");
+        let by_name = self.topics.by_name_with_staging(name);
+        assert_eq!(by_name.map(|found| found.id), Some(topic.id), "names and ids agree");
+        if let Some(staged) = self.topics.staging_of(topic.live_id()) {
+            let live = self.topics.by_id(topic.live_id()).expect("a live topic exists");
+            assert!(
+                !live.is_read_only()
+                    && live.mirror.as_ref().is_some_and(|it| staged.is_active_in(&it.mirror))
+                    && live.partitions.len() == staged.partitions.len(),
+                "{name}: a staging topic matches a stopped topic of its mirror"
+            );
+        }
         if let Some(membership) = &topic.mirror {
             assert!(self.mirror_exists(&membership.mirror), "{name}: a topic's mirror exists");
         }
@@ -132,6 +143,12 @@ impl MetadataImage {
             new.isr.iter().all(|id| old.is_in_sync(*id) || self.cluster.is_active(*id)),
             "{at}: only active brokers join the ISR"
         );
+        if topic.swap != old_topic.swap && topic.swap.is_some() {
+            assert!(
+                new.leader.is_some() && !new.tracks_elr() && new.eligibility.survivors.is_empty(),
+                "{at}: only verified replicas can lead after a swap"
+            );
+        }
         if old_topic.mirror_role(old).is_read_only()
             && matches!(topic.mirror_role(new), MirrorRole::Stopped { .. })
         {

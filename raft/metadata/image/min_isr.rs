@@ -27,7 +27,7 @@ pub fn default_min_isr_record(replicas: usize) -> MetadataRecord {
 impl MetadataImage {
     /// Whether writes to a topic go to its mirror's source. That ends when a stop is requested.
     pub fn forwards_writes(&self, topic: TopicId) -> bool {
-        let membership = self.topics.by_id(topic).and_then(|topic| topic.mirror.as_ref());
+        let membership = self.topics.visible_by_id(topic).and_then(|topic| topic.mirror.as_ref());
         membership.is_some_and(|member| {
             member.desired != MirrorDesired::Stopped
                 && config::forwards_writes(

@@ -7,7 +7,7 @@ use crate::metadata::records::{
     MirrorClientsRedirected, MirrorHistory, MirrorHold, MirrorPartitionStarted,
     MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorStoppedPatterns,
     MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
-    TopicRecord,
+    StagingRecord, SwapRecord, TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -30,7 +30,7 @@ impl MetadataImage {
                 .map(|broker| MetadataRecord::RegisterBroker((**broker).clone())),
         );
         records.extend(self.scram.records());
-        for topic in self.topics.iter() {
+        for topic in self.topics.iter_with_staging() {
             push_topic(&mut records, topic);
         }
         records.extend(self.quotas.records());
@@ -111,6 +111,12 @@ impl MetadataImage {
 fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
     let topic_id = topic.id;
     records.push(MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id }));
+    if let Some(staging) = topic.staging.as_deref().cloned() {
+        records.push(MetadataRecord::Staging(StagingRecord { topic_id, staging }));
+    }
+    if let Some(swap) = topic.swap.as_deref().cloned() {
+        records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
+    }
     for (partition, image) in &topic.partitions {
         let partition = *partition;
         records.push(MetadataRecord::Partition(PartitionRecord {

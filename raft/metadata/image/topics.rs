@@ -15,16 +15,19 @@ use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
     MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
-    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, TopicRecord,
+    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, Staging, Swap,
+    TopicRecord,
 };
 
-/// Every topic, by id and by name.
+/// Every topic, by id and by name. Only lookups by id find staging topics; see `staging.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicsImage {
     by_id: OrdMap<TopicId, Arc<TopicImage>>,
     by_name: OrdMap<TopicName, TopicId>,
     /// Metric names with the topics that have them, to find collisions.
     by_metric_name: OrdSet<(TopicName, TopicName)>,
+    pub(super) staging_by_name: OrdMap<TopicName, TopicId>,
+    pub(super) staging_by_live_id: OrdMap<TopicId, TopicId>,
 }
 
 /// The name in a topic's metrics, where '.' becomes '_'. `None` if no other topic can share it.
@@ -45,8 +48,12 @@ pub struct TopicImage {
     pub mirror: Option<MirrorTopic>,
     /// Distinguishes the topic's logs from those of deleted topics with the same id: the
     /// incarnation under which a mirror created the topic. `NONE` for a topic created here, also
-    /// once a mirror adopts it.
+    /// once a mirror adopts it. A swap replaces it with the staging topic's.
     pub log_incarnation: MirrorIncarnation,
+    /// Set if this is a staging topic.
+    pub staging: Option<Arc<Staging>>,
+    /// The last swap of its logs.
+    pub swap: Option<Arc<Swap>>,
 }
 
 /// A topic's membership in a mirror.
@@ -60,7 +67,8 @@ pub struct MirrorTopic {
     /// records.
     pub adopted: bool,
     /// Distinguishes the topic from deleted ones with the same id, and from its own time in a
-    /// deleted mirror. Stays the same across stops and starts, even in other mirrors.
+    /// deleted mirror. Stays the same across stops and starts, even in other mirrors, but
+    /// not across a swap.
     pub incarnation: MirrorIncarnation,
     /// Whether a partition fails rather than lose records that were written here.
     pub keeps_local_records: bool,
@@ -205,7 +213,7 @@ impl TopicsImage {
 
     /// Every topic, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.by_id.values()
+        self.by_id.values().filter(|topic| !topic.is_staging())
     }
 
     /// Every topic, by name.
@@ -220,7 +228,7 @@ impl TopicsImage {
 
     /// The number of topics.
     pub fn len(&self) -> usize {
-        self.by_id.len()
+        self.by_id.len() - self.staging_by_name.len()
     }
 
     /// Whether there is no topic.
@@ -230,11 +238,7 @@ impl TopicsImage {
 
     /// Every partition, by topic id and index.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
-        self.by_id.values().flat_map(|topic| {
-            topic.partitions.iter().map(|(partition, image)| {
-                (TopicIdPartition { topic_id: topic.id, partition: *partition }, image)
-            })
-        })
+        self.iter().flat_map(|topic| topic.partitions_by_id())
     }
 
     /// The whole map by id, to compare two images.
@@ -242,7 +246,14 @@ impl TopicsImage {
         &self.by_id
     }
 
-    fn topic_mut(&mut self, id: TopicId) -> Result<&mut TopicImage, ReplayError> {
+    pub(super) fn forget_name(&mut self, name: &TopicName) {
+        self.by_name.remove(name);
+        if let Some(metric) = metric_name(name) {
+            self.by_metric_name.remove(&(metric, name.clone()));
+        }
+    }
+
+    pub(super) fn topic_mut(&mut self, id: TopicId) -> Result<&mut TopicImage, ReplayError> {
         let topic = self.by_id.get_mut(&id).ok_or(ReplayError::UnknownTopic { topic_id: id })?;
         Ok(Arc::make_mut(topic))
     }
@@ -267,6 +278,15 @@ impl TopicImage {
         self.partitions.get(&index).ok_or_else(unknown)
     }
 
+    /// Its partitions with their ids.
+    pub fn partitions_by_id(
+        &self,
+    ) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
+        let partitions = self.partitions.iter();
+        partitions
+            .map(|(&partition, one)| (TopicIdPartition { topic_id: self.id, partition }, one))
+    }
+
     /// The number of partitions.
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).expect("a topic has fewer than 2^31 partitions")
@@ -287,10 +307,10 @@ impl TopicImage {
 
     /// The role of one of the topic's partitions in mirroring.
     pub fn mirror_role(&self, partition: &PartitionImage) -> MirrorRole {
-        let last_stop = partition.stop.last().cloned();
+        let last_stop = partition.stop.last().filter(|_| !partition.history.is_swapped).cloned();
+        let local = last_stop.as_ref().is_some_and(|stop| !stop.was_mirrored());
         let last_stop = last_stop.filter(|stop| stop.was_mirrored() || stop.backfill.is_some());
         let Some(topic) = &self.mirror else { return MirrorRole::Ordinary { last_stop } };
-        let local = partition.stop.last().is_some_and(|stop| !stop.was_mirrored());
         let mirror = topic.mirror.clone();
         match &partition.stop {
             StopState::Stopped(stop) => MirrorRole::Stopped { mirror, stop: Arc::clone(stop) },
@@ -315,8 +335,7 @@ impl TopicImage {
         &self,
         broker: NodeId,
     ) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
-        let led = self.partitions.iter().filter(move |(_, one)| one.leader == Some(broker));
-        led.map(|(index, one)| (TopicIdPartition { topic_id: self.id, partition: *index }, one))
+        self.partitions_by_id().filter(move |(_, one)| one.leader == Some(broker))
     }
 
     /// The role that one of the topic's partitions will have once a mirror starts the topic.
@@ -413,6 +432,8 @@ impl MetadataImage {
             partitions: OrdMap::new(),
             mirror: None,
             log_incarnation: MirrorIncarnation::NONE,
+            staging: None,
+            swap: None,
         };
         if let Some(metric) = metric_name(&record.name) {
             self.topics.by_metric_name.insert((metric, record.name.clone()));
@@ -428,10 +449,13 @@ impl MetadataImage {
             .by_id
             .remove(&record.topic_id)
             .ok_or(ReplayError::UnknownTopic { topic_id: record.topic_id })?;
-        self.topics.by_name.remove(&topic.name);
-        if let Some(metric) = metric_name(&topic.name) {
-            self.topics.by_metric_name.remove(&(metric, topic.name.clone()));
+        if let Some(staging) = &topic.staging {
+            // Its id is never used again, so nothing has to be remembered.
+            self.topics.staging_by_name.remove(&topic.name);
+            self.topics.staging_by_live_id.remove(&staging.live_id);
+            return Ok(());
         }
+        self.topics.forget_name(&topic.name);
         self.forget_topic_configs(&topic.name);
         if self.acls.is_awaited_by(&topic.name) {
             Arc::make_mut(&mut self.acls).set_awaiting(&topic.name, None);

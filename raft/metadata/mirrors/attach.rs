@@ -2,11 +2,10 @@
 //!
 //! Such a topic joins the mirror as a stopped topic of which nothing was ever mirrored, just like
 //! a partition that is added after a stop. The topic that is created for it at the source has
-//! another id, so the next start replaces it with a mirror topic of that id.
+//! another id, which is recorded as its source id.
 
 use std::collections::BTreeSet;
 
-use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicId;
 use protocol::messages::attach_mirror_topics_request::AttachedTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
@@ -20,36 +19,22 @@ use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorSourceTopicId,
-    MirrorStop, MirrorTopicState, ResourceKind,
+    MirrorStop, MirrorTopicState,
 };
 use crate::metadata::topics::check_room;
 
 impl TopicImage {
-    /// Whether the topic was attached to `mirror`, has not been started since, and has all its
-    /// partitions in this phase of a backfill.
-    fn is_attached(&self, mirror: &str, phase: Option<BackfillPhase>) -> bool {
+    /// Whether the topic was attached to `mirror`, and has been neither backfilled nor started
+    /// since.
+    fn is_attached(&self, mirror: &str) -> bool {
         self.partitions.values().map(|partition| self.mirror_role(partition)).all(|role| {
             let MirrorRole::Stopped { mirror: owner, stop } = &role else { return false };
-            **owner == *mirror && stop.failover == Failover::NONE && role.backfill_phase() == phase
+            **owner == *mirror && stop.failover == Failover::NONE && stop.backfill.is_none()
         })
     }
 }
 
 impl MetadataImage {
-    /// Whether a start may replace the topic: it was attached to `mirror`, and has been backfilled
-    /// completely to the source's topic `source_id`.
-    ///
-    /// If the mirror forwards writes, the topic keeps its id while its records are copied again.
-    /// Its consumers stay on this cluster, and would skip records if they came back between the
-    /// deletion of their offsets and the next copy.
-    pub fn is_replaceable(&self, mirror: &str, topic: &TopicImage, source_id: TopicId) -> bool {
-        !source_id.is_zero()
-            && !config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror))
-            && source_id != topic.id
-            && source_id == self.mirrors.source_topic_id(topic.id)
-            && topic.is_attached(mirror, Some(BackfillPhase::Finished))
-    }
-
     /// Attaches topics to a mirror; one result per topic. A repeated request succeeds.
     ///
     /// # Errors
@@ -89,7 +74,7 @@ impl MetadataImage {
             topic_id: topic.id,
             source_id,
         });
-        if topic.is_attached(mirror, None) {
+        if topic.is_attached(mirror) {
             // A late request must not erase the id.
             return Ok(Vec::from_iter((!source_id.is_zero()).then_some(source_record)));
         }

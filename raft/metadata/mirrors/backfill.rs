@@ -5,19 +5,16 @@
 use std::collections::BTreeSet;
 
 use mirror::backfill::{BackfillPhase, BackfilledRange};
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
 use protocol::messages::update_backfill_response::{BackfillResult, StoredBackfill};
 use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
-use protocol::offset_origin::{OffsetAuthor, OffsetOrigin};
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{
-    Backfill, MetadataRecord, MirrorPartitionStopped, MirrorStop, ResourceKind,
-};
+use crate::metadata::records::{Backfill, MetadataRecord, MirrorPartitionStopped, MirrorStop};
 
 /// Checkpoints must be small, because every node keeps them in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
@@ -81,39 +78,23 @@ impl TopicImage {
 
     /// The records that end the backfill of each partition that has one.
     pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.partitions.iter().filter_map(|(partition, image)| {
+        self.reopening_records_if(|_| true)
+    }
+
+    /// The same, but only for backfills in the selected phases.
+    pub(super) fn reopening_records_if(
+        &self,
+        selects: fn(BackfillPhase) -> bool,
+    ) -> impl Iterator<Item = MetadataRecord> {
+        self.partitions.iter().filter_map(move |(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
-            let backfill = stop.backfill.as_ref()?;
+            let backfill = stop.backfill.as_ref().filter(|it| selects(it.phase))?;
             Some(backfill_record(self.id, *partition, stop, backfill.reopened()))
         })
     }
 }
 
 impl MetadataImage {
-    /// Returns the mirror that still has to replace a group's offset, if there is one.
-    ///
-    /// A finished backfill has committed the group's offset at the source, and the mirror has to
-    /// copy that offset back to this cluster. This matters only if the mirror forwards writes,
-    /// because only then do consumers stay on this cluster.
-    pub fn mirror_owing_offset(
-        &self,
-        id: TopicIdPartition,
-        origin: OffsetOrigin,
-    ) -> Option<&MirrorName> {
-        let mirror = &self.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
-        let partition = self.topics.partition(id)?;
-        let backfill = partition.stop.last()?.backfill.as_ref()?;
-        // A partition that was created after the failover has no time of a stop to compare.
-        let predates_start = origin.author == OffsetAuthor::Client
-            || origin.stopped_at != partition.history.stopped_at;
-        let is_owed = backfill.phase == BackfillPhase::Finished
-            && !partition.history.has_copied_offsets
-            && !origin.is_copy()
-            && predates_start
-            && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror));
-        is_owed.then_some(mirror)
-    }
-
     /// Stores each update that carries the next version, and ignores the others. The response has
     /// the resulting state, from which a run can see whether it was fenced.
     ///

@@ -1,24 +1,53 @@
 //! Keeps the history of mirror partitions from the events that brokers report.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use mirror::positions::{TRANSLATION_BYTES_MAX, Translation};
 use protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
 };
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::record_mirror_events_response::EventResult;
 use protocol::messages::{RecordMirrorEventsRequest, RecordMirrorEventsResponse};
+use protocol::offset_change::{OffsetChange, SwappedOffset};
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{
-    MetadataRecord, MirrorHistory, MirrorPartitionHistory, PartitionChange, Truncation,
+    LogSwap, MetadataRecord, MirrorHistory, MirrorPartitionHistory, PartitionChange, Truncation,
     TruncationCause,
 };
 
 /// Truncations kept per partition.
 const TRUNCATIONS_MAX: usize = 32;
+
+/// The total size of the translations that are kept per partition.
+const TRANSLATIONS_BYTES_MAX: usize = 2 * TRANSLATION_BYTES_MAX;
+
+impl Truncation {
+    /// Adds this truncation's effect to what the earlier ones have made of a group's offset.
+    fn apply(&self, group: &str, change: &mut OffsetChange) {
+        let before = change.offset;
+        change.equal_end = change.equal_end.min(self.equal_end().0);
+        change.offset = before.min(self.offset.0);
+        if let Some(LogSwap { translation, leader_epoch }) = &self.swap {
+            let offset = translation.translate(group, before);
+            change.offset = offset;
+            change.swapped = Some(SwappedOffset { offset, leader_epoch: *leader_epoch });
+        }
+        // A backfilled record has the source's epoch, even if it has kept its offset.
+        if change.offset != before || before > self.offset.0 {
+            change.leader_epoch = Some(self.leader_epoch);
+        }
+    }
+
+    /// The offset below which records have kept their offsets.
+    fn equal_end(&self) -> Offset {
+        self.swap.as_ref().map_or(self.offset, |swap| Offset(swap.translation.equal_end()))
+    }
+}
 
 /// The kinds of events in a RecordMirrorEvents request, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,10 +99,20 @@ impl MirrorHistory {
         self.truncations.last().map_or(0, |truncation| truncation.number)
     }
 
-    /// The truncation with the lowest offset among those after the one with this number.
-    pub fn lowest_truncation_after(&self, number: i32) -> Option<&Truncation> {
-        let later = self.truncations.iter().filter(|truncation| truncation.number > number);
-        later.min_by_key(|truncation| truncation.offset)
+    /// What has become of an offset that a group stored after the truncation with this number.
+    /// Returns `None` if there was no truncation, stop or swap since.
+    pub fn change_after(&self, number: i32, group: &str, offset: i64) -> Option<OffsetChange> {
+        let mut change = OffsetChange {
+            truncation: self.last_truncation(),
+            offset,
+            leader_epoch: None,
+            equal_end: i64::MAX,
+            swapped: None,
+        };
+        for truncation in self.truncations.iter().filter(|truncation| truncation.number > number) {
+            truncation.apply(group, &mut change);
+        }
+        (change.truncation > number).then_some(change)
     }
 
     /// The truncations after both the last stop and a wall time.
@@ -84,10 +123,26 @@ impl MirrorHistory {
 
     /// The history after a stop that left the log with this end.
     pub(super) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
-        let mut history = Self { stopped_at: now, has_copied_offsets: false, ..self.clone() };
+        let mut history =
+            Self { stopped_at: now, has_copied_offsets: false, is_swapped: false, ..self.clone() };
         if log_end >= Offset::ZERO {
             history.add_truncation(&PartitionEvent { offset: log_end.0, ..Default::default() });
         }
+        history
+    }
+
+    /// The history after the log was replaced with one that has the history `staged`.
+    pub(super) fn after_swap(&self, staged: &Self, swap: Truncation, end: Offset) -> Self {
+        let mut history = Self {
+            fetched_at: staged.fetched_at,
+            // The staging log may have taken its first segments from this one.
+            may_lack_tombstones: self.may_lack_tombstones || staged.may_lack_tombstones,
+            copy_start: self.copy_start.min(staged.copy_start),
+            is_swapped: true,
+            verified_end: end,
+            ..self.clone()
+        };
+        history.push(swap);
         history
     }
 
@@ -107,7 +162,9 @@ impl MirrorHistory {
                 self.copy_start = self.copy_start.min(Offset(event.offset));
                 self.add_truncation(event);
             }
-            MirrorEventKind::CopyAgain => self.copy_start = Offset::ZERO,
+            MirrorEventKind::CopyAgain => {
+                (self.copy_start, self.verified_end) = (Offset::ZERO, Offset::ZERO);
+            }
             MirrorEventKind::OffsetCopy => self.has_copied_offsets |= time == self.stopped_at,
             MirrorEventKind::Fetch => self.fetched_at = time,
             MirrorEventKind::LateFetch | MirrorEventKind::FirstFetch => {
@@ -118,20 +175,37 @@ impl MirrorHistory {
     }
 
     fn add_truncation(&mut self, event: &PartitionEvent) {
-        self.truncations.push(Truncation {
+        self.verified_end = self.verified_end.min(Offset(event.offset));
+        self.push(Truncation {
             number: self.last_truncation().saturating_add(1),
             offset: Offset(event.offset),
             leader_epoch: LeaderEpoch(event.leader_epoch),
             first_discarded_epoch: LeaderEpoch(event.first_discarded_epoch),
             last_discarded_epoch: LeaderEpoch(event.last_discarded_epoch),
             time: TimestampMs(event.time_ms),
+            swap: None,
         });
+    }
+
+    /// Keeps the history within its bounds by simplifying the oldest entries. A group that has
+    /// been idle for so long may read records again, but skips none.
+    fn push(&mut self, truncation: Truncation) {
+        debug_assert!(truncation.offset <= truncation.equal_end());
+        self.truncations.push(truncation);
         if self.truncations.len() > TRUNCATIONS_MAX {
-            // A group that has been idle for so long may read records again, but skips none.
             let oldest = self.truncations.remove(0);
             let next = &mut self.truncations[0];
             if oldest.offset < next.offset {
                 *next = Truncation { number: next.number, ..oldest };
+            }
+            next.swap = None;
+        }
+        let mut bytes = 0;
+        for swap in self.truncations.iter_mut().rev().filter_map(|entry| entry.swap.as_mut()) {
+            bytes += swap.translation.encoded_len();
+            if bytes > TRANSLATIONS_BYTES_MAX {
+                swap.translation =
+                    Arc::new(Translation::equal_up_to(swap.translation.equal_end()));
             }
         }
     }
@@ -145,7 +219,7 @@ impl MetadataImage {
 
     /// Whether the retention settings of a topic have no effect until it is stopped.
     pub fn suspends_retention(&self, topic_id: TopicId) -> bool {
-        let member = self.topics.by_id(topic_id).and_then(|topic| topic.mirror.as_ref());
+        let member = self.topics.visible_by_id(topic_id).and_then(|topic| topic.mirror.as_ref());
         let settings = member.and_then(|member| self.configs.mirror(&member.mirror));
         !settings.is_some_and(|settings| config::has_local_retention(settings))
     }
@@ -208,6 +282,8 @@ impl MetadataImage {
 
 #[cfg(test)]
 mod tests {
+    use mirror::positions::Point;
+
     use super::*;
 
     fn truncated_at(offsets: impl IntoIterator<Item = i64>) -> MirrorHistory {
@@ -218,7 +294,7 @@ mod tests {
     #[test]
     fn only_later_truncations_limit_a_commit() {
         let history = truncated_at([10, 50, 30, 70]);
-        let limit = |number| history.lowest_truncation_after(number).map(|found| found.offset.0);
+        let limit = |number| history.change_after(number, "g", 99).map(|change| change.offset);
         assert_eq!([0, 1, 2, 3, 4].map(limit), [Some(10), Some(30), Some(30), Some(70), None]);
     }
 
@@ -236,7 +312,54 @@ mod tests {
     fn bounded_history_keeps_its_lowest_truncation() {
         let history = truncated_at(1..=100);
         assert_eq!((history.truncations.len(), history.last_truncation()), (TRUNCATIONS_MAX, 100));
-        assert_eq!(history.lowest_truncation_after(0).unwrap().offset, Offset(1));
-        assert_eq!(history.lowest_truncation_after(90).unwrap().offset, Offset(91));
+        assert_eq!([0, 90].map(|number| offset_now(&history, number, 999)), [1, 91]);
+    }
+
+    fn offset_now(history: &MirrorHistory, number: i32, offset: i64) -> i64 {
+        history.change_after(number, "g", offset).unwrap().offset
+    }
+
+    /// A failover at `end`, and a failback that shifts the next `count` offsets.
+    fn round_trip(history: &MirrorHistory, end: i64, count: i64, shift: i64) -> MirrorHistory {
+        let points = (end + 1..=end + count).map(|old| Point { old, new: old + shift });
+        let translation = Arc::new(Translation::new(end, points, []));
+        let swap = LogSwap { translation, leader_epoch: LeaderEpoch(9) };
+        let stopped = history.after_stop(Offset(end), TimestampMs(1));
+        let number = stopped.last_truncation() + 1;
+        let stop = stopped.truncations.last().unwrap().clone();
+        let swap = Truncation { number, swap: Some(swap), ..stop };
+        stopped.after_swap(&MirrorHistory::default(), swap, Offset(end + count + shift))
+    }
+
+    #[test]
+    fn commit_is_translated_by_each_later_swap_and_lowered_by_each_later_truncation() {
+        let history = round_trip(&round_trip(&MirrorHistory::default(), 10, 10, 5), 25, 10, 3);
+        assert_eq!([0, 1, 2].map(|number| offset_now(&history, number, 20)), [10, 25, 20]);
+        assert_eq!(offset_now(&history, 3, 30), 33);
+        let change = history.after_stop(Offset(31), TimestampMs(3)).change_after(3, "g", 30);
+        let OffsetChange { offset, equal_end, swapped, .. } = change.unwrap();
+        assert_eq!((offset, equal_end, swapped.unwrap().offset), (31, 25, 33));
+    }
+
+    #[test]
+    fn swap_clears_the_epoch_of_a_commit_above_the_divergence_even_at_an_equal_offset() {
+        let history = round_trip(&MirrorHistory::default(), 10, 10, 0);
+        let epoch = |offset| history.change_after(1, "g", offset).unwrap().leader_epoch;
+        assert_eq!([10, 11].map(epoch), [None, Some(LeaderEpoch::NONE)]);
+    }
+
+    #[test]
+    fn bounded_history_of_swaps_is_exact_for_recent_commits_and_skips_nothing_for_old_ones() {
+        let mut history = MirrorHistory::default();
+        for trip in 1..=40 {
+            history = round_trip(&history, trip * 10_000, 2_000, -1);
+        }
+        let swaps = history.truncations.iter().filter_map(|entry| entry.swap.as_ref());
+        assert_eq!(swaps.filter(|swap| swap.translation.encoded_len() > 100).count(), 2);
+        for trip in 1..=40 {
+            let committed = i64::from(trip) * 10_000 + 500;
+            let found = offset_now(&history, 2 * trip - 1, committed);
+            assert!(found < committed && (trip < 39 || found == committed - 1), "{trip}: {found}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! broker has already queried the source and checked the actual states; the partition's state
 //! machine refuses what slips through a race.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mirror::epochs;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
@@ -28,7 +28,7 @@ use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     Listing, MetadataRecord, MirrorDesired, MirrorHistory, MirrorPartitionStarted,
-    MirrorTopicListing, MirrorTopicState, PartitionChange, RemoveTopic, ResourceKind,
+    MirrorTopicListing, MirrorTopicState, PartitionChange, ResourceKind,
 };
 use crate::metadata::topics::{Authority, NewTopic, check_room};
 
@@ -121,7 +121,6 @@ impl MetadataImage {
             keeps_local_records: request.keep_local_records,
             replication_factor: config.replication_factor.or(args.replication_factor),
             copy_starts: request.copy_starts.iter().map(|it| (&*it.name, &*it.offsets)).collect(),
-            replaced_topics: request.replaced_topics.iter().map(String::as_str).collect(),
             args,
         };
         let mut scratch = self.clone();
@@ -182,12 +181,6 @@ impl MetadataImage {
         }
         let seed = start.args.seed.wrapping_add(step);
         match self.topics.by_name(&name) {
-            // A repeated request finds the topic replaced already.
-            Some(topic)
-                if start.replaced_topics.contains(&*name) && topic.id.0 != requested.topic_id =>
-            {
-                self.start_replacement(start, topic, requested, seed)
-            }
             Some(topic) => self.start_existing(start, topic, requested, seed),
             None => self.start_new(start, name, requested, fresh_id, seed),
         }
@@ -248,35 +241,6 @@ impl MetadataImage {
         Ok(StartedTopic { records, note })
     }
 
-    /// Deletes an attached topic, and creates it again with its settings and the source's id.
-    fn start_replacement(
-        &self,
-        start: &StartContext<'_>,
-        topic: &TopicImage,
-        requested: &StartMirrorTopic,
-        seed: u64,
-    ) -> Result<StartedTopic, Error> {
-        let name = &topic.name;
-        let source_id = TopicId(requested.topic_id);
-        if !self.is_replaceable(start.mirror, topic, source_id) {
-            let reason = format!("topic '{name}' has not been backfilled to the source's topic");
-            return Err(Error::InvalidRequest { reason });
-        }
-        let mut records = vec![MetadataRecord::RemoveTopic(RemoveTopic { topic_id: topic.id })];
-        let mut scratch = self.clone();
-        scratch.replay_batch(&records).expect("an existing topic can be removed");
-        let created = scratch.start_new(start, name.clone(), requested, source_id, seed)?;
-        records.extend(created.records);
-        let settings = self.configs.topic_settings(name);
-        records.extend(config_changes(
-            ResourceKind::Topic,
-            name,
-            &ExplicitSettings::new(),
-            settings,
-        ));
-        Ok(StartedTopic { records, note: created.note })
-    }
-
     fn start_existing(
         &self,
         start: &StartContext<'_>,
@@ -306,6 +270,7 @@ impl MetadataImage {
             }
             check_restartable(mirror, topic, membership)?;
         }
+        records.extend(self.staging_removal(topic.id));
         if source_id.is_zero() && topic.mirror.is_none() && !topic.was_mirrored() {
             records.push(no_source_id(topic.id));
         }
@@ -378,8 +343,6 @@ struct StartContext<'a> {
     replication_factor: Option<i16>,
     /// For the topics that start late, the first offset to copy of each partition.
     copy_starts: BTreeMap<&'a str, &'a [i64]>,
-    /// The attached topics whose records the receiving broker has found at the source.
-    replaced_topics: BTreeSet<&'a str>,
     args: StartArgs<'a>,
 }
 

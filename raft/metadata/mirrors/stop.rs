@@ -69,6 +69,7 @@ impl MetadataImage {
         let stopped = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         let stopped = stopped.filter_map(|(name, _)| self.topics.by_name(name));
         for topic in stopped {
+            records.extend(self.staging_removal(topic.id));
             records.extend(topic.reopening_records());
             records.extend(topic.records_confirming_survivors());
         }

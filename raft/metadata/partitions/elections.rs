@@ -45,7 +45,8 @@ impl Election {
 impl MetadataImage {
     /// Elects leaders for at most `limit` leaderless partitions, as their topics allow now.
     pub fn decide_leaderless_partitions(&self, limit: usize) -> Decision<usize> {
-        let records: Vec<_> = self.leaderless_elections(self.topics.iter()).take(limit).collect();
+        let records: Vec<_> =
+            self.leaderless_elections(self.topics.iter_with_staging()).take(limit).collect();
         let elected = records.len();
         Decision::new(records, elected)
     }
@@ -90,7 +91,8 @@ impl MetadataImage {
     /// Moves leadership back to preferred replicas that are in sync and active, for at most
     /// `limit` partitions.
     pub fn decide_preferred_leaders(&self, limit: usize) -> Decision<usize> {
-        let led = self.topics.partitions().filter(|(_, image)| image.leader.is_some());
+        let led =
+            self.topics.partitions_with_staging().filter(|(_, image)| image.leader.is_some());
         let moves = led.filter_map(|(at, image)| self.preferred_election(at, image));
         let moves = moves.map(MetadataRecord::PartitionChange);
         let records: Vec<MetadataRecord> = moves.take(limit).collect();

@@ -92,9 +92,12 @@ impl MetadataImage {
         let wanted = PartitionChange::new(at.topic_id, at.partition);
         let mut draft = Draft::new(self, &wanted, None)?;
         let next = &draft.next;
-        // A replica that has missed a mirror's truncation still has the discarded records.
+        // A replica that has missed a mirror's truncation still has the discarded records. Below
+        // the verified end of a swap are records that clients wrote here.
         let is_candidate = |id| {
-            next.eligibility.log_end_of(id).is_some()
+            next.eligibility
+                .log_end_of(id)
+                .is_some_and(|end| end.offset >= next.history.verified_end)
                 && next.truncation_cause(id) != Some(TruncationCause::Mirror)
         };
         let is_survivor = |id| next.eligibility.survivors.contains(&id);
@@ -148,12 +151,13 @@ impl MetadataImage {
         draft.into_change(wanted)
     }
 
-    /// Whether a topic allows leaders that may lack committed records.
+    /// Whether a topic allows leaders that may lack committed records. A staging topic does:
+    /// nobody reads it, and its logs are verified before they are swapped.
     pub(super) fn is_unclean_allowed(&self, topic: &TopicImage) -> bool {
         let configs = &self.configs;
         let own = configs.get(ResourceKind::Topic, &topic.name, UNCLEAN_ELECTION);
         let set = own.or_else(|| configs.get(ResourceKind::Broker, "", UNCLEAN_ELECTION));
-        set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        topic.is_staging() || set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 }
 

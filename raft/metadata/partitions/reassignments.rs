@@ -133,6 +133,8 @@ impl MetadataImage {
                     error_code: error.map_or(0, Error::code),
                     error_message: error.map(ToString::to_string),
                 };
+                let staged = change.as_ref().ok().and_then(|live| self.reassign_staging(live));
+                records.extend(staged.map(MetadataRecord::PartitionChange));
                 let change = change.ok().and_then(|wanted| self.settle(wanted, None));
                 records.extend(change.map(MetadataRecord::PartitionChange));
                 result
@@ -178,6 +180,17 @@ impl MetadataImage {
         };
         let (replicas, reassignment) = (Some(replicas), Some(reassignment));
         Ok(PartitionChange { replicas, reassignment, ..PartitionChange::new(topic_id, partition) })
+    }
+
+    /// Gives a staging partition the same target as its live one, which takes over its replicas.
+    fn reassign_staging(&self, live: &PartitionChange) -> Option<PartitionChange> {
+        let topic = self.topics.staging_of(live.topic_id)?;
+        let running = live.reassignment.as_ref()?.as_deref();
+        let target = without(live.replicas.as_ref()?, running.map_or(&[], |it| &it.removing));
+        let (replicas, reassignment) = topic.partitions.get(&live.partition)?.reassigned(target);
+        let (replicas, reassignment) = (Some(replicas), Some(reassignment));
+        let unchanged = PartitionChange::new(topic.id, live.partition);
+        self.settle(PartitionChange { replicas, reassignment, ..unchanged }, None)
     }
 
     /// All replicas but those that were being added, unless records would be lost with them.

@@ -42,7 +42,8 @@ impl MetadataImage {
     /// The elections of survivors that are possible, and the unclean elections that wait for
     /// missing replicas. `now` is the wall time.
     pub fn survivor_proposals(&self, now: TimestampMs) -> impl Iterator<Item = SurvivorProposal> {
-        let leaderless = self.topics.partitions().filter(|(_, image)| image.isr.is_empty());
+        let leaderless =
+            self.topics.partitions_with_staging().filter(|(_, image)| image.isr.is_empty());
         leaderless.filter_map(move |(at, partition)| {
             self.propose_survivor(at, partition, now).or_else(|| {
                 let change = MetadataRecord::PartitionChange(self.settle_without_missing(at)?);

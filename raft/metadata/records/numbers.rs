@@ -38,6 +38,8 @@ numbered!(MetadataRecord {
     36 => MirrorQuota(record),
     37 => MirrorHold(record),
     38 => MirrorStoppedPatterns(record),
+    39 => Staging(record),
+    40 => Swap(record),
 });
 
 numbered!(ResourceKind {

@@ -1,6 +1,8 @@
 //! The bytes of every record, pinned: a difference here is a new format.
 
 use bincode::Options;
+use mirror::positions::{Point, Translation};
+use protocol::ids::{Offset, TimestampMs};
 
 use super::*;
 use crate::metadata::acl::{Operation, PatternType, Permission, ResourceType};
@@ -199,6 +201,15 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                     first_discarded_epoch: LeaderEpoch(5),
                     last_discarded_epoch: LeaderEpoch(6),
                     time: TimestampMs(7),
+                    swap: Some(LogSwap {
+                        translation: Translation::new(
+                            70,
+                            [Point { old: 80, new: 82 }],
+                            [("g", Point { old: 5, new: 9 })],
+                        )
+                        .into(),
+                        leader_epoch: LeaderEpoch(7),
+                    }),
                 }],
                 stopped_at: TimestampMs(8),
                 has_copied_offsets: true,
@@ -209,6 +220,29 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                     log_end: Offset(9),
                 }),
                 copy_start: Offset(10),
+                is_swapped: true,
+                verified_end: Offset(90),
+            },
+        }),
+        MetadataRecord::Staging(StagingRecord {
+            topic_id,
+            staging: Staging {
+                live_id: TopicId(Uuid::from_u128(8)),
+                live_name: TopicName::from("t"),
+                source_id: TopicId(Uuid::from_u128(9)),
+                run_id: 3,
+                is_sealed: true,
+                seal_number: 4,
+                partitions: vec![StagingStart { divergence: Offset(6), first_offset: Offset(5) }],
+            },
+        }),
+        MetadataRecord::Swap(SwapRecord {
+            topic_id,
+            swap: Swap {
+                staging_id: TopicId(Uuid::from_u128(8)),
+                staging_name: TopicName::from("t+2"),
+                first_incarnation: MirrorIncarnation(1),
+                run_id: 3,
             },
         }),
     ]

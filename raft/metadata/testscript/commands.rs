@@ -10,7 +10,7 @@ use protocol::messages::*;
 use uuid::Uuid;
 
 use super::arguments::{Arguments, numbers, parse};
-use super::{Script, log_ends, reassignments, show};
+use super::{Script, log_ends, reassignments, show, staging};
 use crate::metadata::cluster::RegistrationArgs;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -21,13 +21,12 @@ use crate::metadata::mirrors::StartArgs;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::topics::{Authority, CreationArgs, InternalTopic, TopicDefaults};
 
-const KEYS: [&str; 34] = [
+const KEYS: [&str; 33] = [
     "complete",
     "report",
     "incomplete_leader",
     "keep",
     "redirect",
-    "replace",
     "version",
     "phase",
     "dir",
@@ -112,6 +111,8 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "fail-over" => fail_over(script, &args),
         "attach" => attach(script, &args),
         "backfill" => backfill(script, &args),
+        "staging" => staging::act(script, &args),
+        "swap" => staging::swap(script, &args),
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
@@ -173,8 +174,15 @@ fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let mut features = registration_features();
     features.retain(|feature| args.text("without") != Some(&feature.name));
     let complete = args.text("complete").into_iter().flat_map(|names| names.split(','));
+    let topics = &script.image.topics;
+    let id_of = |name: &str| {
+        let mut swaps = topics.iter().filter_map(|topic| topic.swap.as_ref());
+        let swap = swaps.find(|swap| swap.staging_name.as_str() == name);
+        topics.id_with_staging(name).or(swap.map(|swap| swap.staging_id))
+    };
     let complete = complete.map(|name| broker_registration_request::CompleteTopic {
-        topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
+        topic_id: id_of(name).unwrap_or(TopicId::ZERO).0,
+        log_incarnation: args.get("logs").unwrap_or(0),
         partitions: vec![0, 1],
     });
     let request = BrokerRegistrationRequest {
@@ -418,7 +426,11 @@ fn elect(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 }
 
 fn topic_id(script: &Script, name: &str) -> TopicId {
-    script.image.topics.id_of(name).unwrap_or(TopicId(Uuid::from_u128(0xffff)))
+    script
+        .image
+        .topics
+        .by_name_with_staging(name)
+        .map_or(TopicId(Uuid::from_u128(0xffff)), |it| it.id)
 }
 
 fn isr(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
@@ -621,7 +633,6 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         include_patterns: args.texts("include"),
         exclude_patterns: args.texts("exclude"),
         redirect_clients: args.text("redirect").is_some(),
-        replaced_topics: args.texts("replace"),
         keep_local_records: args.text("keep").is_some(),
         copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
             let mut parts = text.split(':');

@@ -84,6 +84,14 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::MirrorTopicListing(r) => {
             format!("MirrorTopicListing {} {} {:?}", r.mirror, r.topic, r.listing)
         }
+        MetadataRecord::Staging(r) => {
+            let seal = if r.staging.is_sealed { " sealed" } else { "" };
+            format!("Staging {} run={}{seal}", topic(r.topic_id), r.staging.run_id)
+        }
+        MetadataRecord::Swap(r) => {
+            let (from, first) = (&r.swap.staging_name, r.swap.first_incarnation);
+            format!("Swap {} from={from} first_incarnation={first}", topic(r.topic_id))
+        }
         MetadataRecord::RequestCompleted(r) => format!("RequestCompleted {}", r.request_id),
         MetadataRecord::DeletedMirrorTopics(r) => format!(
             "DeletedMirrorTopics incarnation={} epoch={}",

@@ -51,6 +51,7 @@ impl MetadataImage {
                     .and_then(|topic| allowance.spend(topic.partitions.len()).map(|()| topic))
             };
             if let Ok(topic) = &outcome {
+                records.extend(self.staging_removal(topic.id));
                 records.extend(removal(topic));
             }
             response.responses.push(result(mention, &outcome));
@@ -102,7 +103,7 @@ impl MetadataImage {
                 topic.ok_or_else(|| Error::UnknownTopic { topic: name.to_owned() })
             }
             (None, topic_id) => {
-                let topic = self.topics.by_id(topic_id).map(|topic| &**topic);
+                let topic = self.topics.visible_by_id(topic_id).map(|topic| &**topic);
                 topic.ok_or(Error::UnknownTopicId { topic_id })
             }
         }

@@ -57,6 +57,8 @@ impl MetadataImage {
             });
             let (error_code, error_message) = match outcome {
                 Ok(added) => {
+                    let topic_id = self.topics.id_of(&requested.name);
+                    records.extend(topic_id.into_iter().flat_map(|id| self.abandon_staging(id)));
                     records.extend(added);
                     (0, None)
                 }

@@ -40,6 +40,7 @@ pub use self::error::{Error, SelectionError};
 use self::event::Events;
 pub use self::event::{Event, Progress, Stage};
 pub use self::groups::placement::Placement;
+pub use self::groups::positions::{PartitionPositions, Positions};
 use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};

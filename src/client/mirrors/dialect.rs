@@ -121,7 +121,8 @@ fn checked(response: Response) -> Result<Response> {
     }
     check_codes!(
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
-        CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdateBackfill;
+        CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdateBackfill,
+        StageMirrorTopics, DescribeStagedTopics, SwapMirrorTopics;
         StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
         StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain,
         AttachMirrorTopics

@@ -141,8 +141,8 @@ pub enum GroupCommand {
 /// A group coordinator's response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
-    /// To a consumer whose group waits for its offsets after a backfill. It has to retry.
-    TooEarly,
+    /// To a commit or a fetch of offsets in a sealed topic. The client has to retry.
+    Sealed,
     /// To JoinGroup.
     JoinGroup(JoinGroupResponse),
     /// To SyncGroup.

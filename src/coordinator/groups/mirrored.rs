@@ -1,32 +1,43 @@
 //! What mirroring means for committed offsets. After a truncation other records take the place of
 //! the discarded ones, and a group that resumed above it would skip them. So each commit stores
 //! the number of its partition's last truncation, and later ones lower it when it is read. A
-//! stop counts as one, so the number also shows which commits were made before it.
+//! stop counts as one, so the number also shows which commits were made before it. So does
+//! the swap of a log in a failback, which translates earlier commits instead of lowering them.
 //!
 //! Each commit also stores its origin, by which a start and a backfill tell the progress that a
 //! group has made here from a copy.
 
 use std::fmt::Debug;
 
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
-use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::ids::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use protocol::offset_change::OffsetChange;
 use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use super::offset_store::CommittedOffset;
-use super::{GroupCommand, GroupMachine, ShareCommand};
+use super::{GroupCommand, GroupMachine};
 
 /// What the cluster's metadata says about the mirroring of partitions.
 pub trait MirroredPartitions: Debug + Send {
     /// The number of the last truncation; 0 without one.
     fn last_truncation(&self, partition: TopicIdPartition) -> i32;
 
-    /// The lowest offset of any later truncation, and the epoch of the record before it.
-    fn truncation_after(
+    /// What has become of an offset that a group stored after the truncation with this number;
+    /// `None` if that truncation is still the last.
+    fn change_after(
         &self,
-        partition: TopicIdPartition,
-        number: i32,
-    ) -> Option<(Offset, LeaderEpoch)>;
+        _partition: TopicIdPartition,
+        _number: i32,
+        _group_id: &str,
+        _offset: i64,
+    ) -> Option<OffsetChange> {
+        None
+    }
+
+    /// Whether a failback is about to swap the topic's logs.
+    fn is_sealed(&self, _topic_id: TopicId) -> bool {
+        false
+    }
 
     /// Whether it is a mirror partition that has not been stopped.
     fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
@@ -49,15 +60,18 @@ pub trait MirroredPartitions: Debug + Send {
         TimestampMs::NONE
     }
 
-    /// Whether the mirror has yet to replace a group's offset of this origin with the one that a
-    /// backfill has committed at the source.
-    fn owes_backfilled_offset(
+    /// The origin of an offset after a change. A failback leaves both clusters with the same
+    /// offset, so the group's earlier progress here no longer sets it apart from a copy.
+    fn origin_after_change(
         &self,
-        _partition: TopicIdPartition,
-        _group_id: &str,
-        _origin: OffsetOrigin,
-    ) -> bool {
-        false
+        partition: TopicIdPartition,
+        previous: OffsetOrigin,
+        change: &OffsetChange,
+    ) -> OffsetOrigin {
+        match change.swapped.filter(|swapped| swapped.offset >= 0) {
+            Some(swapped) => OffsetOrigin::of_copy(swapped.offset, self.stopped_at(partition)),
+            None => previous,
+        }
     }
 
     /// The origin of an offset that a client commits in place of one with the `previous` origin.
@@ -75,59 +89,23 @@ pub trait MirroredPartitions: Debug + Send {
 }
 
 impl GroupMachine {
-    /// Whether a consumer that wants to join its group, or to fetch its position, has to wait
-    /// until the mirror has stored the group's offsets after a backfill. It would otherwise read
-    /// the backfilled records again, and as a member keep the mirror from committing.
-    pub(super) fn is_too_early(&self, command: &GroupCommand) -> bool {
+    /// Whether a command commits or fetches an offset in a sealed topic. Another node may already
+    /// serve the new log, in which that offset would mean another record. A consumer names its
+    /// partitions, while tools and mirrors fetch all offsets of a group, and never wait.
+    pub(super) fn names_sealed_topic(&self, command: &GroupCommand) -> bool {
+        let is_sealed = |topic_id| self.mirrored.is_sealed(TopicId(topic_id));
         if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
             command
         {
-            return !self.groups.has_members(&request.group_id) && self.names_awaited(request);
+            request.topics.iter().flatten().any(|topic| is_sealed(topic.topic_id))
+        } else if let GroupCommand::CommitOffsets { request, .. }
+        | GroupCommand::CommitInTransaction { request, .. }
+        | GroupCommand::CopyOffsets(request) = command
+        {
+            request.topics.iter().any(|topic| is_sealed(topic.topic_id))
+        } else {
+            false
         }
-        let Some(group_id) = joining_group(command) else { return false };
-        if self.groups.has_members(group_id) {
-            return false;
-        }
-        let committed = self.offsets.of(group_id).map(|((_, partition), committed)| {
-            (partition_id(committed.topic_id, *partition), committed.origin)
-        });
-        // Only the share coordinators know the origins of start offsets.
-        let share_group = self.groups.share.get(group_id).into_iter();
-        let shared = share_group.flat_map(|group| group.partitions_with_state());
-        let shared = shared.map(|(id, index)| (partition_id(id, index), OffsetOrigin::default()));
-        let mut offsets = committed.chain(shared);
-        offsets.any(|(id, origin)| self.mirrored.owes_backfilled_offset(id, group_id, origin))
-    }
-
-    /// Whether a fetch names an offset that the mirror has yet to replace. A consumer names its
-    /// partitions, while tools and mirrors fetch all offsets of a group, and never wait.
-    fn names_awaited(&self, request: &OffsetFetchRequestGroup) -> bool {
-        let find = self.offsets.finder(&request.group_id);
-        request.topics.iter().flatten().any(|topic| {
-            let mut place = (topic.name.clone(), 0);
-            topic.partition_indexes.iter().any(|index| {
-                place.1 = *index;
-                find(&place).is_some_and(|committed| {
-                    let id = partition_id(committed.topic_id, *index);
-                    self.mirrored.owes_backfilled_offset(id, &request.group_id, committed.origin)
-                })
-            })
-        })
-    }
-}
-
-/// The group, if this is a request with which a consumer can join it.
-fn joining_group(command: &GroupCommand) -> Option<&str> {
-    if let GroupCommand::JoinGroup { request, .. } = command {
-        Some(&request.group_id)
-    } else if let GroupCommand::ConsumerHeartbeat(heartbeat) = command {
-        Some(&heartbeat.request.group_id)
-    } else if let GroupCommand::StreamsHeartbeat(heartbeat) = command {
-        Some(&heartbeat.request.group_id)
-    } else if let GroupCommand::Share(group_id, ShareCommand::Heartbeat(..)) = command {
-        Some(group_id)
-    } else {
-        None
     }
 }
 
@@ -136,19 +114,29 @@ pub(super) fn partition_id(topic_id: Uuid, partition: i32) -> TopicIdPartition {
 }
 
 impl CommittedOffset {
-    /// The commit as the truncations since then have left it.
-    pub(super) fn lowered(&self, partition: i32, mirrored: &dyn MirroredPartitions) -> Self {
+    /// The commit as the truncations and swaps since then have left it.
+    pub(super) fn current(
+        &self,
+        group_id: &str,
+        partition: i32,
+        mirrored: &dyn MirroredPartitions,
+    ) -> Self {
         let id = partition_id(self.topic_id, partition);
-        match mirrored.truncation_after(id, self.truncation) {
-            Some((Offset(offset), LeaderEpoch(leader_epoch))) if offset < self.offset => {
-                CommittedOffset { offset, leader_epoch, ..self.clone() }
-            }
-            Some(_) | None => self.clone(),
+        let Some(change) = mirrored.change_after(id, self.truncation, group_id, self.offset)
+        else {
+            return self.clone();
+        };
+        CommittedOffset {
+            offset: change.offset,
+            leader_epoch: change.leader_epoch.map_or(self.leader_epoch, |epoch| epoch.0),
+            truncation: change.truncation,
+            origin: mirrored.origin_after_change(id, self.origin, &change),
+            ..self.clone()
         }
     }
 
-    /// The offset that a transaction has committed since the mirror's last start, as truncations
-    /// have left it.
+    /// The offset that a transaction has committed since the mirror's last start. `self` must come
+    /// from [`CommittedOffset::current`].
     pub(super) fn transaction_offset(
         &self,
         partition: i32,
@@ -157,7 +145,7 @@ impl CommittedOffset {
         let id = partition_id(self.topic_id, partition);
         let OffsetOrigin { transaction_offset, stopped_at, .. } = self.origin;
         (transaction_offset >= 0 && stopped_at == mirrored.stopped_at(id))
-            .then(|| transaction_offset.min(self.lowered(partition, mirrored).offset))
+            .then(|| transaction_offset.min(self.offset))
     }
 
     /// Whether the partition has been mirrored since the commit, so that the group may have
@@ -176,7 +164,7 @@ impl CommittedOffset {
 #[cfg(test)]
 #[derive(Clone, Debug, Default)]
 pub(super) struct FakeMirror {
-    pub truncations: Vec<(Offset, LeaderEpoch)>,
+    pub truncations: Vec<(protocol::ids::Offset, LeaderEpoch)>,
     pub stop: Option<TimestampMs>,
 }
 
@@ -193,12 +181,22 @@ impl MirroredPartitions for FakeMirror {
         self.of(partition).map_or(0, |mirror| mirror.truncations.len().try_into().unwrap())
     }
 
-    fn truncation_after(
+    fn change_after(
         &self,
         partition: TopicIdPartition,
         number: i32,
-    ) -> Option<(Offset, LeaderEpoch)> {
-        self.of(partition)?.truncations.iter().skip(number.try_into().unwrap()).min().copied()
+        _: &str,
+        offset: i64,
+    ) -> Option<OffsetChange> {
+        let later = self.of(partition)?.truncations.iter().skip(number.try_into().unwrap());
+        let &(end, epoch) = later.min()?;
+        Some(OffsetChange {
+            truncation: self.last_truncation(partition),
+            offset: offset.min(end.0),
+            leader_epoch: (end.0 < offset).then_some(epoch),
+            equal_end: end.0,
+            swapped: None,
+        })
     }
 
     fn is_mirrored(&self, _: TopicIdPartition) -> bool {

@@ -204,7 +204,8 @@ impl GroupMachine {
                     });
                 }
                 if let Some(last) = topics.last_mut() {
-                    let committed = committed.lowered(*partition, &*self.mirrored);
+                    let committed =
+                        committed.current(&request.group_id, *partition, &*self.mirrored);
                     last.partitions.push(partition_response(*partition, Some(&committed)));
                 }
             }
@@ -217,7 +218,7 @@ impl GroupMachine {
         let find = self.offsets.finder(&request.group_id);
         let topics = with_offsets(request, |topic_id, place| {
             let committed = find(place).filter(|committed| committed.belongs_to(topic_id))?;
-            Some(committed.lowered(place.1, &*self.mirrored))
+            Some(committed.current(&request.group_id, place.1, &*self.mirrored))
         });
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, error_code: 0 }
     }

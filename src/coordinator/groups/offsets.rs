@@ -193,14 +193,13 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
             } else {
                 let id = partition_id(topic.topic_id, partition.partition_index);
                 let place = (topic.name.clone(), partition.partition_index);
-                let previous = stored(&place).filter(|offset| offset.belongs_to(topic.topic_id));
-                // The offset of a backfill is newer than any transaction here.
-                let is_awaited = |previous: &CommittedOffset| {
-                    cx.mirrored.owes_backfilled_offset(id, &request.group_id, previous.origin)
-                };
-                if held.contains(&place) && !previous.is_some_and(is_awaited) {
+                if held.contains(&place) {
                     continue;
                 }
+                let previous = stored(&place)
+                    .filter(|stored| stored.belongs_to(topic.topic_id))
+                    .map(|stored| stored.current(&request.group_id, place.1, cx.mirrored));
+                let previous = previous.as_ref();
                 let offset = partition.committed_offset;
                 let Some(origin) = next_origin(cx, sender, id, offset, previous) else { continue };
                 let committed = CommittedOffset {
@@ -272,14 +271,16 @@ fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Commit 
     for topic in &request.topics {
         for partition in &topic.partitions {
             let place = (topic.name.clone(), partition.partition_index);
-            if let Some(copy) = stored(&place)
+            let current =
+                stored(&place).map(|found| found.current(group_id, place.1, cx.mirrored));
+            if let Some(copy) = current
                 && copy.origin.is_copy()
-                && copy.offset == partition.committed_offset
+                && copy.origin.copied_offset == partition.committed_offset
                 && !pending.contains(&place)
                 && !cx.is_being_removed(&name_of(group_id, &place))
             {
                 let origin = OffsetOrigin { missing_ms: request.missing_ms, ..copy.origin };
-                offsets.push((place, CommittedOffset { origin, ..copy.clone() }));
+                offsets.push((place, CommittedOffset { origin, ..copy }));
             }
         }
     }

@@ -162,7 +162,8 @@ impl Context<'_> {
             let is_unneeded = if mirrored < self.now {
                 is_old(mirrored.0)
             } else {
-                committed.origin.missing_ms >= retention_ms.max(1)
+                let origin = committed.current(group_id, place.1, self.mirrored).origin;
+                origin.missing_ms >= retention_ms.max(1)
             };
             is_old(unused_since)
                 && is_unneeded

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, TimestampMs};
 use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
 use protocol::offset_origin::OffsetOrigin;
 
@@ -98,25 +98,36 @@ impl Stored {
     }
 
     /// Drops the delivery state of the records that a mirror has truncated, because new records
-    /// will reuse their offsets. Nothing has to be appended now: until the next snapshot stores
-    /// the change, any coordinator derives the same state from the metadata.
+    /// will reuse their offsets, and translates the start offset after a swap. Nothing has to be
+    /// appended now: until the next snapshot stores the change, any coordinator derives it from
+    /// the metadata.
     pub(super) fn follow_truncations(
         &mut self,
         key: &ShareKey,
         mirrored: &dyn MirroredPartitions,
     ) {
-        let last_truncation = mirrored.last_truncation(key.id());
-        if let Some((Offset(truncated_to), _epoch)) =
-            mirrored.truncation_after(key.id(), self.truncation)
-        {
-            let before = self.state();
-            self.deliveries.truncate(truncated_to);
-            if self.state() != before {
-                self.is_loaded = false;
-            }
-            self.truncation = last_truncation;
-            self.request_snapshot();
+        let start = self.deliveries.start();
+        let Some(change) = mirrored.change_after(key.id(), self.truncation, &key.group, start)
+        else {
+            return;
+        };
+        let before = self.state();
+        self.deliveries.truncate(change.equal_end);
+        if change.offset < self.deliveries.start() {
+            self.deliveries.truncate(change.offset);
         }
+        self.deliveries.merge(change.offset, &[]);
+        if let Some(swapped) = change.swapped {
+            // This fences the old log's leaders. It also keeps the next leader from taking the
+            // source's epochs in the new log for ones that this state has never covered.
+            self.leader_epoch = self.leader_epoch.max(swapped.leader_epoch.0);
+        }
+        self.origin = mirrored.origin_after_change(key.id(), self.origin, &change);
+        if self.state() != before {
+            self.is_loaded = false;
+        }
+        self.truncation = change.truncation;
+        self.request_snapshot();
     }
 
     /// Makes the next write a snapshot instead of an update.
@@ -214,6 +225,17 @@ fn origin_after(
     }
 }
 
+/// Whether an operation stores offsets, or gives them to a leader. While the topic is sealed, the
+/// coordinator cannot tell whether they belong to the old log or to the new one.
+fn depends_on_log(operation: &Operation) -> bool {
+    match operation {
+        Operation::Initialize { start_offset, .. } => *start_offset >= 0,
+        Operation::Read { leader_epoch, .. } => *leader_epoch >= 0,
+        Operation::Copy { .. } | Operation::Write(_) => true,
+        Operation::Summarize | Operation::Delete => false,
+    }
+}
+
 /// The record that carries out an operation, if it needs one.
 pub(super) fn decide(
     key: &ShareKey,
@@ -225,6 +247,10 @@ pub(super) fn decide(
 ) -> Result<Option<CoordinatorRecord>, ErrorCode> {
     if !(1..=KEY_STRING_BYTES_MAX).contains(&key.group.len()) {
         return Err(ErrorCode::InvalidGroupId);
+    }
+    let is_sealed = mirrored.is_some_and(|mirrored| mirrored.is_sealed(key.id().topic_id));
+    if is_sealed && depends_on_log(operation) {
+        return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     let origin = origin_after(operation, key, stored, mirrored);
     let next = match (operation, stored) {

@@ -10,7 +10,7 @@
 //! straight from MIRRORING, and returns there with consent, so that the source is checked again.
 
 use super::leading::write;
-use super::{Context, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
+use super::{Context, CopyOrigin, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
 use crate::problem::Problem;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
@@ -58,11 +58,16 @@ pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> Outcome {
 }
 
 impl Context {
+    /// Whether the log may lose records in order to follow a source that has diverged.
+    pub(super) fn has_consent(&self) -> bool {
+        self.may_discard || self.lead.record.origin == CopyOrigin::Staging
+    }
+
     /// Whether PREPARING fails rather than lose records. What a start allowed does not extend to
     /// a divergence after it.
     pub(super) fn keeps_records(&self) -> bool {
         if self.row.has_diverged {
-            !self.may_discard
+            !self.has_consent()
         } else {
             self.lead.record.keeps_local_records
         }

@@ -55,6 +55,20 @@ pub struct ControllerRecord {
     pub is_same_source: bool,
     /// What was backfilled to the present source after the latest stop.
     pub backfilled: Option<BackfilledRange>,
+    /// How the partition came to be mirrored.
+    pub origin: CopyOrigin,
+}
+
+/// How a partition came to be mirrored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyOrigin {
+    /// Its topic was started. The log may have records of its own, so PREPARING comes first.
+    Start,
+    /// It belongs to a staging topic. The live topic still has every record, so this log follows
+    /// the source's truncations without consent.
+    Staging,
+    /// A swap gave it the log of a staging topic, which has only records of the source.
+    Swap,
 }
 
 impl ControllerRecord {

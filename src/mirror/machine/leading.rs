@@ -4,9 +4,9 @@
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{
-    Context, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, Outcome, PartitionFailure,
-    PartitionMirror, StoppingStep, StoreEvent, Writing, diverged, failed, fencing, keep,
-    mirroring, pausing, preparing, stopping,
+    Context, CopyOrigin, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, Outcome,
+    PartitionFailure, PartitionMirror, StoppingStep, StoreEvent, Writing, diverged, failed,
+    fencing, keep, mirroring, pausing, preparing, stopping,
 };
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
@@ -232,7 +232,14 @@ fn claim(context: Box<Context>, now: TimestampMs) -> Outcome {
 fn begin(context: Box<Context>) -> Outcome {
     match context.lead.desired {
         DesiredState::Stopped => stop(context),
-        DesiredState::Active | DesiredState::Paused => prepare(context),
+        DesiredState::Active | DesiredState::Paused => match context.lead.record.origin {
+            CopyOrigin::Start => prepare(context),
+            // This needs no source. The fetcher compares the logs before it appends anything.
+            CopyOrigin::Staging | CopyOrigin::Swap => {
+                let row = context.row.moved_to(MirroringState::Mirroring);
+                write(context, row, NextStep::Mirror)
+            }
+        },
     }
 }
 

@@ -128,7 +128,7 @@ pub(super) fn on_fetch(
             effects.insert(0, MirrorEffect::StopFetching);
             (state, effects)
         }
-        FetchEvent::Outdated if !context.may_discard => failed::as_outdated(context),
+        FetchEvent::Outdated if !context.has_consent() => failed::as_outdated(context),
         FetchEvent::Outdated | FetchEvent::OutdatedWithConsent => {
             context.may_discard = false;
             go(context, MirroringStep::CopyingAgain, attempt)

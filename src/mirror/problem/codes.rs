@@ -120,7 +120,6 @@ codes! {
         GroupsVanished { groups: List<String> } = "groups-vanished",
         GroupsAtLogStart { groups: List<String> } = "groups-at-log-start",
         GroupsBehindStart { groups: List<Item> } = "groups-behind-start",
-        GroupsAwaitBackfilledOffsets = "groups-await-backfilled-offsets",
         GroupsSkipped { groups: List<Item> } = "groups-skipped",
         PartitionsSkipped { partitions: List<Item> } = "partitions-skipped",
         OffsetsAwaitMirroring { partitions: List<Item> } = "offsets-await-mirroring",

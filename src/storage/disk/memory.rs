@@ -22,6 +22,9 @@ use super::DirectoryEntry;
 
 type Inode = u64;
 
+/// See [`MemoryDisk::on_rename`].
+type RenameHook = Box<dyn FnMut(&Path, bool) -> Option<u64> + Send>;
+
 const ROOT: Inode = 0;
 
 /// Longest name, as on common file systems.
@@ -49,6 +52,7 @@ struct State {
     /// The number of changes of any kind so far.
     changes: u64,
     halt_at_change: Option<u64>,
+    on_rename: Option<RenameHook>,
     halted: bool,
     full: bool,
     /// The free space to report.
@@ -72,6 +76,7 @@ struct FileBytes {
     /// What a failed sync did not write from here on. As on Linux, the next sync succeeds without
     /// it, unless it is written again.
     lost_from: Option<usize>,
+    was_linked: bool,
 }
 
 /// What a crash leaves of a file's unsynced changes. Systems write them when they like, and often
@@ -156,7 +161,7 @@ impl MemoryDisk {
         state.locked.clear();
         (state.fail_write_at, state.fail_sync_at, state.halt_at_sync) = (None, None, None);
         state.panic_write_at = None;
-        state.halt_at_change = None;
+        (state.halt_at_change, state.on_rename) = (None, None);
         state.halted = false;
     }
 
@@ -213,10 +218,27 @@ impl MemoryDisk {
         state.halt_at_change = Some(state.changes + nth);
     }
 
+    /// Calls `hook` before each rename, with the old path and whether it is a directory's. If the
+    /// hook returns `nth`, the disk halts as in [`Self::halt_at_change`]; 1 is the rename itself.
+    /// Ends with [`Self::resume`] or the next crash. The hook must not use the disk.
+    pub fn on_rename(&self, hook: impl FnMut(&Path, bool) -> Option<u64> + Send + 'static) {
+        self.state.lock().on_rename = Some(Box::new(hook));
+    }
+
+    /// Makes everything durable, as the system does by itself after a while.
+    pub fn sync_all(&self) {
+        for node in self.state.lock().nodes.values_mut() {
+            match node {
+                Node::File(file) => file.sync(),
+                Node::Dir(names) => names.durable = names.live.clone(),
+            }
+        }
+    }
+
     /// Allows changes again. Returns whether they were blocked.
     pub fn resume(&self) -> bool {
         let mut state = self.state.lock();
-        state.halt_at_change = None;
+        (state.halt_at_change, state.on_rename) = (None, None);
         std::mem::take(&mut state.halted)
     }
 
@@ -310,6 +332,10 @@ impl MemoryDisk {
 
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
+        let is_dir = state.find(from).is_ok_and(|inode| state.file(inode).is_err());
+        if let Some(nth) = state.on_rename.as_mut().and_then(|hook| hook(from, is_dir)) {
+            state.halt_at_change = Some(state.changes + nth);
+        }
         state.check_running()?;
         let inode = state.find(from)?;
         let (from_parent, from_name) = state.parent(from)?;
@@ -326,6 +352,7 @@ impl MemoryDisk {
         let mut state = self.state.lock();
         state.check_running()?;
         let (inode, (parent, name)) = (state.find(from)?, state.parent(to)?);
+        state.file_mut(inode)?.was_linked = true;
         state.names(parent)?.live.insert(name, inode);
         Ok(())
     }
@@ -458,58 +485,6 @@ impl State {
             }
         }
         self.nodes.retain(|inode, _| reachable.contains(inode));
-    }
-}
-
-impl FileBytes {
-    fn write(&mut self, position: usize, bytes: &[u8]) {
-        let end = position + bytes.len();
-        if self.live.len() < end {
-            self.dirty_from = self.dirty_from.min(self.live.len());
-            self.live.resize(end, 0);
-        }
-        self.live[position..end].copy_from_slice(bytes);
-        self.dirty_from = self.dirty_from.min(position);
-        self.lost_from = self.lost_from.filter(|lost| *lost < position);
-    }
-
-    fn set_len(&mut self, len: usize) {
-        self.dirty_from = self.dirty_from.min(len).min(self.live.len());
-        self.shortest = self.shortest.min(len);
-        self.lost_from = self.lost_from.filter(|lost| *lost < len);
-        self.live.resize(len, 0);
-    }
-
-    fn fail_sync(&mut self) {
-        if self.dirty_from < self.live.len() {
-            self.lost_from.get_or_insert(self.dirty_from);
-        }
-        self.dirty_from = self.live.len();
-    }
-
-    fn sync(&mut self) {
-        self.durable.resize(self.dirty_from, 0);
-        self.durable.extend_from_slice(&self.live[self.dirty_from..]);
-        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
-    }
-
-    fn crash(&mut self, leave: impl FnOnce(u64) -> Remains) {
-        let added = &self.live[self.shortest..];
-        let is_changed = self.lost_from.is_none()
-            && (self.dirty_from < self.live.len() || self.shortest < self.durable.len());
-        let remains = if is_changed { leave(length(added)) } else { Remains::Synced };
-        if let Remains::Tail { written, blank } = remains {
-            let at_most =
-                |bytes: u64, limit: usize| usize::try_from(bytes).unwrap_or(usize::MAX).min(limit);
-            let written = at_most(written, added.len());
-            let blank = at_most(blank, added.len() - written);
-            self.durable.truncate(self.shortest);
-            self.durable.extend_from_slice(&added[..written]);
-            self.durable.resize(self.durable.len() + blank, 0);
-        }
-        self.live.clone_from(&self.durable);
-        self.lost_from = None;
-        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
     }
 }
 

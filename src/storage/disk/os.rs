@@ -337,6 +337,10 @@ impl OsFile {
         if self.size()? == len { Ok(()) } else { self.file.set_len(len) }
     }
 
+    pub(super) fn links(&self) -> io::Result<u64> {
+        self.file.metadata().map(|metadata| metadata.nlink())
+    }
+
     pub(super) fn size(&self) -> io::Result<u64> {
         self.file.metadata().map(|metadata| metadata.len())
     }

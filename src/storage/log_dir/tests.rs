@@ -12,7 +12,9 @@ mod hostile;
 mod recovery;
 mod repair;
 mod retention;
+mod seeds;
 mod stop;
+mod takeovers;
 mod transaction;
 mod writer;
 

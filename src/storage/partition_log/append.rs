@@ -57,6 +57,9 @@ impl PartitionLog {
             let mut batches = batch::split(append.batches.clone()).map_while(Result::ok);
             batches.all(|batch| batch.header.is_control())
         };
+        if self.config.priority == WritePriority::Staging {
+            return self.files.space.claim(WritePriority::Staging, append.batches.len() as u64);
+        }
         let priority = match append.origin {
             Origin::Coordinator | Origin::Replica if is_control() => WritePriority::Control,
             Origin::Replica => self.config.priority.max(WritePriority::ReplicatedRecords),

@@ -412,7 +412,7 @@ fn loss_of(dir: &Path, recovered: &RecoveredLog, log_end_min: Option<Offset>) ->
 
 /// Records in the directory which topic the log belongs to. Not synced: if a crash removes the
 /// file, the log takes the id of its next lease.
-fn write_metadata(files: &Files, dir: &Path, id: &LogId) -> Result<(), Error> {
+pub(super) fn write_metadata(files: &Files, dir: &Path, id: &LogId) -> Result<(), Error> {
     if id.topic_id == TopicId::ZERO {
         return Ok(());
     }

@@ -15,7 +15,7 @@ use super::listing::Listing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
 use super::producer_state::{load_snapshot, replay, replay_batch, write_snapshot};
 use crate::aborted::AbortedTransactions;
-use crate::active_segment::{ActiveSegment, UNINDEXED_BYTES_MAX, set_len};
+use crate::active_segment::{ActiveSegment, UNINDEXED_BYTES_MAX};
 use crate::config::LogConfig;
 use crate::disk::ReadMode;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
@@ -93,7 +93,10 @@ impl RecoveredLog {
             return walk.finish(None, checkpoint.stop == Stop::Clean);
         };
         // A leader that lacks the epochs of its records has its followers truncate them.
-        let mut suspect = match walk.epochs_changed || walk.lacks_all_epochs(first, last)? {
+        let lacks_epochs = walk.epochs_changed
+            || walk.lacks_all_epochs(first, last)?
+            || walk.lacks_last_sealed_epoch(bases)?;
+        let mut suspect = match lacks_epochs {
             true => Some(first),
             false => walk.first_suspect(bases, &aborted)?,
         };
@@ -373,7 +376,7 @@ impl Walk<'_> {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));
                 set_aside::copy_damaged(self.files, &segment)?;
             }
-            set_len(&*segment.file(self.files)?, kept, path)?;
+            active.truncate_batches(self.files)?;
         }
         active.publish();
         match is_unconfirmed {

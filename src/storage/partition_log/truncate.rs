@@ -12,8 +12,9 @@ use crate::compaction::swap::mark_deleted;
 use crate::disk::ReadMode;
 use crate::epochs::Epochs;
 use crate::error::Error;
+use crate::hard_links;
 use crate::lease::{Follows, Truncated};
-use crate::read_view::Loss;
+use crate::read_view::{Loss, ReadView};
 use crate::scan::Scan;
 use crate::segment::Segment;
 use crate::set_aside;
@@ -22,12 +23,12 @@ use crate::set_aside;
 const COUNTED_BYTES_MAX: u64 = 8 << 20;
 
 /// Where to truncate a log: the segment's index, the position in its file, and the log's new end.
-struct TruncationPoint {
-    segment: usize,
-    position: u64,
-    log_end: Offset,
+pub(super) struct TruncationPoint {
+    pub(super) segment: usize,
+    pub(super) position: u64,
+    pub(super) log_end: Offset,
     /// No record below this is removed. It is above `log_end` if a gap lies between them.
-    removed_from: Offset,
+    pub(super) removed_from: Offset,
 }
 
 impl PartitionLog {
@@ -132,34 +133,22 @@ impl PartitionLog {
     }
 
     fn find_truncation_point(&self, to: Offset) -> Result<TruncationPoint, Error> {
-        let segments = self.view.segments();
-        let start = self.view.log_start();
-        // Without the record that ends a mirror's gap, nothing would explain the rest of it.
-        let gap = self.view.next_gap(to);
-        let to = gap.map_or(to, |gap| to.min(gap.start).max(start));
-        let after = segments.partition_point(|segment| segment.base <= to);
-        let at = after.checked_sub(1).expect("the log start is in a segment");
-        let segment = &segments[at];
-        let hint = segment.with_indexes(&self.files, ReadMode::MayBlock, |indexes| {
-            // The scan must pass the last batch that stays.
-            indexes.offsets.lookup(Offset(to.0 - 1)).map_or(0, |entry| u64::from(entry.position))
-        })?;
-        let bytes = segment.bytes();
-        let mut scan = Scan::headers(segment, &self.files, hint, bytes, ReadMode::MayBlock);
-        let (mut position, mut kept_end) = (hint, segment.base);
-        let mut removed_from = to;
-        while let Some(found) = scan.next()? {
-            if found.header.last_offset() >= to {
-                removed_from = to.min(found.header.base_offset).max(start);
-                break;
-            }
-            (position, kept_end) = (found.end(), found.header.next_offset());
+        find_truncation_point(&self.view, &self.view.segments(), self.view.log_start(), to)
+    }
+
+    /// The shared segment of which a truncation to `to` keeps too much for the writer to copy.
+    /// Returns each segment only once, so that a copy that fails is not repeated for ever.
+    pub(crate) fn segment_to_unshare(&self, to: Offset) -> Option<Arc<Segment>> {
+        let (segments, start) = (self.view.segments(), self.view.log_start());
+        if !(start..self.active.segment.base).contains(&to) {
+            return None;
         }
-        if hint > 0 && position == hint {
-            return Err(segment.damaged(format!("the batch at position {hint} is not as indexed")));
-        }
-        let log_end = kept_end.max(segment.base).max(start);
-        Ok(TruncationPoint { segment: at, position, log_end, removed_from })
+        let point = find_truncation_point(&self.view, &segments, start, to).ok()?;
+        let segment = &segments[point.segment];
+        let is_due = point.position > hard_links::COPY_BYTES as u64
+            && hard_links::is_shared(&self.files, segment).ok()?
+            && !segment.was_copy_started.swap(true, Ordering::Relaxed);
+        is_due.then(|| Arc::clone(segment))
     }
 
     /// The number of records that a truncation removes, or of offsets for a long or damaged tail.
@@ -442,4 +431,39 @@ impl PartitionLog {
         self.removed.extend(mark_deleted(&self.files, &self.dir, segment.base)?);
         Ok(())
     }
+}
+
+/// Where to truncate `segments` so that nothing from `to` on is left. The log starts at `start`.
+pub(super) fn find_truncation_point(
+    view: &ReadView,
+    segments: &[Arc<Segment>],
+    start: Offset,
+    to: Offset,
+) -> Result<TruncationPoint, Error> {
+    // Without the record that ends a mirror's gap, nothing would explain the rest of it.
+    let gap = view.next_gap(to);
+    let to = gap.map_or(to, |gap| to.min(gap.start).max(start));
+    let after = segments.partition_point(|segment| segment.base <= to);
+    let at = after.checked_sub(1).expect("the log start is in a segment");
+    let segment = &segments[at];
+    let hint = segment.with_indexes(view.files(), ReadMode::MayBlock, |indexes| {
+        // The scan must pass the last batch that stays.
+        indexes.offsets.lookup(Offset(to.0 - 1)).map_or(0, |entry| u64::from(entry.position))
+    })?;
+    let bytes = segment.bytes();
+    let mut scan = Scan::headers(segment, view.files(), hint, bytes, ReadMode::MayBlock);
+    let (mut position, mut kept_end) = (hint, segment.base);
+    let mut removed_from = to;
+    while let Some(found) = scan.next()? {
+        if found.header.last_offset() >= to {
+            removed_from = to.min(found.header.base_offset).max(start);
+            break;
+        }
+        (position, kept_end) = (found.end(), found.header.next_offset());
+    }
+    if hint > 0 && position == hint {
+        return Err(segment.damaged(format!("the batch at position {hint} is not as indexed")));
+    }
+    let log_end = kept_end.max(segment.base).max(start);
+    Ok(TruncationPoint { segment: at, position, log_end, removed_from })
 }

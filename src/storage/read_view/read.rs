@@ -109,7 +109,7 @@ impl ReadView {
 
     /// Repeats `attempt` until no truncation interrupts it: then none of the bytes it read were
     /// replaced.
-    pub(super) fn retry_on_truncation<T>(
+    pub(crate) fn retry_on_truncation<T>(
         &self,
         mut attempt: impl FnMut(u64) -> Result<T, Error>,
     ) -> Result<T, Error> {

@@ -1,14 +1,14 @@
-//! Commands to a log in which a compaction is replacing segments: they wait, and those to other
-//! logs do not. Never replaces a segment.
+//! Commands to a log in which a background thread is replacing segments: they wait, and those to
+//! other logs do not. Never replaces a segment.
 
 use super::Writer;
 use crate::background::Job;
 use crate::command::Command;
-use crate::partition_log::PartitionLog;
 
 impl Writer {
     /// Returns the command if it can run now. One that removes segments waits until a compaction
-    /// has replaced others in the same log. Later commands to that log queue behind it.
+    /// has replaced others in the same log, and a truncation until a large shared file is copied.
+    /// Later commands to that log queue behind it.
     pub(super) fn after_swap(&mut self, command: Command) -> Option<Command> {
         let removes = command.removes_segments();
         if !removes && self.swapping.is_empty() {
@@ -26,15 +26,20 @@ impl Writer {
         let log = self.logs.get(slot).and_then(Option::as_ref).filter(|_| removes);
         // A recovery has the same lock, but refuses the command at once.
         let log = log.filter(|log| log.closed_because().is_none());
-        let sealed = log.map(PartitionLog::sealed_lock);
-        match sealed.filter(|sealed| sealed.is_locked()) {
-            Some(sealed) => {
-                self.swapping.insert(slot, vec![command]);
-                self.start(Job::AwaitSwap(slot, sealed));
-                None
-            }
-            None => Some(command),
-        }
+        let Some(log) = log else { return Some(command) };
+        let sealed = log.sealed_lock();
+        let job = if sealed.is_locked() {
+            Job::AwaitSwap(slot, sealed)
+        } else if let Command::Truncate { to, .. } = &command
+            && let Some(segment) = log.segment_to_unshare(*to)
+        {
+            Job::Unshare(slot, segment, sealed)
+        } else {
+            return Some(command);
+        };
+        self.swapping.insert(slot, vec![command]);
+        self.start(job);
+        None
     }
 
     /// Runs the commands that have waited for a log.

@@ -62,7 +62,7 @@ impl Writer {
             // A follower whose emptying is interrupted does lack records that it had.
             Command::Reset { follows: Follows::Leader | Follows::IncompleteLeader, .. }
             | Command::DropDamaged { .. }
-            | Command::Lease { .. }
+            | Command::Lease(_)
             | Command::Configure { .. }
             | Command::Settle { .. }
             | Command::Append { .. }
@@ -73,8 +73,10 @@ impl Writer {
             | Command::Done(_)
             | Command::SyncDue(_)
             | Command::MeasureSpace
+            | Command::Sync { .. }
             | Command::Clean { .. }
             | Command::Tick { .. }
+            | Command::List { .. }
             | Command::Close { .. } => return None,
         };
         (end < log.recovery_point().max(log.view.high_watermark())).then_some(end)

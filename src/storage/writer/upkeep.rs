@@ -59,6 +59,7 @@ impl Writer {
             self.compact();
         }
         self.remove_files(now);
+        self.remove_old_logs();
         self.files.open.close_idle(now);
         if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
             for log in self.logs.iter().flatten() {

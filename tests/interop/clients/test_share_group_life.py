@@ -126,6 +126,14 @@ def test_topic_is_new_again_after_a_deletion_of_offsets_or_the_group(queue, dele
 
 
 @long
+def test_new_worker_repeats_a_finished_topic_after_its_offsets_were_deleted(queue):
+    configure(queue.cluster, queue.name, auto_offset_reset="earliest")
+    assert queue.work(3) == [0, 1, 2]
+    harness.eventually(lambda: queue.delete_offsets() == 0)
+    assert queue.work(3) == [0, 1, 2]
+
+
+@long
 def test_topic_that_is_created_again_is_new(queue):
     queue.backlog()
     queue.admin.delete_topics([queue.topic])[queue.topic].result(30)

@@ -509,6 +509,18 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
     });
+    let stage = build(|request: &mut StageMirrorTopicsRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
+    let describe_staged = build(|request: &mut DescribeStagedTopicsRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
+    let swap = build(|request: &mut SwapMirrorTopicsRequest| {
+        request.mirror_name = name();
+        each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
+    });
     let backfill = build(|request: &mut UpdateBackfillRequest| {
         request.mirror_name = name();
         each(&mut request.topics, [TOPIC], |topic, name| topic.topic_name = name.to_owned());
@@ -528,6 +540,9 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         case(&to_stop, lease),
         case(&[(ClusterMirror, Alter), (Topic, AlterConfigs), (Cluster, Alter)], attach),
         case(&to_stop, backfill),
+        case(&to_start, stage),
+        case(&to_start, describe_staged),
+        case(&to_start, swap),
     ]
 }
 
@@ -542,7 +557,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         LocateOffsetsRequest PreviewTruncationsRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
         ProbeRequest ApplyDrainLeaseRequest ScanMirrorLogsRequest DescribeBootstrapPortRequest
-        PollSourceSilenceRequest
+        PollSourceSilenceRequest InspectStagingLogsRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest

@@ -1,8 +1,8 @@
 //! A simulated cluster: its runtime, disks and Raft stores, and the ways a node can end. Writes
 //! and reads no records.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,6 +45,20 @@ pub struct Snapshot {
     /// Whose directory it is.
     pub node: NodeId,
     files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl Snapshot {
+    /// Takes the internal topics, and the partitions that it lacks, from a newer snapshot. That is
+    /// what a crash leaves if only the applications' logs lose their tails.
+    pub fn with_coordinators_of(mut self, newer: Snapshot) -> Snapshot {
+        let is_internal = |path: &Path| path.to_string_lossy().contains("/__");
+        self.files.retain(|path, _| !is_internal(path));
+        let directory = |path: &Path| path.parent().map(Path::to_owned);
+        let kept = BTreeSet::from_iter(self.files.keys().map(|path| directory(path)));
+        let others = newer.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
+        self.files.extend(others);
+        self
+    }
 }
 
 /// A running cluster of the simulation.

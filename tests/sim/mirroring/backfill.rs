@@ -11,17 +11,19 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use client::mirrors::backfill::{Blocker, Drain, Ending, Error, Report};
+use client::mirrors::backfill::{self, Blocker};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::wait::WaitOptions;
 use client::mirrors::{start, stop};
+use client::standby::failback::error::Error;
+use client::standby::failback::phase::Goal;
 use config::StartPosition;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use tokio::join;
 use tokio::time::sleep;
 
-use self::command::Command;
+use self::command::{Command, Report};
 use crate::harness::mirroring::clients::GROUPS;
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::pair::{self, Pair, restart_leader};
@@ -207,6 +209,7 @@ impl Story<'_> {
         if failover != Failover::Planned {
             self.only_at_source.run(&self.pair.source, 2, Duration::ZERO).await.unwrap();
         }
+        self.pair.standby.cluster.to_source.heal();
     }
 
     /// Lets applications work on the standby, while the source's retention may delete records.
@@ -234,8 +237,8 @@ impl Story<'_> {
         let partition = TopicPartition::new(CHANGELOG, 0);
         standby.write(&partition, BatchBuilder::new(), &[0]).await.unwrap();
         let before = group_offsets(source, self.pair.partitions()).await;
-        let ending = self.command.run().await.unwrap().ending;
-        let Ending::Refused(refusals) = &ending else {
+        let ending = self.command.run().await;
+        let Err(Error::Blocked(refusals)) = &ending else {
             panic!("the changelog was left behind without consent: {ending:?}");
         };
         assert!(matches!(refusals[0], Blocker::UnmirroredTopicsChanged { .. }), "{refusals:?}");
@@ -243,7 +246,7 @@ impl Story<'_> {
         self.command.options.left_behind = vec![CHANGELOG.to_owned()];
     }
 
-    /// A backfill without `--drain`, after which the applications stay on the standby.
+    /// A run with `--until copied`, after which the applications stay on the standby.
     async fn backfill_ahead(&mut self) {
         let backfilling = self.command.repeat(self.pair.below(FAULTS_MAX));
         let stray_writer = async {
@@ -256,10 +259,9 @@ impl Story<'_> {
         join!(Box::pin(backfilling), Box::pin(stray_writer));
     }
 
-    /// A backfill with `--drain`, which begins while the applications still run.
+    /// A run with `--until read-only`, which begins while the applications still run.
     async fn backfill_and_drain(&mut self) -> Report {
-        self.command.options.drain =
-            Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
+        self.command.options.goal = Goal::ReadOnly;
         let backfilling = self.command.repeat(self.pair.below(FAULTS_MAX + 1));
         // An application that pauses for too long finds the topic read-only, and gives up.
         let pause_max = if self.pair.below(4) == 0 { QUIET_PERIOD * 3 } else { QUIET_PERIOD / 2 };
@@ -272,14 +274,12 @@ impl Story<'_> {
             }
         };
         let (report, _, ()) = join!(Box::pin(backfilling), Box::pin(working), Box::pin(crash));
-        assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
         self.on_standby.write_batch(&self.pair.standby).await.expect_err("the topic is read-only");
         report
     }
 
     /// The next start needs consent only for records that the source has deleted.
     async fn mirror_again(&self) {
-        self.pair.standby.cluster.to_source.heal();
         let policy = match self.deleted.is_empty() {
             true => LocalRecordsPolicy::Keep,
             false => LocalRecordsPolicy::Discard,
@@ -371,14 +371,9 @@ async fn lose_backfilled_records(pair: &mut Pair, rewritten: u64) {
     restore(&mut story.pair.standby, &backup).await;
     write(story.pair, 4..4 + rewritten).await;
 
-    story.command.options.drain =
-        Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
-    let result = Box::pin(story.command.run()).await;
-    let Err(Error::InPartition { cause, .. }) = &result else {
-        panic!("the loss was not noticed: {result:?}");
-    };
-    assert!(matches!(**cause, Error::StandbyLostRecords), "{cause:?}");
-    story.pair.standby.cluster.to_source.heal();
+    story.command.options.goal = Goal::ReadOnly;
+    let cause = Box::pin(story.command.failure_in_partition()).await;
+    assert!(matches!(cause, backfill::Error::StandbyLostRecords), "{cause:?}");
     let unsaved = story.pair.standby.preview_start().await.records_to_truncate;
     assert_eq!(unsaved, rewritten.cast_signed(), "a start needs consent for the new records");
 }

@@ -4,16 +4,8 @@ use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
 use mirror::problem::Problem;
-use protocol::error_code::ErrorCode;
-use protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use protocol::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
 use protocol::messages::update_backfill_request::{BackfillTopic, BackfillUpdate};
-use protocol::messages::{
-    JoinGroupRequest, JoinGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
-    UpdateBackfillRequest, UpdateBackfillResponse,
-};
+use protocol::messages::{UpdateBackfillRequest, UpdateBackfillResponse};
 use tokio::time::sleep;
 
 use crate::harness::mirroring::clients::{GROUP, Producer};
@@ -137,86 +129,6 @@ async fn finish_backfill(site: &Site) {
         accepted(response.error_code)
     })
     .await;
-}
-
-/// The offset that a starting consumer gets.
-async fn position(site: &Site) -> Result<i64, String> {
-    let topic_id = site.topic_id()?.0;
-    let topic =
-        OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() };
-    let groups = vec![OffsetFetchRequestGroup {
-        group_id: GROUP.to_owned(),
-        topics: Some(vec![topic]),
-        ..Default::default()
-    }];
-    let request = OffsetFetchRequest { groups, ..Default::default() };
-    let response: OffsetFetchResponse = site.call(site.coordinator().await?, request).await?;
-    accepted(response.groups[0].error_code)?;
-    Ok(response.groups[0].topics[0].partitions[0].committed_offset)
-}
-
-/// The response to the first request of a new member.
-async fn join(site: &Site) -> ErrorCode {
-    let protocol = JoinGroupRequestProtocol { name: "range".to_owned(), ..Default::default() };
-    let request = JoinGroupRequest {
-        group_id: GROUP.to_owned(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 10_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: vec![protocol],
-        ..Default::default()
-    };
-    let send = async || site.call(site.coordinator().await?, request.clone()).await;
-    let response: JoinGroupResponse = retry("a join", send).await;
-    ErrorCode::from_code(response.error_code)
-}
-
-#[test]
-fn consumers_wait_after_a_backfill_until_the_copy_has_reached_their_offset() {
-    for seed in seeds(2) {
-        run(seed, async |pair| {
-            pair.standby.commit(0, 20).await;
-            fail_over(pair).await;
-            // The group is at 30, but the copy can only reach 25 until five more are written.
-            pair.write(5).await;
-            pair.source.commit(0, 30).await;
-            finish_backfill(&pair.standby).await;
-            assert_eq!(offset_after_start(pair).await, Some(20));
-            restart(&mut pair.standby, Crash::Kill).await;
-            pair.converge().await;
-            sleep(SOME_COPIES).await;
-            assert_eq!(join(&pair.standby).await, ErrorCode::CoordinatorLoadInProgress);
-            assert_eq!(position(&pair.standby).await, Err("CoordinatorLoadInProgress".to_owned()));
-
-            pair.write(5).await;
-            assert_eq!(retry("a position", async || position(&pair.standby).await).await, 30);
-            assert_eq!(join(&pair.standby).await, ErrorCode::MemberIdRequired);
-        });
-    }
-}
-
-#[test]
-fn offset_that_consumers_await_after_a_backfill_also_waits_for_the_output() {
-    run(1, async |pair| {
-        pair.standby.commit(0, 20).await;
-        fail_over(pair).await;
-        pair.write(10).await;
-        pair.source.commit(0, 30).await;
-        finish_backfill(&pair.standby).await;
-        // The mirror never takes over a topic that exists here, so this one holds offsets back.
-        for site in [&pair.source, &pair.standby] {
-            site.create_topic("output", 1).await;
-        }
-        let set = async |key, value| pair.standby.set(MIRROR_RESOURCE, MIRROR, key, value).await;
-        set("mirror.groups.sync.after.records", "true").await;
-        set("mirror.topics.include", "output").await;
-        assert_eq!(offset_after_start(pair).await, Some(20));
-        let is_expected = |problem: &Problem| *problem == Problem::GroupsAwaitBackfilledOffsets;
-        pair.standby.has_topic_problem(is_expected).await.unwrap();
-
-        set("mirror.topics.include", "").await;
-        assert_eq!(retry("a position", async || position(&pair.standby).await).await, 30);
-    });
 }
 
 #[test]

@@ -12,12 +12,10 @@ use protocol::messages::preview_mirror_start_response::{PartitionTruncation, Sta
 use protocol::messages::preview_truncations_response::{PartitionPreview, TopicPreview};
 use protocol::messages::{PreviewTruncationsRequest, PreviewTruncationsResponse};
 use raft::{MetadataImage, MirrorName, TopicImage};
-use tokio::time::Instant;
 
 use crate::api::mirrors::copies;
 use crate::host::leader_client;
 use crate::mirrors::services::NodeMirrorServices;
-use crate::partition::mirror::own_log;
 use crate::partition::mirror::preview::{
     Obstacle, PreviewedPartition, PreviewedTruncation, preview,
 };
@@ -25,8 +23,9 @@ use crate::partition::mirror::services::SourcePartition;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
-/// Timeout for a leader, which queries the source and counts the records to be truncated.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// A leader's comparisons take as long as the link to the source needs. The call ends earlier if
+/// the source or the leader falls silent.
+const LEADER_TIMEOUT: Duration = net::SLOW_CALL_MAX;
 
 /// Adds to each successful result what a start would truncate from its topic.
 pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [StartPreview]) {
@@ -150,24 +149,17 @@ pub async fn here(
 ) -> PreviewTruncationsResponse {
     let mirror = MirrorName::from(request.mirror.as_str());
     let image = context.broker.host.image();
-    // For all partitions together.
-    let until = Instant::now() + own_log::COUNT_TIME;
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     let topics = names.into_iter().filter_map(|name| image.topics.by_name(name));
-    let previews = topics.map(|topic| of_topic(&context.broker, &mirror, topic, until));
+    let previews = topics.map(|topic| of_topic(&context.broker, &mirror, topic));
     PreviewTruncationsResponse { error_code: 0, topics: join_all(previews).await }
 }
 
-async fn of_topic(
-    broker: &Broker,
-    mirror: &MirrorName,
-    topic: &TopicImage,
-    until: Instant,
-) -> TopicPreview {
+async fn of_topic(broker: &Broker, mirror: &MirrorName, topic: &TopicImage) -> TopicPreview {
     let me = broker.host.node_id();
     let mut partitions = Vec::new();
     let led = topic.led_by(me);
-    let previews = led.map(|(at, _)| of_partition(broker, mirror, topic, at.partition, until));
+    let previews = led.map(|(at, _)| of_partition(broker, mirror, topic, at.partition));
     for (index, preview) in join_all(previews).await {
         match preview {
             Ok(None) => {
@@ -218,7 +210,6 @@ async fn of_partition(
     mirror: &MirrorName,
     topic: &TopicImage,
     index: PartitionIndex,
-    until: Instant,
 ) -> (PartitionIndex, Result<Option<PreviewedTruncation>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
@@ -240,17 +231,13 @@ async fn of_partition(
     };
     let services = NodeMirrorServices::new(&broker.shards, &broker.mirrors);
     let previewed = PreviewedPartition {
-        source: SourcePartition {
-            topic: topic.name.clone(),
-            topic_id: topic.id,
-            partition: index,
-        },
+        source: SourcePartition::new(topic.name.clone(), topic.id, index),
         role: topic.role_after_start(mirror, partition),
         leader_epoch: partition.leader_epoch,
         view,
         blockage,
     };
-    (index, preview(&services, &broker.host, previewed, until).await)
+    (index, preview(&services, &broker.host, previewed).await)
 }
 
 #[cfg(test)]

@@ -212,8 +212,9 @@ async fn emptied(nodes: &TestNodes) -> Lease {
         MirrorIncarnation::NONE,
         Arc::default(),
     );
+    let host = &nodes.node(1).host;
     let (lease, _) =
-        partition.request_lease(&nodes.node(1).host).unwrap().receive().await.unwrap();
+        partition.request_lease(host, &host.image()).unwrap().receive().await.unwrap();
     let dir = nodes.node(1).host.log_dir().unwrap();
     stored(|reply| dir.reset(&lease, Offset(500), Follows::Source, reply)).await;
     let serving = Serving { leader_epoch: LeaderEpoch(6), role: ServingRole::Leader };

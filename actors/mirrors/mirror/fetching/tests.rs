@@ -60,7 +60,7 @@ async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorS
     let mut mirror = MirrorState::start(myself, args).await.unwrap();
     mirror.scans.latest = Some(led_by(nodes, 7));
     let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
-    mirror.on_start_fetching(SourcePartition { topic, topic_id, partition }, LeaderEpoch(0));
+    mirror.on_start_fetching(SourcePartition::new(topic, topic_id, partition), LeaderEpoch(0));
     mirror
 }
 

@@ -10,11 +10,11 @@ use uuid::Uuid;
 use super::*;
 
 fn partition(topic: &str, id: u128, index: i32) -> SourcePartition {
-    SourcePartition {
-        topic: TopicName::from(topic),
-        topic_id: TopicId(Uuid::from_u128(id)),
-        partition: PartitionIndex(index),
-    }
+    SourcePartition::new(
+        TopicName::from(topic),
+        TopicId(Uuid::from_u128(id)),
+        PartitionIndex(index),
+    )
 }
 
 fn topic(name: &str, id: u128, code: ErrorCode, leaders: &[(i32, i32)]) -> MetadataResponseTopic {

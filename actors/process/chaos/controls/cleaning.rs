@@ -107,7 +107,7 @@ impl Controls {
             id: replica.shared().log_id(),
             kind,
             end,
-            config: replica.shared().log_config(host),
+            config: replica.shared().log_config(host, &host.image()),
             now: host.clock.wall_time(),
             cleanup: log_manager::cleanup(host),
         };

@@ -13,16 +13,32 @@ use crate::{Result, only};
 /// The origins of a group's offsets, by partition.
 pub type Origins = BTreeMap<TopicPartition, OffsetOrigin>;
 
+/// An offset as its coordinator has it. A consumer gets the log start instead, if that is higher.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredOffset {
+    pub offset: i64,
+    pub origin: OffsetOrigin,
+}
+
+/// A group's stored offsets, by partition.
+pub type StoredOffsets = BTreeMap<TopicPartition, StoredOffset>;
+
 impl Group {
     /// Reads the origins of the group's committed offsets, or of a share group's start offsets.
     pub async fn origins(&self) -> Result<Origins> {
-        if self.is_share {
-            return self.admin.retry(|| self.origins_of_start_offsets()).await;
-        }
-        self.admin.retry(|| self.origins_of_commits()).await
+        let stored = self.stored_offsets().await?;
+        Ok(stored.into_iter().map(|(id, stored)| (id, stored.origin)).collect())
     }
 
-    async fn origins_of_commits(&self) -> Result<Origins> {
+    /// Like [`Group::origins`], with the offsets.
+    pub async fn stored_offsets(&self) -> Result<StoredOffsets> {
+        if self.is_share {
+            return self.admin.retry(|| self.stored_start_offsets()).await;
+        }
+        self.admin.retry(|| self.stored_commits()).await
+    }
+
+    async fn stored_commits(&self) -> Result<StoredOffsets> {
         let request = OffsetFetchRequest {
             include_origins: true,
             ..OffsetFetchRequest::for_groups(&[&self.id])
@@ -33,22 +49,24 @@ impl Group {
         let ids = Vec::from_iter(group.topics.iter().map(|topic| TopicId(topic.topic_id)));
         let topics = self.admin.topics_by_id(&ids).await?;
         let names = BTreeMap::from_iter(topics.into_iter().map(|topic| (topic.id, topic.name)));
-        let mut origins = Origins::new();
+        let mut stored = StoredOffsets::new();
         for topic in &group.topics {
             let Some(name) = names.get(&TopicId(topic.topic_id)) else { continue };
             for partition in &topic.partitions {
                 let id = TopicPartition::new(name.as_str(), partition.partition_index);
-                origins.insert(id, OffsetOrigin::decode(&partition.origin));
+                let origin = OffsetOrigin::decode(&partition.origin);
+                stored.insert(id, StoredOffset { offset: partition.committed_offset, origin });
             }
         }
-        Ok(origins)
+        Ok(stored)
     }
 
-    async fn origins_of_start_offsets(&self) -> Result<Origins> {
-        let mut origins = Origins::new();
+    async fn stored_start_offsets(&self) -> Result<StoredOffsets> {
+        let mut stored = StoredOffsets::new();
         for (id, partition) in self.describe_start_offsets(true).await? {
-            origins.insert(id, OffsetOrigin::decode(&partition.origin));
+            let origin = OffsetOrigin::decode(&partition.origin);
+            stored.insert(id, StoredOffset { offset: partition.start_offset, origin });
         }
-        Ok(origins)
+        Ok(stored)
     }
 }

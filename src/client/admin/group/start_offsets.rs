@@ -14,7 +14,7 @@ use protocol::messages::{
 
 use super::Group;
 use super::commits::{Commit, Commits};
-use crate::admin::offsets::by_topic;
+use crate::admin::offsets::{Offsets, by_topic};
 use crate::{Result, only};
 
 impl Group {
@@ -26,6 +26,13 @@ impl Group {
             }
         }
         Ok(starts)
+    }
+
+    /// How many offsets the share group has not finished, where its broker reports that.
+    pub async fn share_lags(&self) -> Result<Offsets> {
+        let described = self.admin.retry(|| self.describe_start_offsets(false)).await?;
+        let lags = described.into_iter().map(|(id, partition)| (id, partition.lag));
+        Ok(lags.filter(|(_, lag)| *lag >= 0).collect())
     }
 
     /// Describes all partitions of the share group. An error of any partition fails the call.

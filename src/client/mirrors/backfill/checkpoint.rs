@@ -88,6 +88,16 @@ impl Unconfirmed {
     pub const NONE: Unconfirmed = Unconfirmed { records: 0, fillers: 0 };
 }
 
+/// Records that both clusters have stored, because their producer retried a write. They are
+/// consecutive in both logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retried {
+    /// The offset of the first one here.
+    pub offset: i64,
+    pub source_offset: i64,
+    pub count: i64,
+}
+
 /// The progress of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -104,6 +114,8 @@ pub struct Checkpoint {
     pub first_stranded: Option<i64>,
     /// How many of the backfilled records were stranded.
     pub stranded_records: i64,
+    /// The records that are not backfilled because the source has them, by their offsets here.
+    pub retried: Vec<Retried>,
     /// How far the log here was read. It shows whether this cluster has lost records since.
     pub read: Option<LogMark>,
     /// At least this many offsets were deleted here before they could be backfilled.

@@ -1,7 +1,10 @@
 //! What a backfill knows about a group that reads the backfilled topics. No I/O.
 
+mod counts;
 pub(super) mod moves;
 pub(super) mod placement;
+pub(super) mod positions;
+pub(super) mod retries;
 pub(super) mod search;
 pub(super) mod source_offsets;
 pub(super) mod translate;
@@ -24,6 +27,9 @@ pub struct Group {
     pub obstacle: Option<Obstacle>,
     /// The partitions in which it keeps the offset that it has at the source.
     pub left_alone: BTreeSet<TopicPartition>,
+    /// The offsets that the mirror has copied from the source, where the source now has a lower
+    /// one or none. It has lost a commit, unless somebody has rewound the group.
+    pub forgotten: BTreeMap<TopicPartition, i64>,
     /// The offsets that this run has committed for it at the source.
     pub moved: Commits,
     /// Whether it may read records again.
@@ -59,6 +65,17 @@ impl Group {
     /// Whether it will read records again that only this cluster had committed.
     pub fn repeats_stranded(&self) -> bool {
         self.placements.values().any(|placement| placement.repeats_stranded)
+    }
+
+    /// Whether it reads records again, because it must resume at a write that both clusters have
+    /// stored. In a dry run, that depends on where the group stops.
+    pub fn repeats_around_retries(&self) -> bool {
+        self.placements.values().any(|placement| placement.repeats_around_retries)
+    }
+
+    /// Whether its offset here replaces one that the source has forgotten.
+    pub fn is_restored(&self) -> bool {
+        self.forgotten.keys().any(|id| !self.left_alone.contains(id))
     }
 
     pub(crate) fn is_share_group(&self) -> bool {

@@ -12,7 +12,8 @@ pub struct Options {
     pub topics: Option<TopicSelector>,
     /// Whether to write no fillers, so that records may get other offsets at the source.
     pub shifts_offsets: bool,
-    /// Whose offsets count for groups that have committed on both clusters.
+    /// Whose offsets count for groups that have committed on both clusters, or whose offset at
+    /// the source lies before the one that the mirror has copied.
     pub preferred_offsets: Cluster,
     /// Whether to copy schemas although the source has registered some of its own.
     pub allows_conflicting_schemas: bool,

@@ -121,6 +121,11 @@ impl Chunks {
         self.furthest
     }
 
+    /// Fetches at most this much at a time.
+    pub fn with_fetch_bytes(self, bytes: i32) -> Chunks {
+        Chunks { reader: self.reader.with_fetch_bytes(bytes), ..self }
+    }
+
     /// Uses this slot instead of one of its own.
     pub fn with_slot(self, slot: &ReadSlot) -> Chunks {
         Chunks { reader: self.reader.with_slot(slot), ..self }

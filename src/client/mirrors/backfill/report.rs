@@ -110,7 +110,7 @@ impl TopicReport {
 }
 
 /// Where a partition stands after the run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PartitionReport {
     pub id: TopicPartition,
     pub phase: BackfillPhase,

@@ -79,10 +79,6 @@ impl ShareGroup {
         self.protocol.topics.iter().map(|(id, topic)| (topic.name.clone(), *id))
     }
 
-    pub(in crate::groups) fn partitions_with_state(&self) -> impl Iterator<Item = (Uuid, i32)> {
-        self.protocol.topics.keys().flat_map(|id| self.initialized(*id))
-    }
-
     /// Begins to initialize the subscribed partitions that have no state.
     pub(super) fn initialize_missing(
         &mut self,

@@ -1,9 +1,7 @@
 //! Tests that a mirror's copy never undoes the offset of a forwarded transaction.
 
 use protocol::control::TransactionEnd;
-use protocol::ids::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition,
-};
+use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::OffsetCommitRequest;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -30,10 +28,6 @@ impl MirroredPartitions for RunningMirror {
         0
     }
 
-    fn truncation_after(&self, _: TopicIdPartition, _: i32) -> Option<(Offset, LeaderEpoch)> {
-        None
-    }
-
     fn is_mirrored(&self, _: TopicIdPartition) -> bool {
         true
     }
@@ -51,7 +45,7 @@ impl MirroredPartitions for RunningMirror {
     }
 }
 
-fn commit_of(committed_offset: i64) -> OffsetCommitRequest {
+pub(super) fn commit_of(committed_offset: i64) -> OffsetCommitRequest {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topic = OffsetCommitRequestTopic { name: "t".into(), topic_id: topic_id("t"), partitions };
     OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() }

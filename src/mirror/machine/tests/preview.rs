@@ -18,6 +18,7 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
         last_mirror_epoch: LeaderEpoch::NONE,
         last_mirrored_offset: Offset::NONE,
         keeps_local_records: true,
+        origin: crate::CopyOrigin::Start,
     };
     let log = LogFacts {
         start: Offset(0),

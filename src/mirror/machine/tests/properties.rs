@@ -42,13 +42,17 @@ fn desired() -> impl Strategy<Value = DesiredState> {
 }
 
 fn record() -> impl Strategy<Value = ControllerRecord> {
-    (any::<[bool; 4]>(), epoch(), offset()).prop_map(
+    let origins =
+        vec![CopyOrigin::Start, CopyOrigin::Start, CopyOrigin::Staging, CopyOrigin::Swap];
+    (any::<[bool; 4]>(), epoch(), offset(), proptest::sample::select(origins)).prop_map(
         |(
             [mirrored_before, nothing_mirrored, stopped, keeps_local_records],
             last_mirror_epoch,
             last_mirrored_offset,
+            origin,
         )| {
             ControllerRecord {
+                origin,
                 mirrored_before,
                 nothing_mirrored,
                 stop_leader_epoch: LeaderEpoch::NONE,
@@ -226,6 +230,7 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
             last_mirror_epoch: epoch,
             last_mirrored_offset: log.end,
             keeps_local_records: true,
+            origin: CopyOrigin::Start,
         },
         jitter_seed: 3,
         retries: FailureRetries::default(),

@@ -73,6 +73,11 @@ impl<'a> Words<'a> {
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
             keeps_local_records: self.has("keeps-local"),
+            origin: match self.values.get("origin").copied() {
+                Some("staging") => CopyOrigin::Staging,
+                Some("swap") => CopyOrigin::Swap,
+                _ => CopyOrigin::Start,
+            },
             backfilled: self.has("backfilled").then(|| crate::backfill::BackfilledRange {
                 start: self.offset("from"),
                 end: self.offset("to"),
@@ -155,6 +160,9 @@ impl Script {
         if name == "crash" {
             self.machine = PartitionMirror::Following;
             return String::new();
+        }
+        if name == "is-settled" {
+            return format!("{}\n", self.machine.is_settled());
         }
         if name == "stored" {
             return self.stored(&words);

@@ -1,8 +1,9 @@
 //! An open file of the in-memory file system, with the faults of its disk.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 
-use super::{Inode, MemoryDisk, State, in_memory, length};
+use super::{FileBytes, Inode, MemoryDisk, Node, Remains, State, in_memory, length};
 
 /// An open in-memory file.
 #[derive(Clone, Debug)]
@@ -83,7 +84,75 @@ impl MemoryFile {
         Ok(())
     }
 
+    /// Includes the names that a crash might bring back.
+    pub(in crate::disk) fn links(&self) -> io::Result<u64> {
+        let state = self.state()?;
+        if !state.file(self.inode)?.was_linked {
+            return Ok(1);
+        }
+        let count = |names: &BTreeMap<String, Inode>| {
+            names.values().filter(|inode| **inode == self.inode).count() as u64
+        };
+        let counts = state.nodes.values().map(|node| match node {
+            Node::Dir(names) => count(&names.live).max(count(&names.durable)),
+            Node::File(_) => 0,
+        });
+        Ok(counts.sum())
+    }
+
     pub(in crate::disk) fn size(&self) -> io::Result<u64> {
         self.state()?.file(self.inode).map(|file| length(&file.live))
+    }
+}
+
+impl FileBytes {
+    fn write(&mut self, position: usize, bytes: &[u8]) {
+        let end = position + bytes.len();
+        if self.live.len() < end {
+            self.dirty_from = self.dirty_from.min(self.live.len());
+            self.live.resize(end, 0);
+        }
+        self.live[position..end].copy_from_slice(bytes);
+        self.dirty_from = self.dirty_from.min(position);
+        self.lost_from = self.lost_from.filter(|lost| *lost < position);
+    }
+
+    fn set_len(&mut self, len: usize) {
+        self.dirty_from = self.dirty_from.min(len).min(self.live.len());
+        self.shortest = self.shortest.min(len);
+        self.lost_from = self.lost_from.filter(|lost| *lost < len);
+        self.live.resize(len, 0);
+    }
+
+    pub(super) fn fail_sync(&mut self) {
+        if self.dirty_from < self.live.len() {
+            self.lost_from.get_or_insert(self.dirty_from);
+        }
+        self.dirty_from = self.live.len();
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.durable.resize(self.dirty_from, 0);
+        self.durable.extend_from_slice(&self.live[self.dirty_from..]);
+        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
+    }
+
+    pub(super) fn crash(&mut self, leave: impl FnOnce(u64) -> Remains) {
+        let added = &self.live[self.shortest..];
+        let is_changed = self.lost_from.is_none()
+            && (self.dirty_from < self.live.len() || self.shortest < self.durable.len());
+        let remains = if is_changed { leave(length(added)) } else { Remains::Synced };
+        if let Remains::Tail { written, blank } = remains {
+            let at_most =
+                |bytes: u64, limit: usize| usize::try_from(bytes).unwrap_or(usize::MAX).min(limit);
+            let written = at_most(written, added.len());
+            let blank = at_most(blank, added.len() - written);
+            self.durable.truncate(self.shortest);
+            self.durable.extend_from_slice(&added[..written]);
+            self.durable.resize(self.durable.len() + blank, 0);
+        }
+        self.live.clone_from(&self.durable);
+        self.lost_from = None;
+        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
     }
 }

@@ -31,13 +31,13 @@ mod copies;
 const HOUR: i64 = 3_600_000;
 
 /// Everything uncompacted is compacted at once.
-fn compacted() -> LogConfig {
+pub(super) fn compacted() -> LogConfig {
     let compaction =
         CompactionConfig { dirty_ratio_min: 0.0, delete_retention_ms: HOUR, ..Default::default() };
     LogConfig { flush_messages: 1, compaction: Some(compaction), ..small() }
 }
 
-fn compact(bench: &Bench, now: i64) {
+pub(super) fn compact(bench: &Bench, now: i64) {
     compact_with(bench, now, CleanupConfig::default()).unwrap();
 }
 

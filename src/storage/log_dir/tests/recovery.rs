@@ -180,6 +180,25 @@ fn epochs_are_rebuilt_from_the_batches() {
 }
 
 #[test]
+fn outdated_epochs_are_rebuilt_although_the_last_segment_is_empty() {
+    for (is_clean, known) in [(true, 1), (true, 3), (false, 1), (false, 3)] {
+        let (mut bench, batches) = filled();
+        bench.stop_and_change(|disk| {
+            let older = crate::checkpoint::to_text(["0 0", "1 15", "2 30"][..known].iter());
+            disk.write_atomically(&log_path("leader-epoch-checkpoint"), older.as_bytes()).unwrap();
+            disk.create(&SegmentFile::Log.path(&log_path(""), Offset(60))).unwrap();
+            if !is_clean {
+                disk.remove(&Path::new(DIR).join(".kafka_cleanshutdown")).unwrap();
+            }
+        });
+        let lease = bench.lease();
+        assert_eq!(lease.view.epoch_start(LeaderEpoch(3)), Some(Offset(45)));
+        assert!(read_all(&lease).into_iter().map(|batch| batch.bytes).eq(batches));
+        assert!(!bench.dir.lost_records());
+    }
+}
+
+#[test]
 fn an_emptied_log_still_knows_its_last_epoch() {
     for clean in [true, false] {
         let (bench, _) = filled();

@@ -15,7 +15,7 @@ use crate::lease::DeferredReset;
 use crate::log_dir::*;
 use crate::origin::Origin;
 
-fn transactional(producer: i64, sequence: i32, count: u8) -> Bytes {
+pub(super) fn transactional(producer: i64, sequence: i32, count: u8) -> Bytes {
     records(count, 500)
         .producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence))
         .transactional()
@@ -26,7 +26,7 @@ fn coordinator(batches: Bytes) -> Append {
     Append { origin: Origin::Coordinator, ..client(batches) }
 }
 
-fn marker(producer: i64, end: TransactionEnd) -> Append {
+pub(super) fn marker(producer: i64, end: TransactionEnd) -> Append {
     coordinator(end_transaction_marker(&EndTransactionMarker {
         end,
         producer_id: ProducerId(producer),
@@ -40,7 +40,7 @@ fn advance(lease: &Lease, to: i64) {
     lease.view.advance_high_watermark(lease.incarnation, Offset(to));
 }
 
-fn aborted(lease: &Lease) -> Vec<(i64, i64, i64)> {
+pub(super) fn aborted(lease: &Lease) -> Vec<(i64, i64, i64)> {
     lease
         .view
         .aborted_transactions(Offset(0), Offset(1_000))

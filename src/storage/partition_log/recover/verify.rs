@@ -253,6 +253,31 @@ impl Walk<'_> {
         Ok(is_newer && next.is_some_and(|next| next.leader_epoch >= header.leader_epoch))
     }
 
+    /// Whether the log ends with an empty segment, and the epochs file is older than the last
+    /// batch before that. Otherwise only the last segment's batches are compared with the file.
+    pub(super) fn lacks_last_sealed_epoch(&self, bases: &[Offset]) -> Result<bool, Error> {
+        for pair in bases.windows(2).rev() {
+            let (base, next) = (pair[0], pair[1]);
+            if next <= self.log_start || self.first_header(next)?.is_some() {
+                break;
+            }
+            let bytes = self.size_of(base)?;
+            let segment = Segment::new(self.dir, base, bytes, TimestampMs::NONE, None);
+            let recorded = self.summary(base).and_then(|summary| summary.extent.last_batch);
+            let from = recorded.map_or(0, |last| last.position);
+            let mut scan = Scan::headers(&segment, self.files, from, bytes, ReadMode::MayBlock);
+            let mut last_epoch = LeaderEpoch::NONE;
+            while let Some(found) = scan.next_whole()? {
+                last_epoch = found.header.leader_epoch;
+            }
+            segment.close_unwritten(self.files);
+            if last_epoch > self.epochs.latest() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The header of a segment's first batch, if it has a readable one.
     pub(super) fn first_header(&self, base: Offset) -> Result<Option<BatchHeader>, Error> {
         let segment = Segment::new(self.dir, base, self.size_of(base)?, TimestampMs::NONE, None);

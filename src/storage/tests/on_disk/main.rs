@@ -12,3 +12,4 @@ mod kafka_dump;
 mod readers;
 #[cfg(test)]
 mod setup;
+mod staging;

@@ -25,6 +25,8 @@ pub enum Kills {
     #[default]
     Never,
     At(KillPoint),
+    /// Once, when a run has survived this many points.
+    AfterPoints(usize),
     /// Before and after the first request of each API, so that the runs get further and further.
     AtEachApi,
 }
@@ -56,6 +58,7 @@ impl KillPlan {
             let is_chosen = match self.kills {
                 Kills::Never => false,
                 Kills::At(chosen) => point == chosen,
+                Kills::AfterPoints(count) => self.used.is_empty() && self.passed.len() == count,
                 Kills::AtEachApi => occurrence == 1,
             };
             if is_chosen && !self.used.contains(&point) {

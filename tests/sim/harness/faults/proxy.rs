@@ -157,9 +157,9 @@ impl RequestFaults {
         let below = |limit| self.random.next_u64() % limit;
         // Most requests only read, so the few that change something need a higher chance.
         let one_in = match key {
-            ApiKey::StopMirroring => 2,
+            ApiKey::StopMirroring | ApiKey::SwapMirrorTopics => 2,
             ApiKey::Produce | ApiKey::WriteTxnMarkers | ApiKey::OffsetCommit => 6,
-            ApiKey::LeaseMirrorDrain => 8,
+            ApiKey::LeaseMirrorDrain | ApiKey::StageMirrorTopics => 8,
             ApiKey::UpdateBackfill | ApiKey::CheckMirrorSource => 20,
             _ => 200,
         };

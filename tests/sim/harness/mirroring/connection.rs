@@ -242,8 +242,8 @@ impl Connection {
 
     /// Reads to the present end of the log, and so waits for the transactions that are open.
     pub async fn read_all(&self, target: &TopicPartition) -> Records {
-        let (began, end) = (Instant::now(), self.log(target).await.log_end());
-        let (mut records, mut position) = (Records::new(), 0);
+        let (began, log) = (Instant::now(), self.log(target).await);
+        let (mut records, mut position, end) = (Records::new(), log.log_start().0, log.log_end());
         while position < end.0 {
             if self.log(target).await.last_stable_offset() >= end {
                 let (fetched, next) = self.fetch(target, position).await;

@@ -70,14 +70,17 @@ pub fn run_with_kafka(seed: u64, story: impl AsyncFnOnce(&mut Pair)) -> Trace {
 
 /// The same for a story that creates the mirror itself.
 pub fn run_without_mirror(seed: u64, story: impl AsyncFnOnce(&mut Pair)) -> Trace {
-    let is_traced = std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some();
-    let level = if is_traced { Level::DEBUG } else { Level::WARN };
-    let (trace, ()) = simulation::in_virtual_time(seed, level, async |trace: &Trace| {
+    let (trace, ()) = simulation::in_virtual_time(seed, trace_level(), async |trace: &Trace| {
         let mut pair = Box::pin(Pair::start_with_kafka(seed, trace)).await;
         Box::pin(story(&mut pair)).await;
         pair.end(trace).await;
     });
     trace
+}
+
+/// Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap.
+pub fn trace_level() -> Level {
+    if std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some() { Level::DEBUG } else { Level::WARN }
 }
 
 /// Starts a cluster of three nodes if it `is_large`, and otherwise of one.

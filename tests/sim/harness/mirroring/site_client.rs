@@ -105,7 +105,8 @@ impl SiteClient {
         .await
     }
 
-    async fn find(&self, coordinator: Coordinator) -> Result<NodeId, String> {
+    /// The first lookup creates the coordinator's topic.
+    pub async fn find(&self, coordinator: Coordinator) -> Result<NodeId, String> {
         let request = match coordinator {
             Coordinator::Group => FindCoordinatorRequest::for_group(GROUP),
             Coordinator::Transaction => {

@@ -1,13 +1,21 @@
-//! The operator's side of a backfill: runs the client's operation until it succeeds, and keeps
-//! what it exports.
+//! The operator's side of a backfill: runs the client's failback until it succeeds, and keeps what
+//! it exports.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::backfill::{Backfill, BacklogChoice, Ending, Error, Options, Report};
+use client::admin::Admin;
+use client::mirrors::backfill::{
+    self, BacklogChoice, Cluster, Drain, Group, GrowingBacklog, PartitionReport,
+};
 use client::mirrors::export::sink::{Sink, SinkError};
+use client::mirrors::wait::{WaitOptions, WaitStatus};
+use client::standby::failback::error::{Error, Failure};
+use client::standby::failback::operator::{Event, Operator, Question};
+use client::standby::failback::options::Options;
+use client::standby::failback::phase::{Goal, Phase};
+use client::standby::failback::{self, Ending};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use tokio::time::sleep;
@@ -15,50 +23,90 @@ use tokio::time::sleep;
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::pair::Pair;
 use crate::harness::mirroring::tool::{QUIET_PERIOD, RUNS_MAX, Tool};
+use crate::harness::simulation::WAIT_TIMEOUT;
 
-/// The steps of a backfill alone, without the failback around them.
+/// A failback that ends before the standby mirrors again, so that the two logs can be compared.
 pub struct Command {
     pub tool: Tool,
     pub options: Options,
     /// The values in all complete export files.
     pub exported: Rc<RefCell<BTreeSet<u64>>>,
+    pub backlog_choice: BacklogChoice,
+    /// How often the runs have asked for that choice.
+    pub backlog_questions: Cell<u32>,
+    /// The phase of the current run.
+    pub phase: Cell<Phase>,
+    is_dry_run: Cell<bool>,
+    report: RefCell<Report>,
     now: TimestampMs,
 }
 
+/// What the tests need of a run's last report.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Includes those that an earlier run has finished.
+    pub partitions: Vec<PartitionReport>,
+    pub records_exported: u64,
+    /// Whether it names a group that will read stranded records again.
+    pub repeats_stranded: bool,
+}
+
+/// The operator has not agreed to the plan.
+#[derive(Debug)]
+pub struct Declined;
+
 impl Command {
+    /// The goal is [`Goal::Copied`] at first.
     pub fn new(pair: &Pair) -> Command {
+        let options = Options {
+            mirror: MIRROR.to_owned(),
+            goal: Goal::Copied,
+            topics: None,
+            left_behind: Vec::new(),
+            taken_along: Vec::new(),
+            shifts_offsets: false,
+            preferred_offsets: Cluster::Standby,
+            allows_conflicting_schemas: false,
+            rate_mb: None,
+            drain: Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT },
+        };
         Command {
             tool: Tool::new(pair),
-            options: Options { mirror: MIRROR.to_owned(), ..Options::default() },
+            options,
             exported: Rc::default(),
+            backlog_choice: BacklogChoice::KeepOffsets,
+            backlog_questions: Cell::new(0),
+            phase: Cell::new(Phase::Planning),
+            is_dry_run: Cell::new(false),
+            report: RefCell::default(),
             now: pair.standby.brokers()[0].host.clock.wall_time(),
         }
     }
 
-    pub async fn open<'a>(&'a self, admin: &'a MirrorAdmin) -> Result<Backfill<'a>, Error> {
-        Box::pin(Backfill::open(admin, self.tool.source(), &self.options, self.now, &|_| {})).await
+    /// Runs the command once, with new connections and no memory of earlier runs.
+    pub async fn run(&self) -> Result<Report, Error<Declined>> {
+        let ending = Box::pin(failback::run(&self.tool.standby(), &self.options, self)).await?;
+        assert_eq!(ending, Ending::Reached(self.options.goal));
+        Ok(self.report.take())
     }
 
-    /// Runs the command once, with new connections and no memory of earlier runs.
-    pub async fn run(&self) -> Result<Report, Error> {
-        let admin = self.tool.standby();
-        let open_file = || -> Result<Box<dyn Sink>, SinkError> {
-            Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
+    /// Returns the plan, and declines it.
+    pub async fn dry_run(&self) -> Report {
+        self.is_dry_run.set(true);
+        let result = self.run().await;
+        self.is_dry_run.set(false);
+        assert!(matches!(result, Err(Error::Operator(Declined))), "{result:?}");
+        self.report.take()
+    }
+
+    /// Runs the command once, and returns why it has failed in a partition.
+    pub async fn failure_in_partition(&self) -> backfill::Error {
+        let error = self.run().await.expect_err("the run fails");
+        let Error::Failed(failure) = error else { panic!("{error:?}") };
+        let Failure::Backfill(backfill::Error::InPartition { cause, .. }) = *failure else {
+            panic!("{failure:?}");
         };
-        let mut backfill = self.open(&admin).await?;
-        let steps = async {
-            if backfill.is_finished() {
-                return Ok(());
-            }
-            backfill.begin(&open_file).await?;
-            backfill.copy(async |_| BacklogChoice::KeepOffsets).await?;
-            if let Some(drain) = self.options.drain {
-                backfill.drain(drain).await?;
-            }
-            backfill.hand_over().await
-        };
-        let result = Box::pin(steps).await;
-        Ok(backfill.into_report(result))
+        *cause
     }
 
     /// Repeats the command until it succeeds, and then waits for the late requests of all runs.
@@ -67,22 +115,61 @@ impl Command {
         for _ in 0..RUNS_MAX {
             match self.tool.unless_killed(Box::pin(self.run())).await {
                 None => continue,
+                Some(Err(Error::Blocked(blockers))) => panic!("refused: {blockers:?}"),
                 Some(Err(error)) => self.tool.note(&format!("{error:?}")),
                 Some(Ok(report)) => {
-                    self.tool.note(&format!("{:?}", report.ending));
-                    match &report.ending {
-                        Ending::Complete | Ending::Undrained => {
-                            self.tool.faults.end().await;
-                            return report;
-                        }
-                        Ending::Refused(refusals) => panic!("refused: {refusals:?}"),
-                        Ending::Failed(_) => {}
-                    }
+                    self.tool.faults.end().await;
+                    return report;
                 }
             }
             sleep(QUIET_PERIOD).await;
         }
         panic!("the backfill did not succeed in {RUNS_MAX} runs");
+    }
+}
+
+impl Operator for Command {
+    type Error = Declined;
+
+    fn now(&self) -> TimestampMs {
+        self.now
+    }
+
+    async fn connect_to_source(&self) -> Result<Admin, Declined> {
+        Ok(self.tool.source())
+    }
+
+    async fn confirm(&self, _: Question<'_>) -> Result<(), Declined> {
+        if self.is_dry_run.get() { Err(Declined) } else { Ok(()) }
+    }
+
+    async fn on_growing_backlog(&self, _: GrowingBacklog) -> BacklogChoice {
+        self.backlog_questions.update(|count| count + 1);
+        self.backlog_choice
+    }
+
+    fn open_sink(&self, _: Cluster) -> Result<Box<dyn Sink>, SinkError> {
+        Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
+    }
+
+    fn interruption(&self) -> Result<impl Future<Output = ()>, Declined> {
+        Ok(std::future::pending())
+    }
+
+    fn wait_options(&self) -> WaitOptions<WaitStatus> {
+        WaitOptions::silent(WAIT_TIMEOUT)
+    }
+
+    fn show(&self, event: Event<'_>) {
+        if let Event::Entered(phase) = event {
+            self.phase.set(phase);
+        } else if let Event::Previewed(report) | Event::BackfillEnded(report) = event {
+            self.report.replace(Report {
+                partitions: [&report.partitions[..], &report.finished].concat(),
+                records_exported: report.records_exported,
+                repeats_stranded: report.groups.iter().any(Group::repeats_stranded),
+            });
+        }
     }
 }
 

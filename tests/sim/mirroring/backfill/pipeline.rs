@@ -1,9 +1,9 @@
 //! Backfills of many small transactions, whose batches and fillers are in flight together.
 
-use std::cell::Cell;
 use std::time::Duration;
 
-use client::mirrors::backfill::{BacklogChoice, Drain, Ending, Error, Report, Shift};
+use client::mirrors::backfill::{BacklogChoice, Error, Shift};
+use client::standby::failback::phase::{Goal, Phase};
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
@@ -12,14 +12,11 @@ use tokio::join;
 use tokio::time::sleep;
 
 use super::Story;
+use super::command::Report;
 use crate::harness::mirroring::operator::MIRROR;
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::TOPIC;
-use crate::harness::mirroring::tool::QUIET_PERIOD;
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::WAIT_TIMEOUT;
-
-const DRAIN: Drain = Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT };
 
 /// A planned failover, after which the standby has got enough transactions to fill the pipeline.
 async fn after_transactions(pair: &mut Pair) -> Story<'_> {
@@ -30,7 +27,7 @@ async fn after_transactions(pair: &mut Pair) -> Story<'_> {
         story.on_standby.end_transaction(standby).await;
     }
     story.on_standby.run(standby, 5, Duration::ZERO).await.unwrap();
-    story.command.options.drain = Some(DRAIN);
+    story.command.options.goal = Goal::ReadOnly;
     story
 }
 
@@ -79,7 +76,7 @@ fn batch_that_overtook_a_refused_one_fails_the_backfill() {
         let story = Box::pin(after_transactions(pair)).await;
         let tool = &story.command.tool;
         tool.faults.refuse(&[ApiKey::Produce], 0..usize::MAX);
-        Box::pin(story.command.run()).await.unwrap();
+        Box::pin(story.command.run()).await.unwrap_err();
         tool.faults.refuse(&[], 0..0);
 
         let partition = TopicPartition::new(TOPIC, 0);
@@ -90,11 +87,8 @@ fn batch_that_overtook_a_refused_one_fails_the_backfill() {
         let batch = BatchBuilder::new().producer(id, ProducerEpoch(0), Sequence(1));
         story.pair.source.write(&partition, batch, &[0]).await.unwrap();
 
-        let ending = Box::pin(story.command.run()).await.unwrap().ending;
-        let Ending::Failed(Error::InPartition { cause, .. }) = &ending else {
-            panic!("the missing record was not noticed: {ending:?}");
-        };
-        assert!(matches!(**cause, Error::SourceLostRecords), "{cause:?}");
+        let cause = Box::pin(story.command.failure_in_partition()).await;
+        assert!(matches!(cause, Error::SourceLostRecords), "{cause:?}");
     });
 }
 
@@ -104,31 +98,17 @@ async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
     let mut story = Box::pin(after_transactions(pair)).await;
     story.command.tool.faults.delay_markers(Duration::from_millis(600));
     let questions_expected = if choice == BacklogChoice::KeepOffsets { 2 } else { 1 };
-    let questions = Cell::new(0);
-    let is_draining = Cell::new(false);
-    let admin = story.command.tool.standby();
-    let mut backfill = story.command.open(&admin).await.unwrap();
-    let ask = async |_| {
-        questions.set(questions.get() + 1);
-        choice
-    };
-    let steps = async {
-        backfill.begin(&|| panic!("the source has no records of its own")).await?;
-        backfill.copy(ask).await?;
-        is_draining.set(true);
-        backfill.drain(DRAIN).await?;
-        backfill.hand_over().await
-    };
+    story.command.backlog_choice = choice;
+    let questions = &story.command.backlog_questions;
     let working = async {
-        while !is_draining.get() && questions.get() < 2 {
+        while story.command.phase.get() < Phase::Draining && questions.get() < 2 {
             story.on_standby.begin_transaction(&story.pair.standby).await.unwrap();
             story.on_standby.end_transaction(&story.pair.standby).await;
             sleep(Duration::from_millis(250)).await;
         }
     };
-    let (result, ()) = join!(Box::pin(steps), Box::pin(working));
-    let report = backfill.into_report(result);
-    assert!(matches!(report.ending, Ending::Complete), "{:?}", report.ending);
+    let (result, ()) = join!(Box::pin(story.command.run()), Box::pin(working));
+    let report = result.unwrap();
     assert_eq!(questions.get(), questions_expected);
     let shift = (choice == BacklogChoice::ShiftOffsets).then_some(Shift::Requested);
     assert_eq!(report.partitions[0].shift, shift);

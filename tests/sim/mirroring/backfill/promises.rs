@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use client::mirrors::backfill::{PartitionReport, Report};
+use client::mirrors::backfill::PartitionReport;
 use protocol::api::ApiKey;
 
+use super::command::Report;
 use super::{Failover, Story};
 use crate::harness::mirroring::clients::GROUPS;
 use crate::harness::mirroring::site::{Records, TOPIC};
@@ -33,7 +34,7 @@ impl Story<'_> {
                 source,
                 source_positions: source_log.log_start().0..=source_log.log_end().0,
             };
-            let mut rows = report.partitions.iter().chain(&report.finished);
+            let mut rows = report.partitions.iter();
             let row =
                 rows.find(|row| row.id.topic.as_str() == TOPIC && row.id.partition.0 == partition);
             let row = row.expect("the report has every partition");

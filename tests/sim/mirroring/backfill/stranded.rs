@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use chaos::Command as Chaos;
-use client::mirrors::backfill::{Drain, Ending, Group, Report};
 use client::mirrors::request::TopicSelector;
 use client::mirrors::verify::Verifier;
+use client::standby::failback::phase::Goal;
 use client::topic::{Pipeline, Topic};
 use protocol::api::ApiKey;
 use protocol::batch::BatchBuilder;
@@ -23,7 +23,7 @@ use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
 use crate::harness::mirroring::site_client::{SiteClient, SiteProducer, TRANSACTIONAL_ID};
-use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
+use crate::harness::mirroring::tool::FAULTS_MAX;
 use crate::harness::mirroring::workload::settled_records;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::WAIT_TIMEOUT;
@@ -116,15 +116,8 @@ async fn strand(pair: &Pair, writes: &[Write]) {
 
 fn draining_command(pair: &Pair) -> Command {
     let mut command = Command::new(pair);
-    command.options.drain = Some(Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT });
+    command.options.goal = Goal::ReadOnly;
     command
-}
-
-async fn dry_run(command: &Command) -> Report {
-    let admin = command.tool.standby();
-    let report = Box::pin(command.open(&admin).await.unwrap().dry_run()).await;
-    assert!(!matches!(report.ending, Ending::Failed(_)), "{:?}", report.ending);
-    report
 }
 
 /// Ends the active segment. Once the transaction has its marker, compaction reads its records, but
@@ -158,7 +151,7 @@ async fn two_round_trips(pair: &Pair, kills: Kills, faults_max: u64) {
         commit_during_failover(standby, &producer).await;
         write(standby, BatchBuilder::new(), base + 4).await;
         let mut command = draining_command(pair);
-        let totals = dry_run(&command).await.partitions[0].totals;
+        let totals = command.dry_run().await.partitions[0].totals;
         assert_eq!((totals.records, totals.stranded, totals.only_at_source), (3, 2, 0));
         *command.tool.faults.kill_plan() = KillPlan::new(kills);
         let time_out = async {
@@ -242,11 +235,7 @@ fn only_a_group_that_has_read_everything_resumes_behind_stranded_records() {
             standby.commit_for(GROUPS[0], 0, offset).await;
             let report = Box::pin(command.repeat(0)).await;
             assert_eq!(unread(source, GROUPS[0]).await, expected, "from {offset}");
-            assert_eq!(
-                report.groups.iter().any(Group::repeats_stranded),
-                is_named,
-                "from {offset}"
-            );
+            assert_eq!(report.repeats_stranded, is_named, "from {offset}");
         }
     });
 }
@@ -298,7 +287,7 @@ fn stranded_record_that_was_deleted_before_the_backfill_is_reported() {
         strand(pair, &INTERLEAVED).await;
         for (log_start, expected) in [(1, (2, 0)), (2, (1, 1))] {
             pair.standby.delete_records(0, log_start).await;
-            let report = dry_run(&Command::new(pair)).await.partitions.remove(0);
+            let report = Command::new(pair).dry_run().await.partitions.remove(0);
             assert_eq!((report.totals.stranded, report.offsets_expired), expected);
         }
     });

@@ -1,5 +1,5 @@
 //! A topic that an application creates on the standby during the outage. A failback creates it on
-//! Kafka, and replaces the standby's topic with a mirror of Kafka's.
+//! Kafka, and makes the standby's topic a mirror of Kafka's.
 
 use protocol::batch::BatchBuilder;
 use protocol::ids::{TopicId, TopicPartition};
@@ -20,6 +20,7 @@ const GROUP: &str = "accounting";
 
 /// The application of the new topic. Its group has always read all records but the last.
 pub struct NewTopic {
+    id: TopicId,
     acknowledged: Vec<u64>,
 }
 
@@ -27,7 +28,7 @@ impl NewTopic {
     pub async fn create(standby: &Site) -> NewTopic {
         standby.create_topic(NEW_TOPIC, 1).await;
         standby.set(TOPIC_RESOURCE, NEW_TOPIC, SETTING, SETTING_VALUE).await;
-        let mut topic = NewTopic { acknowledged: Vec::new() };
+        let mut topic = NewTopic { id: id_on(standby), acknowledged: Vec::new() };
         topic.work(standby).await;
         topic
     }
@@ -59,7 +60,7 @@ impl NewTopic {
 
     /// Both clusters have the same topic, with its setting, its records and its group's position.
     pub async fn check(&self, pair: &Pair) {
-        assert_eq!(id_on(&pair.standby), id_on(&pair.source), "the standby's topic is replaced");
+        assert_eq!(id_on(&pair.standby), self.id, "the standby's topic keeps its id");
         for (name, site) in [("Kafka", &pair.source), ("the standby", &pair.standby)] {
             let image = site.brokers()[0].host.image();
             let setting = image.configs.topic_settings(NEW_TOPIC).get(SETTING).cloned();

@@ -1,8 +1,10 @@
 //! Decides which of the groups' offsets at the source a backfill may replace.
 //!
-//! An offset that no client has committed here is only the mirror's copy, so the source's own is
-//! at least as recent. If both clusters have new offsets, only the operator can choose. Kafka does
-//! not report when an offset was committed, so "new" means that it differs from the last copy.
+//! An offset that no client has committed here is only the mirror's copy, so the source's own
+//! counts, unless it lies before that copy. The source has then lost a commit, or somebody has
+//! rewound the group, and only the operator can choose. The same holds if both clusters have new
+//! offsets. Kafka does not report when an offset was committed, so "new" means that it differs
+//! from the last copy.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +21,15 @@ const MOVED_MAX: usize = 500;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownOffsets {
     lost: Option<LostOffsets>,
+    /// How often the source has lost backfilled records.
+    losses: u32,
     /// Hashes of the groups and offsets that runs have committed there.
     moved: BTreeSet<u32>,
     /// Whether a run may have committed offsets that `moved` lacks.
     is_moving: bool,
 }
 
-/// Committed offsets that follow records which the source had lost before anything was backfilled.
+/// Committed offsets that follow records which the source has lost.
 /// They are meaningless, because other records take the place of the lost ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct LostOffsets {
@@ -47,6 +51,11 @@ pub struct Position<'a> {
     pub destination: i64,
     pub origin: OffsetOrigin,
     pub at_source: i64,
+    /// How far the group has read at the source. For a share group, that includes its last
+    /// acknowledgement, which the start offset that Kafka reports does not.
+    pub read_at_source: i64,
+    /// Where this cluster's log began at the failover.
+    pub copy_start: i64,
     /// The highest offset that a forwarded transaction can have committed, if there were any.
     pub forwarded_max: Option<i64>,
 }
@@ -65,6 +74,28 @@ impl KnownOffsets {
         }
     }
 
+    /// Notes that the source has lost the offsets from `intact_end` to `end` during a backfill.
+    pub fn note_loss(&mut self, intact_end: i64, end: i64) {
+        let earlier = self.lost.unwrap_or(LostOffsets { intact_end, highest: end });
+        let (intact_end, highest) = (earlier.intact_end.min(intact_end), earlier.highest.max(end));
+        self.lost = Some(LostOffsets { intact_end, highest });
+        self.losses = self.losses.wrapping_add(1);
+    }
+
+    /// Changes whenever backfilled records may get other offsets at the source.
+    pub fn losses(&self) -> u32 {
+        self.losses
+    }
+
+    /// The offset that the mirror has copied, if the source has fallen back behind it.
+    pub fn forgotten(&self, position: &Position<'_>) -> Option<i64> {
+        let copied = position.origin.copied_offset.min(position.destination);
+        // The mirror raises an offset to the start of its log, so the source may never have had it.
+        let is_forgotten = position.read_at_source.max(position.copy_start) < copied
+            && !self.moved.contains(&hash(position.group, position.at_source));
+        is_forgotten.then_some(copied)
+    }
+
     /// Notes that a run is about to commit offsets at the source.
     pub fn begin_move(&mut self) {
         self.is_moving = true;
@@ -80,11 +111,14 @@ impl KnownOffsets {
 
     /// The cluster whose offset counts; `None` if the operator has to choose.
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
-        let &Position { group, is_share, destination, origin, at_source, forwarded_max } =
+        let &Position { group, is_share, destination, origin, at_source, forwarded_max, .. } =
             position;
         let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
         if is_lost || self.moved.contains(&hash(group, at_source)) {
             return Some(Cluster::Standby);
+        }
+        if self.forgotten(position).is_some() {
+            return preferred;
         }
         if origin.is_copy() {
             return Some(Cluster::Source);
@@ -125,6 +159,8 @@ mod tests {
             destination: 50,
             origin,
             at_source,
+            read_at_source: at_source,
+            copy_start: 0,
             forwarded_max: Some(30),
         }
     }
@@ -140,11 +176,29 @@ mod tests {
     }
 
     #[test]
-    fn copied_offset_replaces_only_one_whose_records_the_source_has_lost() {
+    fn copied_offset_replaces_a_later_one_only_if_its_records_are_lost() {
         let mut known = KnownOffsets::default();
         [15, 30, 25].into_iter().for_each(|offset| known.note_first_seen(offset, 20));
         let is_replaced = |offset| choice(&known, false, offset) == Some(Cluster::Standby);
-        assert_eq!([5, 20, 21, 30, 31].map(is_replaced), [false, false, true, true, false]);
+        assert_eq!([10, 20, 21, 30, 31].map(is_replaced), [false, false, true, true, false]);
+        known.note_loss(25, 40);
+        let choices = [21, 40, 41].map(|offset| choice(&known, false, offset).unwrap());
+        assert_eq!(choices, [Cluster::Standby, Cluster::Standby, Cluster::Source]);
+    }
+
+    #[test]
+    fn operator_chooses_if_the_source_has_fallen_behind_the_copied_offset() {
+        let known = KnownOffsets::default();
+        let behind = position(OffsetOrigin::of_copy(10, TimestampMs::NONE), 5);
+        assert_eq!(known.forgotten(&behind), Some(10));
+        for preferred in [Cluster::Standby, Cluster::Source] {
+            assert_eq!(known.choose(&behind, Some(preferred)), Some(preferred));
+        }
+        let raised = Position { copy_start: 10, ..behind };
+        let acknowledged = Position { is_share: true, read_at_source: 10, ..behind };
+        for position in [raised, acknowledged] {
+            assert_eq!(known.choose(&position, Some(Cluster::Standby)), Some(Cluster::Source));
+        }
     }
 
     #[test]

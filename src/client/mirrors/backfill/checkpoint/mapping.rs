@@ -1,10 +1,11 @@
 //! Maps positions here to positions at the source, for applications that store their own. No I/O.
 //!
-//! The mapping has three ranges at most, however many transactions there were. To stay that small,
+//! The mapping has four ranges at most, however many transactions there were. To stay that small,
 //! it counts back from the last backfilled record as if every offset had a record. If some offsets
 //! had none, an application reads records again, but it never skips one.
 
 use super::Checkpoint;
+use crate::mirrors::backfill::groups::retries;
 
 /// The positions from `first` to `last`, and what they become at the source: either all the same
 /// position, or as many consecutive ones.
@@ -20,6 +21,12 @@ impl MappedRange {
     /// A range whose positions all become the same one.
     fn collapsed(first: i64, last: i64, position: i64) -> MappedRange {
         MappedRange { first, last, source_first: position, source_last: position }
+    }
+
+    fn cut_below(&mut self, first: i64) {
+        let count = (first - self.first).max(0);
+        self.first += count;
+        self.source_first = (self.source_first + count).min(self.source_last);
     }
 }
 
@@ -44,7 +51,15 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
         },
         MappedRange::collapsed(after_last_at_destination, checkpoint.next, checkpoint.source_end),
     ];
-    ranges.into_iter().filter(|range| range.first <= range.last).collect()
+    let mut ranges = Vec::from(ranges);
+    let first_retried = retries::first_unread(checkpoint, checkpoint.start);
+    if let Some((end, position)) = retries::end(checkpoint).zip(first_retried) {
+        // Up to the last retried record, an application must resume in front of them all.
+        ranges.iter_mut().for_each(|range| range.cut_below(end));
+        ranges.insert(0, MappedRange::collapsed(checkpoint.start, end - 1, position));
+    }
+    ranges.retain(|range| range.first <= range.last);
+    ranges
 }
 
 #[cfg(test)]
@@ -84,6 +99,17 @@ mod tests {
         assert_eq!(backfilled(11, &[(4, 11), (7, 12)], 11), [[10, 11, 13, 13]]);
         let found = backfilled(11, &[(4, 11), (7, 12), (12, 13)], 13);
         assert_eq!(found, [[10, 11, 13, 13], [12, 12, 13, 13], [13, 13, 14, 14]]);
+    }
+
+    #[test]
+    fn position_before_a_retried_record_is_mapped_to_the_sources_copy_of_it() {
+        let mut checkpoint = Checkpoint { source_end: 12, ..Checkpoint::new(10, 12) };
+        checkpoint.retried.push(super::super::Retried { offset: 11, source_offset: 10, count: 1 });
+        checkpoint.plan([10, 12]);
+        checkpoint.advance(2, 12, 14);
+        let expected = [(10, 11, 10), (12, 12, 13), (13, 13, 14)];
+        let expected = expected.map(|(first, last, to)| MappedRange::collapsed(first, last, to));
+        assert_eq!(ranges(&checkpoint), expected);
     }
 
     #[test]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use protocol::ids::TopicPartition;
 
-use super::Group;
 use super::placement::{LogStarts, Placement, Translation, place};
 use super::translate::{ShiftedOffsets, translate};
+use super::{Group, Obstacle};
 use crate::admin::group::commits::{Commit, Commits, Committer};
 use crate::admin::offsets::OffsetSpec;
 use crate::mirrors::backfill::Backfill;
@@ -27,9 +27,12 @@ struct TranslatedPartition<'a> {
 type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
 
 impl Backfill<'_> {
-    /// Places the groups that have no obstacle, and commits nothing.
+    /// Places the groups that will move once their members here have left, and commits nothing.
     pub(crate) async fn preview_moves(&self, groups: &mut [Group]) -> Result<()> {
-        let groups = movable(groups);
+        let groups = groups
+            .iter_mut()
+            .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersAtDestination)));
+        let groups = Vec::from_iter(groups);
         let translations = self.translate_commits(&groups, ShiftedOffsets::Estimate).await?;
         let previews = groups.into_iter().map(async |group| {
             let theirs = self.group_at_source(group).committed(false).await;
@@ -43,7 +46,7 @@ impl Backfill<'_> {
     /// Places the groups that have no obstacle, and commits their offsets at the source.
     pub(crate) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
         let _stage = self.events.begin(Stage::MovingGroups);
-        let groups = movable(groups);
+        let groups = Vec::from_iter(groups.iter_mut().filter(|group| group.obstacle.is_none()));
         let translations = self.translate_commits(&groups, ShiftedOffsets::LookUp).await?;
         concurrently(groups.into_iter().map(|group| self.move_group(group, &translations)))
             .await?;
@@ -102,10 +105,6 @@ impl Backfill<'_> {
     }
 }
 
-fn movable(groups: &mut [Group]) -> Vec<&mut Group> {
-    groups.iter_mut().filter(|group| group.obstacle.is_none()).collect()
-}
-
 /// Fills in the placements of a group that has the offsets `theirs` at the source.
 fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
     for (id, ours) in &group.commits {
@@ -116,10 +115,13 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
         } else if let Some(offset) = their_offset.filter(|offset| *offset < starts.source) {
             // The source's own offset must be inside its log too, or consumers reset it.
             group.left_alone.remove(id);
+            group.forgotten.remove(id);
             Translation::exact(offset)
         } else {
             continue;
         };
+        // The group has read up to a forgotten offset, even the records that the copy lacked.
+        let their_offset = their_offset.map(|offset| *group.forgotten.get(id).unwrap_or(&offset));
         group.is_inexact |= !translation.is_exact;
         group.placements.insert(id.clone(), place(checkpoint, *starts, translation, their_offset));
     }

@@ -15,11 +15,13 @@ pub struct Translation {
     pub is_exact: bool,
     /// The source has deleted at most this many backfilled records that the group has yet to read.
     pub deleted: i64,
+    /// See [`Placement::repeats_around_retries`].
+    pub repeats_around_retries: bool,
 }
 
 impl Translation {
     pub fn exact(offset: i64) -> Translation {
-        Translation { offset, is_exact: true, deleted: 0 }
+        Translation { offset, is_exact: true, deleted: 0, repeats_around_retries: false }
     }
 }
 
@@ -46,6 +48,8 @@ pub struct Placement {
     pub skips_exported: bool,
     /// Whether it has read stranded records, and resumes in front of their second copies.
     pub repeats_stranded: bool,
+    /// Whether it reads records again, because the source has retried writes in another order.
+    pub repeats_around_retries: bool,
 }
 
 /// Places a group that has the offset `theirs` at the source.
@@ -73,6 +77,7 @@ pub fn place(
         repeats_stranded: checkpoint.first_stranded.is_some_and(|first| {
             first < translation.offset && translation.offset < checkpoint.start
         }),
+        repeats_around_retries: translation.repeats_around_retries,
     }
 }
 

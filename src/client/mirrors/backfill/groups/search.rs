@@ -37,13 +37,22 @@ struct Search<'a> {
 impl Backfill<'_> {
     /// The groups that have offsets or members in the backfilled partitions now.
     pub(crate) async fn find_groups(&self, pending: PendingOffsets) -> Result<Vec<Group>> {
+        let backfilled = self.partitions.iter().map(|partition| &partition.id);
+        self.find_groups_in(backfilled.collect(), pending).await
+    }
+
+    pub(super) async fn find_groups_in(
+        &self,
+        backfilled: BTreeSet<&TopicPartition>,
+        pending: PendingOffsets,
+    ) -> Result<Vec<Group>> {
         let patterns = self.group_patterns().await?;
         let at_source = self.source.groups().await.map_err(Error::at_source)?;
         let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
         let search = Search {
             pending,
             patterns,
-            backfilled: self.partitions.iter().map(|partition| &partition.id).collect(),
+            backfilled,
             active_at_source: active_at_source.map(|listing| listing.id).collect(),
         };
         let listings = self.destination.groups().await?;
@@ -51,7 +60,7 @@ impl Backfill<'_> {
         Ok(concurrently(groups).await?.into_iter().flatten().collect())
     }
 
-    async fn group_patterns(&self) -> Result<TopicPatterns> {
+    pub(super) async fn group_patterns(&self) -> Result<TopicPatterns> {
         let settings = self.mirror_settings(&[INCLUDE_KEY, EXCLUDE_KEY]).await?;
         let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
         let patterns = TopicPatterns::new(&list(INCLUDE_KEY), &list(EXCLUDE_KEY));

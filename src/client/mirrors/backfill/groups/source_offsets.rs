@@ -10,20 +10,25 @@ use tokio::time::Instant;
 use super::{Group, Obstacle};
 use crate::admin::group::commits::Commits;
 use crate::admin::group::origins::Origins;
+use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::mirrors::backfill::Backfill;
-use crate::mirrors::backfill::checkpoint::Checkpoint;
 use crate::mirrors::backfill::checkpoint::known_offsets::Position;
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::options::Cluster;
 use crate::mirrors::backfill::report::OffsetConflict;
+use crate::mirrors::backfill::topics::log_offsets::log_offsets;
+use crate::mirrors::backfill::topics::partition::Partition;
+use crate::topic::Isolation;
 
 /// What a group's offsets here are compared with.
 struct Comparison {
     /// For each offset here, whether the mirror has copied it or a client has committed it.
     origins: Origins,
     at_source: Commits,
+    /// For a share group, how far it has read at the source, according to its lag there.
+    read_at_source: Offsets,
 }
 
 impl Backfill<'_> {
@@ -35,15 +40,15 @@ impl Backfill<'_> {
         let comparisons = Box::pin(concurrently(reads)).await?;
         self.note_offsets_before_first_backfill(&comparisons);
         let partitions = self.partitions.iter();
-        let checkpoints: BTreeMap<_, _> =
-            partitions.map(|partition| (&partition.id, &partition.checkpoint)).collect();
+        let partitions: BTreeMap<_, _> =
+            partitions.map(|partition| (&partition.id, partition)).collect();
         let preferred = self.options.preferred_offsets;
         let mut conflicts = Vec::new();
         for (group, comparison) in groups.into_iter().zip(&comparisons) {
             conflicts.extend(choose_offsets(
                 group,
                 comparison,
-                &checkpoints,
+                &partitions,
                 preferred,
                 self.forwards_transactions,
             ));
@@ -81,15 +86,28 @@ impl Backfill<'_> {
     async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
         let origins =
             self.destination.group(&group.id).of_type(&group.group_type).origins().await?;
-        let at_source = match self.group_at_source(group).committed(false).await {
-            Ok(commits) => commits,
+        let at_source = self.offsets_at_source(group).await?;
+        let mut read_at_source = Offsets::new();
+        if group.is_share_group() && !at_source.is_empty() {
+            let mut lags =
+                self.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
+            lags.retain(|id, _| group.commits.contains_key(id));
+            let ids = Vec::from_iter(lags.keys().cloned());
+            let ends = log_offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
+            let ends = ends.await.map_err(Error::at_source)?;
+            read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - lag)));
+        }
+        Ok(Comparison { origins, at_source, read_at_source })
+    }
+
+    pub(super) async fn offsets_at_source(&self, group: &Group) -> Result<Commits> {
+        match self.group_at_source(group).committed(false).await {
             // The plan reports this missing permission together with the others.
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
-                Commits::new()
+                Ok(Commits::new())
             }
-            Err(error) => return Err(Error::at_source(error)),
-        };
-        Ok(Comparison { origins, at_source })
+            result => result.map_err(Error::at_source),
+        }
     }
 
     fn note_offsets_before_first_backfill(&mut self, comparisons: &[Comparison]) {
@@ -128,30 +146,41 @@ impl Backfill<'_> {
     }
 }
 
-/// Marks the partitions in which the source's offset counts, and returns the last conflict.
+/// Marks the partitions in which the source's offset counts or is forgotten, and returns
+/// the last conflict.
 fn choose_offsets(
     group: &mut Group,
     comparison: &Comparison,
-    checkpoints: &BTreeMap<&TopicPartition, &Checkpoint>,
+    partitions: &BTreeMap<&TopicPartition, &Partition>,
     preferred: Cluster,
     forwards_transactions: bool,
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
     for (id, ours) in &group.commits {
-        let Some(theirs) = comparison.at_source.get(id) else { continue };
+        let Partition { checkpoint, failover, .. } = partitions[id];
+        let origin = comparison.origins.get(id).copied().unwrap_or_default();
+        // Without an offset there is nothing to keep, and a consumer might skip to the log's end.
+        let Some(theirs) = comparison.at_source.get(id) else {
+            group.forgotten.extend(origin.is_copy().then(|| (id.clone(), ours.offset)));
+            continue;
+        };
         let position = Position {
             group: &group.id,
             is_share: group.is_share_group(),
             destination: ours.offset,
-            origin: comparison.origins.get(id).copied().unwrap_or_default(),
+            origin,
             at_source: theirs.offset,
-            forwarded_max: forwards_transactions.then_some(checkpoints[id].start),
+            read_at_source: theirs.offset.max(*comparison.read_at_source.get(id).unwrap_or(&0)),
+            copy_start: failover.log_start_offset.unwrap_or(-1),
+            forwarded_max: forwards_transactions.then_some(checkpoint.start),
         };
-        let known = &checkpoints[id].known_offsets;
+        let known = &checkpoint.known_offsets;
         if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {
             group.left_alone.insert(id.clone());
         }
-        if known.choose(&position, None).is_none() {
+        if let Some(copied) = known.forgotten(&position) {
+            group.forgotten.insert(id.clone(), copied);
+        } else if known.choose(&position, None).is_none() {
             conflict = Some(OffsetConflict {
                 group: group.id.clone(),
                 partition: id.clone(),

@@ -7,13 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
-use std::rc::Rc;
 
-use bytes::Bytes;
 use protocol::record::Record;
 
+use super::counts::{Counts, Position};
 use super::placement::Translation;
-use crate::mirrors::backfill::checkpoint::{SEQUENCES, records_between};
+use super::retries;
+use crate::mirrors::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::records::Chunks;
@@ -32,19 +32,29 @@ pub enum ShiftedOffsets {
     Estimate,
 }
 
-/// A committed offset among the shifted records.
-struct Position {
-    offset: i64,
-    /// How many of the records that were read here lie below the offset.
-    records_before: i64,
-    /// The next record that this cluster still has.
-    next_record: Option<Rc<Record>>,
+/// What earlier translations in a partition have found, so that later ones need not read it again.
+#[derive(Default)]
+pub struct Lookups {
+    /// The checkpoint at the last translation.
+    checkpoint: Checkpoint,
+    /// The highest offset that is known to have a record between it and the divergence.
+    highest_behind: Option<i64>,
+    counts: Counts,
+    found: BTreeMap<i64, Translation>,
 }
 
-/// The result of reading the shifted records here.
-struct LocalScan {
-    positions: Vec<Position>,
-    records_read: i64,
+impl Lookups {
+    /// Forgets everything, unless the backfill has only appended records since.
+    fn advance_to(self, checkpoint: &Checkpoint) -> Lookups {
+        let layout = |one: &Checkpoint| {
+            (one.start, one.origin, one.equal_end, one.producer_ids, one.known_offsets.losses())
+        };
+        let is_valid = layout(&self.checkpoint) == layout(checkpoint)
+            && self.checkpoint.retried == checkpoint.retried
+            && self.checkpoint.next <= checkpoint.next;
+        let kept = if is_valid { self } else { Lookups::default() };
+        Lookups { checkpoint: checkpoint.clone(), ..kept }
+    }
 }
 
 /// A backfilled record at the source.
@@ -70,7 +80,8 @@ pub async fn translate(
     shifted: ShiftedOffsets,
 ) -> Result<BTreeMap<i64, Translation>> {
     let checkpoint = &partition.checkpoint;
-    let caught_up = lowest_caught_up(partition, &offsets).await?;
+    let mut lookups = partition.lookups.take().advance_to(checkpoint);
+    let caught_up = lowest_caught_up(partition, &offsets, &mut lookups).await?;
     let effective =
         |offset: i64| if offset < caught_up { offset } else { offset.max(checkpoint.start) };
     let estimate = (shifted == ShiftedOffsets::Estimate).then(|| checkpoint.tail());
@@ -79,18 +90,74 @@ pub async fn translate(
     for offset in offsets.iter().copied().map(effective) {
         if let Some(translated) = checkpoint.translate(offset).or(estimate) {
             translations.insert(offset, Translation::exact(translated));
+        } else if let Some(found) = lookups.found.get(&offset) {
+            translations.insert(offset, *found);
         } else {
             to_look_up.insert(offset);
         }
     }
-    translations.extend(Box::pin(look_up(partition, to_look_up)).await?);
+    let found = Box::pin(look_up(partition, to_look_up, &mut lookups.counts)).await?;
+    lookups.found.extend(found.iter().copied());
+    partition.lookups.set(lookups);
+    translations.extend(found);
+    Box::pin(lower_to_retries(partition, &mut translations, shifted)).await?;
     Ok(offsets.into_iter().map(|offset| (offset, translations[&effective(offset)])).collect())
+}
+
+/// Moves each group in front of the source's copies of the retried records that it has not read.
+async fn lower_to_retries(
+    partition: &Partition,
+    translations: &mut BTreeMap<i64, Translation>,
+    shifted: ShiftedOffsets,
+) -> Result<()> {
+    let checkpoint = &partition.checkpoint;
+    let Some(end) = retries::end(checkpoint) else { return Ok(()) };
+    let has_unread = translations.range(..end).next().is_some();
+    let first = if has_unread { first_backfilled(partition, end).await? } else { end };
+    for (&offset, translation) in translations {
+        let unread = retries::first_unread(checkpoint, offset);
+        if let Some(unread) = unread.filter(|unread| *unread < translation.offset) {
+            *translation = Translation::exact(unread);
+        }
+        translation.repeats_around_retries = match shifted {
+            ShiftedOffsets::LookUp => {
+                retries::repeats(checkpoint, first, offset, translation.offset)
+            }
+            ShiftedOffsets::Estimate => retries::may_repeat(checkpoint, first, offset),
+        };
+    }
+    Ok(())
+}
+
+/// The lowest offset here that may have a record to backfill, but at most `end`.
+async fn first_backfilled(partition: &Partition, end: i64) -> Result<i64> {
+    let Partition { topic, checkpoint, .. } = partition;
+    if let Some(stranded) = checkpoint.first_stranded {
+        return Ok(stranded);
+    }
+    if checkpoint.start < topic.destination.start(partition.index()).await? {
+        return Ok(checkpoint.start);
+    }
+    let mut chunks = Chunks::new(&topic.destination, partition.index(), checkpoint.start..end)
+        .with_fetch_bytes(FETCH_BYTES);
+    while let Some(chunk) = chunks.next().await? {
+        if let Some(first) =
+            chunk.iter().find(|local| !retries::contains(checkpoint, local.offset()))
+        {
+            return Ok(first.offset());
+        }
+    }
+    Ok(end)
 }
 
 /// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
 /// A group at such an offset has caught up, so it also skips the records that only the source has,
 /// and the second copies of stranded records.
-async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Result<i64> {
+async fn lowest_caught_up(
+    partition: &Partition,
+    offsets: &BTreeSet<i64>,
+    lookups: &mut Lookups,
+) -> Result<i64> {
     let destination = &partition.topic.destination;
     let index = partition.index();
     let mut caught_up = partition.checkpoint.start;
@@ -100,9 +167,11 @@ async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Res
     for &offset in offsets.range(..partition.checkpoint.start).rev() {
         let unread =
             PartitionReader::new(destination, index, offset..caught_up, Isolation::Committed);
-        if offset < destination.start(index).await?
+        if Some(offset) <= lookups.highest_behind
+            || offset < destination.start(index).await?
             || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
         {
+            lookups.highest_behind = lookups.highest_behind.max(Some(offset));
             break;
         }
         if partition.topic.is_compacted && removed_offsets(partition, offset..caught_up).await? > 0
@@ -118,18 +187,19 @@ async fn lowest_caught_up(partition: &Partition, offsets: &BTreeSet<i64>) -> Res
 async fn look_up(
     partition: &Partition,
     offsets: BTreeSet<i64>,
+    counts: &mut Counts,
 ) -> Result<Vec<(i64, Translation)>> {
     let topic = &partition.topic;
     let Some(&lowest) = offsets.first() else { return Ok(Vec::new()) };
     // Only a count of all shifted records shows whether compaction has removed some since.
     let from = if topic.is_compacted { partition.checkpoint.equal_end } else { lowest };
-    let from = from.max(topic.destination.start(partition.index()).await?);
-    let LocalScan { positions, records_read } =
-        scan_at_destination(partition, from, offsets).await?;
+    let log_start = topic.destination.start(partition.index()).await?;
+    counts.extend(partition, from, log_start).await?;
+    let positions = counts.locate(partition, offsets, log_start).await?;
     let source = SourceLog { partition, log_start: topic.source.start(partition.index()).await? };
     let searches = positions.into_iter().map(async |position| {
-        let next = source.find_next(&position, records_read).await?;
-        let may_lack_records = topic.is_compacted || position.offset < from;
+        let next = source.find_next(&position).await?;
+        let may_lack_records = topic.is_compacted || position.offset < log_start;
         let translation = if may_lack_records {
             source.step_back(&position, next).await?
         } else {
@@ -138,44 +208,6 @@ async fn look_up(
         Ok((position.offset, translation))
     });
     concurrently(searches).await
-}
-
-/// Reads the backfilled records here from the offset `from` on, and locates `offsets` among them.
-async fn scan_at_destination(
-    partition: &Partition,
-    from: i64,
-    offsets: BTreeSet<i64>,
-) -> Result<LocalScan> {
-    let backfilled = from..partition.checkpoint.next;
-    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), backfilled);
-    let mut offsets = offsets.into_iter().peekable();
-    let mut positions = Vec::new();
-    let mut records_read = 0;
-    while let Some(chunk) = chunks.next().await? {
-        for local in chunk {
-            let mut shared_copy = None;
-            while let Some(offset) = offsets.next_if(|offset| *offset <= local.offset()) {
-                let copy = shared_copy.get_or_insert_with(|| Rc::new(detached(&local.record)));
-                let next_record = Some(Rc::clone(copy));
-                positions.push(Position { offset, records_before: records_read, next_record });
-            }
-            records_read += 1;
-        }
-    }
-    for offset in offsets {
-        positions.push(Position { offset, records_before: records_read, next_record: None });
-    }
-    Ok(LocalScan { positions, records_read })
-}
-
-/// Copies what a search needs. A clone would keep the whole fetch response in memory.
-fn detached(record: &Record) -> Record {
-    Record {
-        key: record.key.as_deref().map(Bytes::copy_from_slice),
-        value: record.value.as_deref().map(Bytes::copy_from_slice),
-        headers: Vec::new(),
-        ..*record
-    }
 }
 
 /// How many of these offsets have neither a record nor a marker here any more.
@@ -205,11 +237,9 @@ struct SourceLog<'a> {
 
 impl SourceLog<'_> {
     /// Finds the source's copy of the record that a group at `position` reads next.
-    /// `records_read` is the total number of records in the local scan.
-    async fn find_next(&self, position: &Position, records_read: i64) -> Result<BackfilledRecord> {
+    async fn find_next(&self, position: &Position) -> Result<BackfilledRecord> {
         let checkpoint = &self.partition.checkpoint;
-        let unread = records_read - position.records_before;
-        let highest = checkpoint.records - unread;
+        let highest = checkpoint.records - position.unread;
         let Some(record) = position.next_record.as_deref() else {
             let translation = Translation::exact(checkpoint.tail());
             return Ok(BackfilledRecord { number: highest, translation });
@@ -280,9 +310,9 @@ impl SourceLog<'_> {
             None => return Err(Error::BackfilledRecordsMissing { from }),
         };
         let translation = Translation {
-            offset: first.translation.offset,
             is_exact: is_number_known,
             deleted: if from < self.log_start { first.number - lowest } else { 0 },
+            ..first.translation
         };
         Ok(BackfilledRecord { number: lowest, translation })
     }

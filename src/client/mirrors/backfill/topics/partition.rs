@@ -1,5 +1,6 @@
 //! What a run knows about one partition. No I/O.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 use super::topic_pair::TopicPair;
 use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::groups::translate::Lookups;
 use crate::mirrors::backfill::plan::stranded::SpanningTransactions;
 use crate::mirrors::backfill::records::BatchSize;
 use crate::mirrors::backfill::records::meter::Meter;
@@ -52,6 +54,7 @@ pub struct Partition {
     /// When this run last stored the checkpoint.
     pub saved_at: Instant,
     pub totals: Totals,
+    pub lookups: Cell<Lookups>,
 }
 
 impl Partition {
@@ -73,6 +76,7 @@ impl Partition {
             phase: BackfillPhase::Writable,
             saved_at: Instant::now(),
             totals: Totals::default(),
+            lookups: Cell::default(),
         }
     }
 

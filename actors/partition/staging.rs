@@ -1,0 +1,161 @@
+//! One replica's part in a failback: where its log comes from, and the facts about that log by
+//! which a swap is verified. It decides nothing about the swap.
+
+use protocol::batch::{self, RecordBatch};
+use protocol::ids::{LeaderEpoch, Offset};
+use raft::{MetadataImage, TopicImage};
+use storage::{Lineage, LogId, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
+use tokio::sync::oneshot;
+
+use super::reads::read_cached_first;
+use super::{PartitionShared, PartitionState};
+use crate::error::Error;
+use crate::host::Host;
+use crate::runtime::runtimes::run_blocking;
+
+const NO_LOG: Error = Error::NoReply { what: "the log" };
+
+/// The state of one replica's log. No truncation lies between any two of these facts.
+#[derive(Debug, Clone)]
+pub(crate) struct LogFacts {
+    /// The epoch in which the replica leads or follows.
+    pub leader_epoch: LeaderEpoch,
+    pub log_start: Offset,
+    /// The end of the last range that the source deleted before it was copied.
+    pub gap_end: Option<Offset>,
+    pub log_end: Offset,
+    pub high_watermark: Offset,
+    /// The last stable offset.
+    pub stable_end: Offset,
+    /// Everything below is durable; `None` unless a sync was requested.
+    pub synced_end: Option<Offset>,
+    pub bytes: u64,
+    /// False after a loss of records, damage or a failed write.
+    pub is_intact: bool,
+    /// The last batch with records that begins below the requested end.
+    pub last_batch: Option<RecordBatch>,
+}
+
+impl PartitionShared {
+    /// How its log is related to another one on this node.
+    pub(super) fn lineage(&self, image: &MetadataImage) -> Lineage {
+        let Some(topic) = image.topics.by_id(self.topic_id) else { return Lineage::None };
+        let log_of = |topic: &TopicImage| LogId {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            partition: self.partition,
+            incarnation: Some(topic.log_incarnation),
+        };
+        if let Some(start) = topic.staging_start(self.partition)
+            && let Some(live) = image.topics.by_id(topic.live_id())
+        {
+            return Lineage::Staging { live: log_of(live), divergence: start.divergence };
+        }
+        let Some((swap, partition)) = topic.swap.as_ref().zip(image.topics.partition(self.id()))
+        else {
+            return Lineage::None;
+        };
+        let staging =
+            LogId { topic: swap.staging_name.clone(), topic_id: swap.staging_id, ..log_of(topic) };
+        Lineage::Swapped { staging, verified_end: partition.history.verified_end }
+    }
+
+    /// Describes its log, after making it durable if `sync` is set. With `end`, that includes the
+    /// last batch below this offset.
+    ///
+    /// # Errors
+    /// The replica does not serve, its disk fails, or its role or its records change meanwhile.
+    pub(crate) async fn inspect_log(
+        &self,
+        host: &Host,
+        sync: bool,
+        end: Option<Offset>,
+    ) -> Result<LogFacts, Error> {
+        let view = self.view().ok_or(NO_LOG)?;
+        let (serving, truncations) = (view.serving(), view.truncations());
+        if serving.role == ServingRole::Offline {
+            return Err(NO_LOG);
+        }
+        let synced_end = if sync { Some(self.sync_log(host).await?) } else { None };
+        // The bounds come first, so that the batch is read from a log that has reached them.
+        let mut facts = LogFacts {
+            leader_epoch: serving.leader_epoch,
+            stable_end: view.last_stable_offset(),
+            high_watermark: view.high_watermark(),
+            log_end: view.log_end(),
+            gap_end: view.gaps().last().map(|gap| gap.end),
+            log_start: view.log_start(),
+            synced_end,
+            bytes: view.size_in_bytes(),
+            is_intact: view.loss().is_none() && view.repair_start().is_none() && !view.is_closed(),
+            last_batch: None,
+        };
+        if let Some(end) = end {
+            let read = move |view: &ReadView, mode| last_batch_below(view, end, mode);
+            facts.last_batch = read_cached_first(&view, read).await?;
+        }
+        if (view.serving(), view.truncations()) != (serving, truncations) {
+            return Err(storage::Error::Contended { truncations: view.truncations() }.into());
+        }
+        Ok(facts)
+    }
+
+    async fn sync_log(&self, host: &Host) -> Result<Offset, Error> {
+        let (sender, receiver) = oneshot::channel();
+        host.log_dir()?.sync(self.log_id(), Box::new(move |synced| drop(sender.send(synced))));
+        Ok(receiver.await.map_err(|_| NO_LOG)??)
+    }
+
+    /// Estimates the disk space that a staging log of this live replica will take.
+    ///
+    /// # Errors
+    /// The log is not open, or cannot be read.
+    pub(crate) async fn staging_bytes(&self, divergence: Offset) -> Result<u64, Error> {
+        let view = self.view().ok_or(NO_LOG)?;
+        Ok(run_blocking(move || view.staging_bytes(divergence)).await.map_err(|_| NO_LOG)??)
+    }
+}
+
+impl PartitionState {
+    /// Raises the high watermark to the end that a swap has verified on this replica. After a
+    /// crash the log may have an older one, and a failover must keep all those records.
+    pub(super) fn commit_verified_records(&self) {
+        let (image, me) = (self.host.image(), self.host.node_id());
+        if let Some(partition) = image.topics.partition(self.shared.id())
+            && partition.history.is_swapped
+            && (partition.is_in_sync(me) || partition.eligibility.elr.contains(&me))
+            && self.shared.is_current(&image)
+        {
+            let end = partition.history.verified_end;
+            self.lease.view.advance_high_watermark(self.lease.incarnation, end);
+        }
+    }
+}
+
+/// The free space of this node's disk that staging logs may use.
+///
+/// # Errors
+/// The log directory is not open, or its disk fails.
+pub(crate) async fn available_bytes(host: &Host) -> Result<u64, Error> {
+    let (disk, path) = host.log_dir().map(|logs| (logs.disk().clone(), logs.path().to_owned()))?;
+    let measure = move || {
+        let free = disk.free_bytes(&path);
+        free.map_err(|error| storage::Error::io("free space check", &path, &error))
+    };
+    let free = run_blocking(measure).await.map_err(|_| NO_LOG)??;
+    Ok(free.saturating_sub(WritePriority::Staging.refused_below()))
+}
+
+fn last_batch_below(
+    view: &ReadView,
+    end: Offset,
+    mode: ReadMode,
+) -> Result<Option<RecordBatch>, storage::Error> {
+    let offsets = view.log_start()..end.min(view.log_end());
+    if offsets.is_empty() {
+        return Ok(None);
+    }
+    let Some(first) = view.last_records(&offsets, mode)? else { return Ok(None) };
+    let read = view.read(first, 1, ReadUpTo::LogEnd, true, mode)?;
+    batch::split(read.bytes).next().transpose().map_err(storage::Error::invalid)
+}

@@ -1,0 +1,95 @@
+//! Keeps the replicas of staging topics and their live topics in step with the image. The log
+//! directory seeds a log, or takes one over, when the replica requests its lease.
+//!
+//! Everything here depends on the image alone, so a node that was down, or that installs a
+//! snapshot, does the same as one that replays each record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use raft::{MetadataImage, TopicImage};
+use storage::LogId;
+use storage::lease::is_damaged_id;
+
+use super::{ReplicasState, delete_log};
+
+impl ReplicasState {
+    /// Does what must precede the lease of a replica. A seed needs the live log. A takeover needs
+    /// the replicas of both earlier logs to have ended, so that neither requests a lease again.
+    pub(super) fn prepare_related_replicas(
+        &mut self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+    ) {
+        let Some(topic) = image.topics.by_id(id.topic_id) else { return };
+        if topic.is_staging() && !self.shared.contains_key(&id) {
+            self.reconcile(image, TopicIdPartition { topic_id: topic.live_id(), ..id }, true);
+        }
+        if let Some(swap) = &topic.swap {
+            for topic_id in [swap.staging_id, topic.id] {
+                let earlier = TopicIdPartition { topic_id, ..id };
+                if self.shared.get(&earlier).is_some_and(|shared| !shared.is_current(image)) {
+                    self.remove(image, earlier, true);
+                }
+            }
+        }
+    }
+
+    /// Deletes the staging logs that belong neither to a replica nor to a swap. They only copy the
+    /// source, so they are never kept as strays.
+    pub(super) fn delete_dropped_staging_logs(&self) {
+        let Ok(log_dir) = self.host.log_dir() else { return };
+        let host = Arc::downgrade(&self.host);
+        let listed = move |logs: Result<Vec<LogId>, storage::Error>| {
+            // If the directory is closed, the next start deletes them.
+            let (Ok(logs), Some(host)) = (logs, host.upgrade()) else { return };
+            let Ok(log_dir) = host.log_dir() else { return };
+            for log in dropped(&host.image(), logs, host.node_id()) {
+                delete_log(&log_dir, log);
+            }
+        };
+        log_dir.list(raft::is_staging_name, Box::new(listed));
+    }
+}
+
+/// Those of a broker's staging logs that it no longer needs.
+fn dropped(image: &MetadataImage, mut logs: Vec<LogId>, me: NodeId) -> Vec<LogId> {
+    if logs.is_empty() {
+        return logs;
+    }
+    let staged = image.topics.staging_topics().map(|topic| (&topic.name, (topic.id, topic)));
+    let swapped = image.topics.iter().filter_map(|topic| {
+        topic.swap.as_ref().map(|swap| (&swap.staging_name, (swap.staging_id, topic)))
+    });
+    let owners: BTreeMap<_, _> = staged.chain(swapped).collect();
+    logs.retain(|log| {
+        !owners.get(&log.topic).is_some_and(|(id, topic)| {
+            let may_have_id =
+                [TopicId::ZERO, *id].contains(&log.topic_id) || is_damaged_id(log.topic_id, *id);
+            may_have_id && is_replica(topic, log.partition, me)
+        })
+    });
+    logs
+}
+
+/// Whether the rules for deleted and stray logs must leave a log alone: it is a staging log, or
+/// the takeover of one deals with it. After a power cut in a takeover, the directory with the live
+/// name may still record the id of the staging topic.
+pub(super) fn is_left_to_swap(image: &MetadataImage, log: &LogId, me: NodeId) -> bool {
+    if raft::is_staging_name(&log.topic) {
+        return true;
+    }
+    let Some(topic) = image.topics.by_name(&log.topic) else { return false };
+    let Some(swap) = &topic.swap else { return false };
+    let is_replaced =
+        log.topic_id == topic.id && log.incarnation.is_some_and(|it| topic.has_replaced(it));
+    (is_replaced || log.topic_id == swap.staging_id) && is_replica(topic, log.partition, me)
+}
+
+fn is_replica(topic: &TopicImage, partition: PartitionIndex, me: NodeId) -> bool {
+    topic.partitions.get(&partition).is_some_and(|partition| partition.is_replica(me))
+}
+
+#[cfg(test)]
+mod tests;

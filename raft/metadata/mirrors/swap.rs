@@ -1,0 +1,238 @@
+//! The swap, with which a failback ends: in one log entry, the live topics take over the logs of
+//! their staging topics, and mirror again.
+//!
+//! A broker has verified the staging replicas. That result holds for as long as the staging
+//! partition's epoch is unchanged, because a truncation, an election and a replica's loss of
+//! records all raise it. The checkpoints' versions show that no client has written since the
+//! backfill, and the seal's number that no group has moved since its position was translated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mirror::positions::Translation;
+use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap};
+use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
+
+use super::staging::{active_state, check_checkpoints, check_read_only};
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{
+    Eligibility, LogSwap, MetadataRecord, MirrorHistory, MirrorPartitionStarted,
+    MirrorPartitionStopped, MirrorSourceTopicId, MirrorStop, MirrorTopicState, PartitionChange,
+    Staging, Swap, SwapRecord, Truncation, TruncationCause,
+};
+
+/// A live topic with its staging topic.
+#[derive(Clone, Copy, Debug)]
+pub struct StagedTopic<'a> {
+    pub live: &'a TopicImage,
+    pub staged: &'a TopicImage,
+    staging: &'a Staging,
+}
+
+impl PartitionImage {
+    /// Whether a staging replica can be verified: it is in sync, and has no truncation ahead.
+    pub fn can_be_swapped_in(&self, broker: NodeId) -> bool {
+        self.is_healthy(broker)
+            && (self.leader == Some(broker) || self.truncation_cause(broker).is_none())
+    }
+}
+
+impl MetadataImage {
+    /// Swaps all staged topics of a mirror. A repeated request succeeds. `now` is the wall time.
+    ///
+    /// # Errors
+    /// No such mirror (137); the run is fenced (95); a verification is missing or outdated (74);
+    /// an invalid translation or end (42).
+    pub fn decide_swap_mirror_topics(
+        &self,
+        request: &SwapMirrorTopicsRequest,
+        now: TimestampMs,
+    ) -> Result<Decision<SwapMirrorTopicsResponse>, Error> {
+        self.check_mirroring_enabled()?;
+        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let mut records = Vec::new();
+        if !self.has_swapped(request) {
+            for (topic, requested) in
+                self.topics_to_swap(request)?.into_iter().zip(&request.topics)
+            {
+                records.extend(self.swap_topic(&mirror, topic, requested, now)?);
+            }
+        }
+        Ok(Decision::new(records, SwapMirrorTopicsResponse::default()))
+    }
+
+    /// Whether the request has been carried out, and no failover has followed.
+    pub fn has_swapped(&self, request: &SwapMirrorTopicsRequest) -> bool {
+        request.topics.iter().all(|requested| {
+            self.topics.by_name(&requested.topic_name).is_some_and(|topic| {
+                topic.swap.as_ref().is_some_and(|swap| swap.run_id == request.run_id)
+                    && topic.is_active_in(&request.mirror_name)
+            })
+        })
+    }
+
+    /// The topics of a request, in its order. Each has as many partitions as the request says.
+    ///
+    /// # Errors
+    /// They are not the mirror's sealed topics, or their seal or checkpoints have changed (95).
+    pub fn topics_to_swap(
+        &self,
+        request: &SwapMirrorTopicsRequest,
+    ) -> Result<Vec<StagedTopic<'_>>, Error> {
+        let mut remaining =
+            BTreeSet::from_iter(self.staging_topics_of(&request.mirror_name).map(|(it, _)| it.id));
+        let mut topics = Vec::new();
+        for requested in &request.topics {
+            let topic = self.staged_topic(&requested.topic_name).ok_or(Error::StagingFenced)?;
+            let is_current = topic.staging.is_sealed
+                && topic.staging.seal_number == request.seal_number
+                && topic.staging.run_id == request.run_id;
+            if !is_current || !remaining.remove(&topic.staged.id) {
+                return Err(Error::StagingFenced);
+            }
+            check_checkpoints(
+                topic.live,
+                requested.partitions.iter().map(|it| it.checkpoint_version),
+            )?;
+            check_read_only(topic.live)?;
+            topics.push(topic);
+        }
+        if remaining.is_empty() { Ok(topics) } else { Err(Error::StagingFenced) }
+    }
+
+    /// A topic by name, if it has a staging topic.
+    pub fn staged_topic(&self, name: &str) -> Option<StagedTopic<'_>> {
+        let live = self.topics.by_name(name)?;
+        let staged = self.topics.staging_of(live.id)?;
+        Some(StagedTopic { live, staged, staging: staged.staging.as_deref()? })
+    }
+
+    fn swap_topic(
+        &self,
+        mirror: &MirrorName,
+        topic: StagedTopic<'_>,
+        requested: &TopicToSwap,
+        now: TimestampMs,
+    ) -> Result<Vec<MetadataRecord>, Error> {
+        let StagedTopic { live, staged, staging } = topic;
+        assert!(staged.log_incarnation > live.log_incarnation, "incarnations only grow");
+        let (topic_id, source_id) = (live.id, staging.source_id);
+        let swap = Swap {
+            staging_id: staged.id,
+            staging_name: staged.name.clone(),
+            first_incarnation: live.first_incarnation(),
+            run_id: staging.run_id,
+        };
+        let state = MirrorTopicState {
+            keeps_local_records: true,
+            ..active_state(topic_id, mirror, staged.log_incarnation)
+        };
+        let mut records = Vec::from_iter(self.staging_removal(topic_id));
+        records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
+        records.push(MetadataRecord::MirrorTopicState(state));
+        if source_id != self.mirrors.source_topic_id(topic_id) {
+            records.push(MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId {
+                topic_id,
+                source_id,
+            }));
+        }
+        for ((&partition, old), requested) in live.partitions.iter().zip(&requested.partitions) {
+            let stop = old.stop.last().expect("a partition with a checkpoint has a stop");
+            let stop = MirrorStop { backfill: None, ..MirrorStop::clone(stop) };
+            records.extend([
+                topic
+                    .history_after_swap(partition, requested, now)?
+                    .into_record(topic_id, partition),
+                MetadataRecord::PartitionChange(self.swap_replicas(topic, partition, requested)?),
+                MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {
+                    topic_id,
+                    partition,
+                    stop,
+                }),
+                MetadataRecord::MirrorPartitionStarted(MirrorPartitionStarted {
+                    topic_id,
+                    partition,
+                }),
+            ]);
+        }
+        Ok(records)
+    }
+
+    /// The new log has records that were acknowledged here, so only verified replicas may lead. No
+    /// other is eligible or a survivor, or can replace a leader, until it has joined the ISR.
+    fn swap_replicas(
+        &self,
+        topic: StagedTopic<'_>,
+        partition: PartitionIndex,
+        requested: &PartitionToSwap,
+    ) -> Result<PartitionChange, Error> {
+        let (old, new) = (topic.live.partition(partition)?, topic.staged.partition(partition)?);
+        let verification = &requested.verification;
+        let mut isr = new.isr.clone();
+        isr.retain(|id| {
+            verification.replicas.contains(&id.0)
+                && new.can_be_swapped_in(*id)
+                && self.cluster.is_active(*id)
+        });
+        let is_verified = verification.staging_id == topic.staged.id.0
+            && verification.partition_epoch == new.partition_epoch.0
+            && new.leader.is_some_and(|leader| isr.contains(&leader))
+            && isr.len() >= self.min_isr(topic.live, old);
+        if !is_verified {
+            return Err(Error::StagingNotVerified { topic: topic.live.name.clone(), partition });
+        }
+        let unverified = new.replicas.iter().filter(|id| !isr.contains(id));
+        let eligibility = Eligibility {
+            may_truncate: unverified.map(|id| (*id, TruncationCause::Mirror)).collect(),
+            emptied: new.eligibility.emptied.clone(),
+            ..Eligibility::default()
+        };
+        Ok(PartitionChange {
+            replicas: Some(new.replicas.clone()),
+            isr: Some(isr),
+            eligibility: Some(eligibility),
+            leader: Some(new.leader),
+            min_leader_epoch: Some(new.leader_epoch),
+            reassignment: Some(new.reassignment.clone()),
+            ..PartitionChange::new(topic.live.id, partition)
+        })
+    }
+}
+
+impl StagedTopic<'_> {
+    fn history_after_swap(
+        self,
+        partition: PartitionIndex,
+        requested: &PartitionToSwap,
+        now: TimestampMs,
+    ) -> Result<MirrorHistory, Error> {
+        let (old, new) = (self.live.partition(partition)?, self.staged.partition(partition)?);
+        let start = self.staged.staging_start(partition).expect("each partition has a start");
+        let end = Offset(requested.end_offset);
+        let has_backfilled = old.backfill().is_some_and(|it| it.backfilled.source_end <= end);
+        let translation = Translation::decode(&requested.translation)
+            .filter(|translation| has_backfilled && translation.highest_offset() <= end.0)
+            .ok_or(Error::MalformedStaging)?;
+        let offset = start.divergence.min(Offset(translation.equal_end()));
+        let verification = &requested.verification;
+        let leader_epoch = LeaderEpoch(old.leader_epoch.max(new.leader_epoch).0.saturating_add(1));
+        let swap = Truncation {
+            number: old.history.last_truncation().saturating_add(1),
+            offset,
+            leader_epoch: if offset == start.divergence {
+                LeaderEpoch(verification.last_common_epoch)
+            } else {
+                LeaderEpoch::NONE
+            },
+            first_discarded_epoch: LeaderEpoch(verification.first_discarded_epoch),
+            last_discarded_epoch: old.leader_epoch,
+            time: now,
+            swap: Some(LogSwap { translation: Arc::new(translation), leader_epoch }),
+        };
+        Ok(old.history.after_swap(&new.history, swap, end))
+    }
+}

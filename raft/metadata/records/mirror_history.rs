@@ -1,0 +1,92 @@
+//! What is recorded of the past of a mirror partition's log.
+
+use std::sync::Arc;
+
+use mirror::positions::Translation;
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+
+use super::SurvivorElection;
+
+/// The new history of a mirror partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPartitionHistory {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// The partition's index in it.
+    pub partition: PartitionIndex,
+    /// Replaces the earlier history.
+    pub history: MirrorHistory,
+}
+
+/// What mirroring has done to a partition, across leaders, stops and mirrors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorHistory {
+    /// The latest truncations, oldest first. A stop counts as one at the log end: the log may have
+    /// lost records, or its copy may have begun again.
+    pub truncations: Vec<Truncation>,
+    /// The wall time of the last stop; `NONE` without one.
+    pub stopped_at: TimestampMs,
+    /// Whether the offsets of the source's groups were copied since then. Not recorded for a
+    /// partition that was never writable.
+    pub has_copied_offsets: bool,
+    /// A recent wall time at which the partition was fetched; only kept for compacted topics.
+    pub fetched_at: TimestampMs,
+    /// Whether the source may have removed tombstones and transaction markers before they were
+    /// copied.
+    pub may_lack_tombstones: bool,
+    /// Where the copy begins, if it was started late; otherwise 0.
+    pub copy_start: Offset,
+    /// The last election of a replica that may have lacked copied records.
+    pub survivor_election: Option<SurvivorElection>,
+    /// Whether the log came from a staging topic after the last stop, which therefore says nothing
+    /// about it.
+    pub is_swapped: bool,
+    /// How far the last swap found the log committed and synced; 0 without a swap. Clients were
+    /// promised the records below, although they are copies. Later truncations lower it.
+    pub verified_end: Offset,
+}
+
+impl Default for MirrorHistory {
+    fn default() -> Self {
+        Self {
+            truncations: Vec::new(),
+            stopped_at: TimestampMs::NONE,
+            has_copied_offsets: false,
+            fetched_at: TimestampMs::NONE,
+            may_lack_tombstones: false,
+            copy_start: Offset::ZERO,
+            survivor_election: None,
+            is_swapped: false,
+            verified_end: Offset::ZERO,
+        }
+    }
+}
+
+/// A point from which the offsets of a mirror partition were given to other records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Truncation {
+    /// Counts the partition's truncations from 1.
+    pub number: i32,
+    /// The log end afterwards.
+    pub offset: Offset,
+    /// The epoch of the record before it; `NONE` if unknown.
+    pub leader_epoch: LeaderEpoch,
+    /// The lowest leader epoch of the discarded records; `NONE` without any.
+    pub first_discarded_epoch: LeaderEpoch,
+    /// The highest one.
+    pub last_discarded_epoch: LeaderEpoch,
+    /// The wall time at which the leader announced it; `NONE` for a stop.
+    pub time: TimestampMs,
+    /// Set if a failback has swapped the log. `offset` is then where the two logs diverge.
+    pub swap: Option<LogSwap>,
+}
+
+/// What the swap of a partition's log means for the groups that read it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSwap {
+    /// Where they resume in the new log.
+    pub translation: Arc<Translation>,
+    /// The partition's leader epoch after the swap.
+    pub leader_epoch: LeaderEpoch,
+}

@@ -1,0 +1,161 @@
+//! Chooses which records to compare in order to find where two logs diverge within a leader epoch.
+//! Mirrors and backfills both use it, so they agree on the divergence. The caller reads the logs.
+
+use std::ops::Range;
+
+use protocol::ids::Offset;
+
+use super::Overlap;
+
+/// How much further back each probe goes, if compaction has removed the last records.
+const STEP: i64 = 16;
+
+/// A search among the offsets that two logs have in a leader epoch of the same number. It compares
+/// the last records first, and bisects the offsets only if those differ.
+#[derive(Clone, Debug)]
+pub struct Search {
+    /// The offsets that are still in question.
+    offsets: Range<Offset>,
+    next_probe: Offset,
+    finding: Finding,
+}
+
+/// What to compare next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    /// Where to read the other log.
+    pub from: Offset,
+    /// Records at other offsets do not count.
+    pub offsets: Range<Offset>,
+}
+
+/// The result of a probe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// The result of the first batch that has an offset in common with our log.
+    pub overlap: Overlap,
+    /// The offsets of the first batch that was read, if any. No later probe reads it again.
+    pub first_batch: Option<Range<Offset>>,
+}
+
+/// What a search has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// The last record that both logs have is the same, or compaction has left them none.
+    Same,
+    /// The other log has deleted the records that would decide.
+    Deleted,
+    /// The last record that both logs have differs.
+    Different {
+        /// The end of the common records; `None` if the logs do not begin the epoch alike.
+        common_end: Option<Offset>,
+    },
+}
+
+impl Search {
+    /// Begins a search among these offsets.
+    #[must_use]
+    pub fn new(offsets: Range<Offset>) -> Search {
+        let next_probe = Offset(offsets.end.0.saturating_sub(1));
+        Search { offsets, next_probe, finding: Finding::Same }
+    }
+
+    /// The next probe; `None` once the finding is final.
+    #[must_use]
+    pub fn probe(&self) -> Option<Probe> {
+        let from = self.next_probe;
+        let start = if self.has_found_difference() { from } else { self.offsets.start };
+        (!self.offsets.is_empty()).then_some(Probe { from, offsets: start..self.offsets.end })
+    }
+
+    /// Takes the result of the probe; `None` if its offset is outside the other log.
+    pub fn record(&mut self, sample: Option<Sample>) {
+        if self.has_found_difference() {
+            return self.bisect(sample);
+        }
+        let Range { start, end } = self.offsets;
+        match sample.map(|sample| sample.overlap) {
+            None => (self.finding, self.offsets) = (Finding::Deleted, end..end),
+            Some(Overlap::Nothing) if self.next_probe > start => {
+                let distance = end.since(self.next_probe).saturating_mul(STEP);
+                self.next_probe = start.max(Offset(end.0.saturating_sub(distance)));
+            }
+            Some(Overlap::Same | Overlap::Nothing) => self.offsets = end..end,
+            Some(Overlap::Different) => {
+                self.finding = Finding::Different { common_end: None };
+                // This probe settles the usual case: two epochs that only share their number.
+                self.next_probe = start;
+            }
+        }
+    }
+
+    /// What has been found so far.
+    #[must_use]
+    pub fn finding(&self) -> Finding {
+        self.finding
+    }
+
+    /// Whether the logs differ. The remaining probes only find out where that begins.
+    #[must_use]
+    pub fn has_found_difference(&self) -> bool {
+        matches!(self.finding, Finding::Different { .. })
+    }
+
+    fn bisect(&mut self, sample: Option<Sample>) {
+        let probe = self.next_probe;
+        let batch = sample.as_ref().and_then(|sample| sample.first_batch.clone());
+        let batch = batch.filter(|batch| batch.contains(&probe)).unwrap_or(probe..probe.next());
+        match sample.map(|sample| sample.overlap) {
+            None => self.offsets.start = batch.end,
+            Some(Overlap::Same) => {
+                self.offsets.start = batch.end.min(self.offsets.end);
+                self.finding = Finding::Different { common_end: Some(self.offsets.start) };
+            }
+            Some(Overlap::Different | Overlap::Nothing) => self.offsets.end = batch.start,
+        }
+        self.next_probe = Offset(self.offsets.start.0.midpoint(self.offsets.end.0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Searches 16 batches of 1,000 records. Returns the finding and the number of probes.
+    fn search(overlap_of_batch: impl Fn(i64) -> Option<Overlap>) -> (Finding, usize) {
+        let (mut search, mut probes) = (Search::new(Offset(0)..Offset(16_000)), 0);
+        while let Some(Probe { from, .. }) = search.probe() {
+            let batch = from.0 / 1_000;
+            let first_batch = Some(Offset(batch * 1_000)..Offset((batch + 1) * 1_000));
+            search.record(overlap_of_batch(batch).map(|overlap| Sample { overlap, first_batch }));
+            probes += 1;
+        }
+        (search.finding(), probes)
+    }
+
+    #[test]
+    fn equal_or_deleted_logs_need_one_probe() {
+        assert_eq!(search(|_| Some(Overlap::Same)), (Finding::Same, 1));
+        assert_eq!(search(|_| None), (Finding::Deleted, 1));
+    }
+
+    #[test]
+    fn divergence_is_found_by_bisecting_batches_instead_of_offsets() {
+        for common in 0..16 {
+            let (finding, probes) = search(|batch| {
+                Some(if batch < common { Overlap::Same } else { Overlap::Different })
+            });
+            let common_end = (common > 0).then_some(Offset(common * 1_000));
+            assert_eq!(finding, Finding::Different { common_end });
+            assert!(probes <= 6, "{probes} probes for {common} common batches");
+        }
+    }
+
+    #[test]
+    fn earlier_records_decide_if_compaction_has_removed_the_last() {
+        let (finding, _) =
+            search(|batch| Some(if batch < 3 { Overlap::Different } else { Overlap::Nothing }));
+        assert_eq!(finding, Finding::Different { common_end: None });
+        assert_eq!(search(|_| Some(Overlap::Nothing)).0, Finding::Same);
+    }
+}

@@ -1,0 +1,192 @@
+//! Creates, opens and deletes the logs of a directory, and grants their leases.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use protocol::ids::{MirrorIncarnation, TimestampMs, TopicId};
+
+use super::takeovers::Takeover;
+use super::{DELETE_SUFFIX, Writer};
+use crate::background::Job;
+use crate::command::{Command, LeaseRequest};
+use crate::config::LogConfig;
+use crate::error::Error;
+use crate::lease::{Lease, Lineage, is_damaged_id};
+use crate::log_id::LogId;
+use crate::partition_log::PartitionLog;
+use crate::strays;
+
+impl Writer {
+    pub(super) fn on_lease(&mut self, lease: LeaseRequest) {
+        match lease.lineage.clone() {
+            Lineage::None => self.grant(lease),
+            Lineage::Staging { live, divergence } => self.lease_seeded(lease, &live, divergence),
+            Lineage::Swapped { staging, verified_end } => {
+                self.lease_swapped(Takeover { lease, staging, verified_end });
+            }
+        }
+    }
+
+    /// Grants a lease. A log that closed itself is recovered first.
+    pub(super) fn grant(&mut self, LeaseRequest { id, config, lineage, reply }: LeaseRequest) {
+        let slot = match self.slot_for(&id, &config) {
+            Ok(slot) => slot,
+            Err(error) => return reply(Err(error)),
+        };
+        let log = self.logs[slot].as_mut().expect("a named slot holds a log");
+        if log.closed_because().is_some() {
+            let recovery = log.recovery(slot, config.clone());
+            let lease = Box::new(LeaseRequest { id, config, lineage, reply });
+            self.waiting.insert(slot, vec![Command::Lease(lease)]);
+            self.start(Job::Recover(Box::new(recovery)));
+            return;
+        }
+        if lineage != Lineage::None
+            && let Err(error) = log.record_incarnation()
+        {
+            return reply(Err(error));
+        }
+        log.config = config;
+        self.sync_timers.watch(slot, log);
+        self.last_number += 1;
+        log.view.begin_incarnation(self.last_number);
+        let view = Arc::clone(&log.view);
+        reply(Ok(Lease { id, incarnation: self.last_number, view, slot }));
+    }
+
+    /// Finds or creates the log for a lease.
+    pub(super) fn slot_for(&mut self, id: &LogId, config: &LogConfig) -> Result<usize, Error> {
+        self.finish_deletion(id)?;
+        let slot = match self.slots.get(&id.key()) {
+            Some(slot) => *slot,
+            None => self.create(id, config)?,
+        };
+        let log = self.logs[slot].as_mut().expect("a named slot holds a log");
+        let found = log.id.topic_id;
+        let is_unknown = found == TopicId::ZERO || is_damaged_id(found, id.topic_id);
+        // A truncated `partition.metadata` may have lost only its last line.
+        let is_unnumbered = found == id.topic_id && log.id.incarnation.is_none();
+        if is_unknown || (is_unnumbered && id.incarnation.is_some()) {
+            log.adopt(id)?;
+        }
+        if !log.id.is_same_log(id) {
+            let of = |id: &LogId| (id.topic_id, id.incarnation.unwrap_or(MirrorIncarnation::NONE));
+            let (found, requested) = (of(&log.id), of(id));
+            return Err(Error::OtherTopic { log: id.to_string(), found, requested });
+        }
+        Ok(slot)
+    }
+
+    fn create(&mut self, id: &LogId, config: &LogConfig) -> Result<usize, Error> {
+        if self.removed.contains(&id.key()) {
+            self.write_checkpoints()?;
+        }
+        let log = PartitionLog::create(
+            &self.files,
+            &self.path,
+            id.clone(),
+            config.clone(),
+            self.missing.get(&id.key()).copied(),
+        )?;
+        self.missing.remove(&id.key());
+        Ok(self.add(log))
+    }
+
+    /// Gives a log a slot.
+    pub(super) fn add(&mut self, log: PartitionLog) -> usize {
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.logs.push(None);
+            self.logs.len() - 1
+        });
+        self.slots.insert(log.id.key(), slot);
+        self.logs[slot] = Some(log);
+        slot
+    }
+
+    pub(super) fn free(&mut self, id: &LogId, slot: usize) {
+        self.slots.remove(&id.key());
+        self.logs[slot] = None;
+        self.free_slots.push(slot);
+    }
+
+    pub(super) fn delete(&mut self, id: &LogId) -> Result<(), Error> {
+        self.cancel_seed(id);
+        self.missing.remove(&id.key());
+        self.removed.insert(id.key());
+        let Some(slot) = self.slots.get(&id.key()).copied() else { return Ok(()) };
+        let log = self.logs[slot].as_ref().expect("a named slot holds a log");
+        if !log.id.is_same_log(id) && id.topic_id != TopicId::ZERO {
+            return Ok(());
+        }
+        // Not while a compaction renames files there.
+        let sealed = log.sealed_lock();
+        let _sealed = sealed.lock();
+        log.view.set_deleted();
+        let delay_ms = log.config.file_delete_delay_ms;
+        let from = log.directory();
+        let to = self.deleted_directory(id);
+        let disk = self.files.disk.clone();
+        // Keep the slot until the rename succeeds, or a successor would find the old files.
+        disk.rename(&from, &to).map_err(|error| Error::io("rename", &from, &error))?;
+        self.free(id, slot);
+        self.sync_directory()?;
+        self.deleted.push((to, delay_ms));
+        Ok(())
+    }
+
+    /// Deletes the existing log of `id`'s name if an earlier attempt failed, or if its topic was
+    /// recreated without a command to delete the log.
+    pub(super) fn finish_deletion(&mut self, id: &LogId) -> Result<(), Error> {
+        let log = self.log_named(id);
+        let is_over =
+            |log: &&PartitionLog| log.view.is_deleted() || log.id.is_earlier_incarnation(id);
+        match log.filter(is_over).map(|log| log.id.clone()) {
+            Some(deleted) => self.delete(&deleted),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn set_aside(&mut self, id: &LogId, now: TimestampMs) -> Result<(), Error> {
+        let Some(slot) = self.slots.get(&id.key()).copied() else { return Ok(()) };
+        let log = self.logs[slot].as_ref().expect("a named slot holds a log");
+        if !log.id.is_same_log(id) {
+            return Ok(());
+        }
+        let sealed = log.sealed_lock();
+        let _sealed = sealed.lock();
+        strays::set_aside(&self.files.disk, &self.path, &log.directory(), id, now)?;
+        self.removed.insert(id.key());
+        self.checkpoints_due = true;
+        log.view.set_deleted();
+        self.free(id, slot);
+        Ok(())
+    }
+
+    pub(super) fn list(&self, has_topic: fn(&str) -> bool) -> Vec<LogId> {
+        let seeded = self.seeds.values().map(|seed| &seed.leases[0].id);
+        let known = self.logs.iter().flatten().map(|log| &log.id).chain(seeded).cloned();
+        let missing = self.missing.keys().map(|log| LogId {
+            topic: log.topic.clone(),
+            topic_id: TopicId::ZERO,
+            partition: log.partition,
+            incarnation: None,
+        });
+        known.chain(missing).filter(|log| has_topic(&log.topic)).collect()
+    }
+
+    /// The log that has the name of `id`, whichever topic it belongs to.
+    pub(super) fn log_named(&self, id: &LogId) -> Option<&PartitionLog> {
+        self.logs[*self.slots.get(&id.key())?].as_ref()
+    }
+
+    /// An unused name for a directory that the next start removes.
+    pub(super) fn deleted_directory(&mut self, id: &LogId) -> PathBuf {
+        self.last_number += 1;
+        self.path.join(id.marked_directory_name(&format!(".{}{DELETE_SUFFIX}", self.last_number)))
+    }
+
+    /// Makes the names of the logs' directories durable.
+    pub(super) fn sync_directory(&self) -> Result<(), Error> {
+        self.files.disk.sync_dir(&self.path).map_err(|error| Error::io("sync", &self.path, &error))
+    }
+}

@@ -1,0 +1,332 @@
+//! The applications of a story: an idempotent producer, groups of several kinds, and an
+//! exactly-once processor. They use only the wire, and note in the ledger what was acknowledged.
+
+use std::collections::BTreeMap;
+
+use actors::runtime::entropy::Entropy;
+use bytes::Bytes;
+use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::{Admin, TIMEOUT};
+use protocol::batch::BatchBuilder;
+use protocol::control::TransactionEnd;
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use protocol::messages::{ProduceRequest, ProduceResponse, ShareFetchRequest, ShareFetchResponse};
+
+use super::ledger::{Entry, Ledger};
+use crate::harness::clients::transactional_producer::Output;
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::connection::{Connection, Producer};
+use crate::harness::mirroring::site::{Records, Site, TOPIC};
+
+/// The processor writes `OUTPUT_BASE + value` to this topic for each value in [`TOPIC`].
+pub const OUTPUT: &str = "output";
+const OUTPUT_BASE: u64 = 1_000_000;
+pub const COMPACTED: &str = "table";
+/// The number of keys in that topic.
+const KEYS: u64 = 3;
+
+/// Reads to the end.
+pub const ACTIVE: &str = "active";
+/// Stops anywhere.
+pub const LAGGING: &str = "lagging";
+/// Commits only on Kafka, while that is mirrored.
+pub const IDLE: &str = "idle";
+/// Commits only on Kafka, and also during the outage.
+pub const FORGOTTEN: &str = "forgotten";
+pub const SHARE: &str = "share";
+
+/// Neither cluster hands out producer ids from here on during a story.
+const FIRST_PRODUCER_ID: i64 = 1_000_000;
+const ACCEPT: i8 = 1;
+
+/// The applications' clients of one cluster.
+#[derive(Clone)]
+pub struct Clients {
+    pub connection: Connection,
+    admin: Admin,
+}
+
+impl Clients {
+    pub fn new(site: &Site) -> Clients {
+        let admin = Admin::new(site.client.clone(), TIMEOUT);
+        Clients { connection: Connection::new(site, "applications", None), admin }
+    }
+
+    /// Where a group resumes; 0 if it has no offset.
+    pub async fn position(&self, id: &TopicPartition, group: &str) -> i64 {
+        if group != SHARE {
+            return Box::pin(self.connection.stable_offset(group, id)).await;
+        }
+        let group = self.admin.group(group).of_type("share");
+        Box::pin(group.committed(true)).await.unwrap().get(id).map_or(0, |commit| commit.offset)
+    }
+
+    pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) {
+        let kind = if group == SHARE { "share" } else { "classic" };
+        let group = self.admin.group(group).of_type(kind);
+        let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
+        Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
+    }
+
+    /// What a `read_committed` consumer gets.
+    pub async fn records(&self, id: &TopicPartition) -> Records {
+        Box::pin(self.connection.read_all(id)).await
+    }
+
+    pub async fn end(&self, id: &TopicPartition) -> i64 {
+        self.connection.log(id).await.log_end().0
+    }
+
+    pub async fn send(&self, Batch { id, values, bytes }: &Batch) {
+        let (name, connection) = (id.topic.as_str(), &self.connection);
+        let topic_id = connection.topic_id(name).await;
+        let request =
+            ProduceRequest::for_partition(name, topic_id, id.partition.0, bytes.clone(), 3_000);
+        let code_of = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+        let response = Box::pin(connection.call(id, request.into(), code_of)).await;
+        let response = response.unwrap_or_else(|code| panic!("{id} refuses a write: {code:?}"));
+        let offset = response.responses[0].partition_responses[0].base_offset;
+        connection.note(&format!("{id} stores {values:?} at {offset}"));
+    }
+}
+
+/// An idempotent batch, which can be sent to both clusters.
+pub struct Batch {
+    id: TopicPartition,
+    pub values: Vec<u64>,
+    bytes: Bytes,
+}
+
+pub struct Applications {
+    pub ledger: Ledger,
+    /// The cluster that they use now.
+    pub clients: Clients,
+    /// The size of each key outside the compacted topic.
+    pub padding_bytes: usize,
+    random: Entropy,
+    last_value: u64,
+    producer_id: ProducerId,
+    sequences: BTreeMap<TopicPartition, i32>,
+    /// Started on first use.
+    transactional: Option<Producer>,
+}
+
+impl Applications {
+    pub fn new(clients: Clients, random: Entropy) -> Applications {
+        Applications {
+            ledger: Ledger::default(),
+            clients,
+            padding_bytes: 0,
+            random,
+            last_value: 0,
+            producer_id: ProducerId(FIRST_PRODUCER_ID),
+            sequences: BTreeMap::new(),
+            transactional: None,
+        }
+    }
+
+    /// The producers get new identities.
+    pub fn restart_on(&mut self, clients: &Clients) {
+        self.clients = clients.clone();
+        self.producer_id.0 += 1;
+        self.sequences.clear();
+        self.transactional = None;
+    }
+
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        self.ledger.promised.keys().cloned().collect()
+    }
+
+    /// A random partition of [`TOPIC`].
+    pub fn any_input(&self) -> TopicPartition {
+        self.any_partition(|topic| topic == TOPIC)
+    }
+
+    fn any_partition(&self, is_wanted: impl Fn(&str) -> bool) -> TopicPartition {
+        let mut partitions = self.partitions();
+        partitions.retain(|id| is_wanted(id.topic.as_str()));
+        partitions.swap_remove(usize::try_from(self.below(60)).unwrap() % partitions.len())
+    }
+
+    fn below(&self, limit: u64) -> u64 {
+        self.random.next_u64() % limit
+    }
+
+    /// Each step writes to a partition, and may let one group read.
+    pub async fn work(&mut self, steps: u64) {
+        for _ in 0..steps {
+            let id = self.any_partition(|topic| topic != OUTPUT);
+            Box::pin(self.write(&id)).await;
+            match self.below(7) {
+                0 => Box::pin(self.consume(&id, ACTIVE)).await,
+                1 | 2 => Box::pin(self.consume(&id, LAGGING)).await,
+                3 | 4 => Box::pin(self.process()).await,
+                5 => {
+                    let end = [TransactionEnd::Commit, TransactionEnd::Abort];
+                    let end = end[usize::from(self.below(2) == 0)];
+                    Box::pin(self.write_transaction(end, || {})).await;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub async fn write(&mut self, id: &TopicPartition) {
+        let batch = self.next_batch(id).await;
+        self.deliver(&batch).await;
+    }
+
+    pub async fn next_batch(&mut self, id: &TopicPartition) -> Batch {
+        let count = 1 + self.below(3);
+        let values = Vec::from_iter((1..=count).map(|index| self.last_value + index));
+        self.last_value += count;
+        let now = self.clients.connection.now().await;
+        let sequence = self.sequences.entry(id.clone()).or_default();
+        let mut batch =
+            BatchBuilder::new().producer(self.producer_id, ProducerEpoch(0), Sequence(*sequence));
+        for value in &values {
+            let key = match key_of(id, *value) {
+                Some(key) => key.to_be_bytes().to_vec(),
+                // Random bytes, which no compression makes smaller.
+                None => (0..self.padding_bytes / 8)
+                    .flat_map(|_| self.random.next_u64().to_be_bytes())
+                    .collect(),
+            };
+            batch = batch.record(now, Some(&key[..]), Some(&value.to_be_bytes()[..]));
+            *sequence += 1;
+        }
+        Batch { id: id.clone(), values, bytes: batch.build() }
+    }
+
+    pub async fn deliver(&mut self, batch: &Batch) {
+        self.clients.send(batch).await;
+        self.promise(&batch.id, &batch.values);
+    }
+
+    fn promise(&mut self, id: &TopicPartition, values: &[u64]) {
+        let entries = values.iter().map(|&value| Entry { value, key: key_of(id, value) });
+        self.ledger.promised.get_mut(id).unwrap().extend(entries);
+    }
+
+    async fn producer(&mut self) -> &mut Producer {
+        if self.transactional.is_none() {
+            let connection = self.clients.connection.clone();
+            self.transactional = Some(Box::pin(Producer::start(connection)).await);
+        }
+        self.transactional.as_mut().unwrap()
+    }
+
+    /// Writes one record in a transaction, and calls `while_open` before it ends that.
+    pub async fn write_transaction<T>(
+        &mut self,
+        end: TransactionEnd,
+        while_open: impl FnOnce() -> T,
+    ) -> T {
+        self.last_value += 1;
+        let (id, value) = (self.any_input(), self.last_value);
+        self.clients.connection.note(&format!("{id} gets {value} in a transaction"));
+        let producer = self.producer().await;
+        producer.send(&[Output::without_key(id.clone(), value)]).await.unwrap();
+        let result = while_open();
+        producer.end(end).await.unwrap();
+        if end == TransactionEnd::Commit {
+            self.promise(&id, &[value]);
+        }
+        result
+    }
+
+    /// Returns a group's next values, and the offset behind them.
+    async fn poll(&mut self, id: &TopicPartition, group: &'static str) -> (Vec<u64>, i64) {
+        let from = self.clients.position(id, group).await;
+        let log = self.clients.records(id).await;
+        if let Err(fault) = self.ledger.check_position(id, group, from, &log) {
+            panic!("{fault} in {id}: {log:?}");
+        }
+        let view = self.clients.connection.log(id).await;
+        let (from, end) = (from.max(view.log_start().0), view.log_end().0);
+        assert!(from <= end, "{group} is at {from}, beyond the end of {id}");
+        // A processor that stopped in front of a retried record could not resume exactly.
+        let meets_retry = log.range(from..).any(|(_, value)| self.ledger.retried.contains(value));
+        let to = match group {
+            ACTIVE => end,
+            GROUP if meets_retry => end,
+            _ if self.below(3) == 0 => end,
+            _ => from + self.below((end - from + 1).cast_unsigned()).cast_signed(),
+        };
+        self.clients.connection.note(&format!("{group} reads {from}..{to} of {id}"));
+        (log.range(from..to).map(|(_, value)| *value).collect(), to)
+    }
+
+    pub async fn consume(&mut self, id: &TopicPartition, group: &'static str) {
+        let (values, next) = self.poll(id, group).await;
+        self.clients.commit(id, group, next).await;
+        // The standby does not learn of the forgotten group's last commits, and compaction can
+        // remove the records by which a position is translated.
+        let is_exact = group != FORGOTTEN && id.topic.as_str() != COMPACTED;
+        self.ledger.note_read(id, group, &values, is_exact);
+    }
+
+    /// Commits the outputs for some inputs in one transaction with the position behind those.
+    pub async fn process(&mut self) {
+        let (input, output) = (self.any_input(), TopicPartition::new(OUTPUT, 0));
+        let (values, next) = self.poll(&input, GROUP).await;
+        let results = Vec::from_iter(values.iter().map(|value| OUTPUT_BASE + value));
+        let records = results.iter().map(|value| Output::without_key(output.clone(), *value));
+        let producer = self.producer().await;
+        producer.send(&Vec::from_iter(records)).await.unwrap();
+        producer.send_offsets(None, &[(input.clone(), next)]).await.unwrap();
+        producer.end(TransactionEnd::Commit).await.unwrap();
+        self.promise(&output, &results);
+        self.ledger.note_read(&input, GROUP, &values, true);
+    }
+
+    /// A worker of the share group acquires a few records, accepts them, and ends its session.
+    pub async fn share(&mut self) {
+        let id = &TopicPartition::new(TOPIC, 0);
+        let log = self.clients.records(id).await;
+        let connection = self.clients.connection.clone();
+        let topic_id = connection.topic_id(TOPIC).await.0;
+        let max_records = 1 + i32::try_from(self.below(12)).unwrap();
+        let fetch = async |share_session_epoch, acknowledgement_batches| {
+            let partitions =
+                vec![FetchPartition { acknowledgement_batches, ..Default::default() }];
+            let request = ShareFetchRequest {
+                group_id: Some(SHARE.to_owned()),
+                member_id: Some("worker".to_owned()),
+                share_session_epoch,
+                max_wait_ms: 100,
+                max_records,
+                share_acquire_mode: 1,
+                topics: vec![FetchTopic { topic_id, partitions }],
+                ..Default::default()
+            };
+            let code_of = |response: &ShareFetchResponse| {
+                let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                let mut codes =
+                    partitions.flat_map(|it| [it.error_code, it.acknowledge_error_code]);
+                codes.find(|code| *code != 0).unwrap_or(response.error_code)
+            };
+            Box::pin(connection.call(id, request.into(), code_of)).await.unwrap().responses
+        };
+        let partitions = fetch(0, Vec::new()).await.into_iter().flat_map(|topic| topic.partitions);
+        let mut accepted = Vec::new();
+        for range in partitions.flat_map(|partition| partition.acquired_records) {
+            let (first_offset, last_offset) = (range.first_offset, range.last_offset);
+            connection.note(&format!("{SHARE} reads {first_offset}..={last_offset} of {id}"));
+            if let Err(fault) = self.ledger.check_position(id, SHARE, first_offset, &log) {
+                panic!("{fault} in {id}: {log:?}");
+            }
+            let values = log.range(first_offset..=last_offset).map(|(_, value)| *value);
+            // Only the start offset moves between clusters, and it can lag behind.
+            self.ledger.note_read(id, SHARE, &Vec::from_iter(values), false);
+            let acknowledge_types = vec![ACCEPT];
+            accepted.push(AcknowledgementBatch { first_offset, last_offset, acknowledge_types });
+        }
+        fetch(-1, accepted).await;
+    }
+}
+
+fn key_of(id: &TopicPartition, value: u64) -> Option<u64> {
+    (id.topic.as_str() == COMPACTED).then_some(value % KEYS)
+}

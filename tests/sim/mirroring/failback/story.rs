@@ -1,0 +1,315 @@
+//! The two clusters of a story, the operator's commands, and the outage before a failback.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::control::TransactionEnd;
+use protocol::ids::{NodeId, TopicPartition};
+use raft::consensus::MemoryStore;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::applications::{Applications, COMPACTED, Clients, FORGOTTEN, IDLE, OUTPUT, SHARE};
+use super::plan::{Disaster, Outage, Setup};
+use crate::harness::clients::client::Client;
+use crate::harness::clients::transactional_producer::Coordinator;
+use crate::harness::faults::proxy::{Proxy, RequestFaults};
+use crate::harness::mirroring::laptop::{Laptop, STANDBY};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
+use crate::harness::mirroring::site_client::SiteClient;
+use crate::harness::mirroring::tool::Tool;
+use crate::harness::simulation::{self, Crash, Simulation, Snapshot};
+use crate::harness::trace::Trace;
+
+/// Kafka's only node.
+pub const KAFKA_NODE: NodeId = NodeId(1);
+
+/// A command that takes longer counts as stuck.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
+
+pub struct Story {
+    pub setup: Setup,
+    pub pair: Pair,
+    pub tool: Arc<Tool>,
+    /// Sees the requests that the standby sends to Kafka.
+    pub link: Arc<RequestFaults>,
+    /// One for each run of a command.
+    pub laptops: Vec<Arc<Laptop>>,
+    pub kafka: Clients,
+    pub standby: Clients,
+    pub applications: Applications,
+    /// Whether a failback has told the operator to stop the applications.
+    pub is_paused: bool,
+}
+
+/// Starts Kafka and its standby, and then continues with `rest`.
+pub fn run(seed: u64, setup: Setup, rest: impl AsyncFnOnce(&mut Story)) -> Trace {
+    let whole = async |trace: &Trace| {
+        let mut story = Box::new(Box::pin(Story::start(seed, setup, trace)).await);
+        Box::pin(story.create_standby()).await;
+        Box::pin(rest(&mut story)).await;
+        story.pair.end(trace).await;
+    };
+    simulation::in_virtual_time(seed, pair::trace_level(), whole).0
+}
+
+impl Story {
+    async fn start(seed: u64, setup: Setup, trace: &Trace) -> Story {
+        let mut settings = pair::SETTINGS.to_vec();
+        settings.push(("share.coordinator.state.topic.num.partitions", "1"));
+        settings.push(("transaction.state.log.num.partitions", "2"));
+        let start = async |seed, nodes| {
+            let site = Site::new(Box::pin(Simulation::start(seed, nodes, &settings, trace)).await);
+            retry("the offsets topic", async || site.coordinator().await).await;
+            let client = SiteClient::of(&site);
+            retry("the transaction topic", async || client.find(Coordinator::Transaction).await)
+                .await;
+            site
+        };
+        let source = start(2 * seed, 1).await;
+        let standby = start(2 * seed + 1, if setup.has_three_nodes { 3 } else { 1 }).await;
+        let pair = Pair::new(seed, source, standby, 1 + i32::from(setup.has_two_partitions));
+        let link = Arc::new(RequestFaults::new(pair.random.clone(), trace));
+        let route = &pair.standby.cluster.to_source;
+        route.lead_to(&pair.source.cluster.running, Duration::from_millis(1 + pair.below(40)));
+        route.pass_through(Proxy { poses_as_kafka: true, faults: Some(Arc::clone(&link)) });
+        let kafka = Clients::new(&pair.source);
+        Story {
+            setup,
+            tool: Arc::new(Tool::new(&pair)),
+            link,
+            laptops: Vec::new(),
+            standby: Clients::new(&pair.standby),
+            applications: Applications::new(kafka.clone(), pair.random.clone()),
+            kafka,
+            is_paused: false,
+            pair,
+        }
+    }
+
+    async fn create_standby(&mut self) {
+        let (kafka, applications) = (&self.pair.source, &mut self.applications);
+        create_topic(kafka, applications, TOPIC, self.pair.partitions().end).await;
+        create_topic(kafka, applications, OUTPUT, 1).await;
+        if self.setup.has_compacted_topic {
+            create_topic(kafka, applications, COMPACTED, 1).await;
+        }
+        if self.setup.has_share_group {
+            self.kafka.commit(&TopicPartition::new(TOPIC, 0), SHARE, 0).await;
+        }
+        applications.work(self.pair.below(3)).await;
+        let forward = if self.setup.forwards { "--forward" } else { "" };
+        let command = format!("create --from {} {forward}", kafka.bootstrap[0]);
+        self.succeed(&command).await;
+    }
+
+    pub fn note(&self, text: &str) {
+        self.pair.standby.cluster.trace.note(&format!("story: {text}"));
+    }
+
+    /// Prepares a command on a new laptop. The run does not borrow the story, which can go on.
+    pub fn command(&mut self, command: &str) -> impl Future<Output = Value> + Unpin + use<> {
+        let laptop = Laptop::new(&self.pair, &self.tool);
+        self.laptops.push(Arc::clone(&laptop));
+        let line = format!("{command} --yes --on {STANDBY}");
+        Box::pin(async move {
+            let result = timeout(COMMAND_TIMEOUT, Box::pin(laptop.run(&line))).await;
+            result.unwrap_or_else(|_| panic!("`{line}` is stuck"))
+        })
+    }
+
+    pub async fn succeed(&mut self, command: &str) -> Value {
+        let result = self.command(command).await;
+        assert!(result["result"] == "done", "`{command}` has failed: {}", result["message"]);
+        result
+    }
+
+    /// Starts the applications where they run while Kafka is mirrored.
+    pub fn start_applications(&mut self) {
+        self.applications.restart_on(if self.setup.forwards {
+            &self.standby
+        } else {
+            &self.kafka
+        });
+    }
+
+    /// The groups that never use a standby that mirrors read on Kafka.
+    pub async fn work_while_mirrored(&mut self) {
+        self.start_applications();
+        self.applications.work(1 + self.pair.below(3)).await;
+        let usual = std::mem::replace(&mut self.applications.clients, self.kafka.clone());
+        let input = self.applications.any_input();
+        Box::pin(self.applications.consume(&input, IDLE)).await;
+        if self.setup.has_share_group {
+            Box::pin(self.applications.share()).await;
+        }
+        self.applications.clients = usual;
+    }
+
+    pub async fn work_on_standby(&mut self, steps: u64) {
+        self.applications.work(steps).await;
+        if self.setup.has_share_group && steps > 0 {
+            Box::pin(self.applications.share()).await;
+        }
+    }
+
+    /// Fails over, checks the standby, and starts the applications there.
+    pub async fn fail_over(&mut self, options: &str) {
+        self.succeed(&format!("failover {options}")).await;
+        Box::pin(self.check_standby()).await;
+        self.applications.restart_on(&self.standby);
+        self.is_paused = false;
+    }
+
+    /// Ends with the applications on the standby, and Kafka within reach again.
+    pub async fn go_through(&mut self, outage: Outage) {
+        self.note(&format!("{outage:?}"));
+        Box::pin(self.suffer(outage.disaster)).await;
+        if outage.creates_topic {
+            let name = format!("new{}", self.laptops.len());
+            create_topic(&self.pair.standby, &mut self.applications, &name, 1).await;
+            self.applications.write(&TopicPartition::new(&name, 0)).await;
+        }
+        if outage.loses_node {
+            let cluster = &mut self.pair.standby.cluster;
+            let node = NodeId(1 + i32::try_from(cluster.random.next_u64() % 3).unwrap());
+            cluster.stop(node).await;
+        }
+        Box::pin(self.work_on_standby(outage.steps)).await;
+        if self.setup.has_compacted_topic && self.pair.below(2) == 0 {
+            let compaction = chaos::Command::RunCompaction { topic: Some(COMPACTED.to_owned()) };
+            self.pair.standby.cluster.chaos().execute(compaction).await.unwrap();
+        }
+        if outage.deletes_on_standby {
+            let values = self.delete_some(&self.pair.standby).await;
+            self.applications.ledger.deleted.extend(values);
+        }
+        if outage.deletes_on_kafka {
+            Box::pin(self.expire_on_kafka()).await;
+        }
+        self.pair.standby.cluster.to_source.heal();
+    }
+
+    async fn suffer(&mut self, disaster: Disaster) {
+        let backup = Box::pin(self.back_up_for(disaster)).await;
+        Box::pin(self.work_while_mirrored()).await;
+        Box::pin(self.wait_for_copy()).await;
+        self.pair.standby.cluster.to_source.cut();
+        let input = self.applications.any_input();
+        let mut retried = None;
+        if disaster == Disaster::RetriedWrite {
+            let batch = retried.insert(self.applications.next_batch(&input).await);
+            self.kafka.send(batch).await;
+        }
+        if let Some((logs, metadata)) = backup {
+            self.restore_kafka(logs, metadata).await;
+        }
+        let has_own_records = match disaster {
+            Disaster::EqualLogs => false,
+            Disaster::UncopiedTail | Disaster::Snapshot => true,
+            Disaster::RetriedWrite | Disaster::LostTail | Disaster::HangingTransaction => {
+                self.pair.below(2) == 0
+            }
+        };
+        self.applications.restart_on(&self.kafka);
+        for _ in 0..u64::from(has_own_records) * (1 + self.pair.below(3)) {
+            let batch = self.applications.next_batch(&input).await;
+            self.kafka.send(&batch).await;
+            self.applications.ledger.only_on_kafka.extend(batch.values);
+        }
+        if disaster == Disaster::UncopiedTail {
+            Box::pin(self.applications.consume(&input, FORGOTTEN)).await;
+        }
+        Box::pin(self.fail_over("")).await;
+        if let Some(batch) = retried {
+            if self.pair.below(2) == 0 {
+                self.applications.write(&input).await;
+            }
+            self.applications.deliver(&batch).await;
+            self.applications.ledger.retried.extend(batch.values);
+        }
+    }
+
+    /// The logs to which the disaster takes Kafka back, and its metadata if that goes back too.
+    async fn back_up_for(
+        &mut self,
+        disaster: Disaster,
+    ) -> Option<(Snapshot, Option<MemoryStore>)> {
+        self.start_applications();
+        let kafka = &mut self.pair.source.cluster;
+        match disaster {
+            Disaster::EqualLogs | Disaster::RetriedWrite => None,
+            Disaster::UncopiedTail => {
+                self.applications.restart_on(&self.kafka);
+                let input = self.applications.any_input();
+                Box::pin(self.applications.consume(&input, FORGOTTEN)).await;
+                None
+            }
+            Disaster::LostTail => Some((kafka.snapshot(KAFKA_NODE), None)),
+            Disaster::HangingTransaction => {
+                let back_up = || Some((kafka.snapshot(KAFKA_NODE), None));
+                self.applications.write_transaction(TransactionEnd::Commit, back_up).await
+            }
+            Disaster::Snapshot => {
+                self.applications.restart_on(&self.kafka);
+                let input = self.applications.any_input();
+                Box::pin(self.applications.consume(&input, IDLE)).await;
+                // Each start from this state leads to the same leader epoch.
+                kafka.crash(&[KAFKA_NODE], Crash::Kill).await;
+                let backup = (kafka.snapshot(KAFKA_NODE), Some(kafka.store(KAFKA_NODE).backup()));
+                kafka.heal().await;
+                Some(backup)
+            }
+        }
+    }
+
+    /// Restarts Kafka with older logs. Its coordinators go back only together with its metadata.
+    pub async fn restore_kafka(&mut self, logs: Snapshot, metadata: Option<MemoryStore>) {
+        let kafka = &mut self.pair.source.cluster;
+        kafka.crash(&[KAFKA_NODE], Crash::Kill).await;
+        if let Some(metadata) = metadata {
+            kafka.store(KAFKA_NODE).restore(&metadata);
+            kafka.restore(&logs);
+        } else {
+            kafka.restore(&logs.with_coordinators_of(kafka.snapshot(KAFKA_NODE)));
+        }
+        kafka.heal().await;
+    }
+
+    pub async fn expire_on_kafka(&mut self) {
+        let values = self.delete_some(&self.pair.source).await;
+        self.applications.ledger.expired.extend(values);
+    }
+
+    /// Deletes the beginning of the first partition, and returns the deleted values.
+    async fn delete_some(&self, site: &Site) -> Vec<u64> {
+        // The markers of the last transaction arrive.
+        sleep(Duration::from_millis(20)).await;
+        let (_, log) = site.leader(0).await;
+        let kept = self.pair.below(2) * self.pair.below(10);
+        let start = (log.last_stable_offset().0 - kept.cast_signed()).max(log.log_start().0);
+        let values = Vec::from_iter(site.records(0).await.range(..start).map(|(_, value)| *value));
+        self.note(&format!("{values:?} are deleted, up to offset {start}"));
+        site.delete_records(0, start).await;
+        values
+    }
+}
+
+async fn create_topic(site: &Site, applications: &mut Applications, name: &str, partitions: i32) {
+    let policy = if name == COMPACTED { "compact" } else { "delete" };
+    // Short segments give a log both sealed ones and one that spans the divergence.
+    let segment_ms =
+        ["10", "1000", "600000"][usize::try_from(site.cluster.random.next_u64() % 3).unwrap()];
+    let settings = [
+        ("cleanup.policy", policy),
+        ("segment.ms", segment_ms),
+        ("min.cleanable.dirty.ratio", "0.01"),
+    ];
+    let Simulation { running, random, trace, .. } = &site.cluster;
+    let admin = Client::new("admin", running, random.clone(), trace);
+    Box::pin(admin.create(name, partitions, -1, &settings)).await;
+    for index in 0..partitions {
+        applications.ledger.promised.insert(TopicPartition::new(name, index), Vec::new());
+    }
+}

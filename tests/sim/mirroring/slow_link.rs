@@ -1,0 +1,55 @@
+//! Logs with large batches are compared over a link that needs minutes for them.
+
+use std::time::Duration;
+
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use protocol::batch::BatchBuilder;
+use protocol::ids::TopicPartition;
+use tokio::time::sleep;
+
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair;
+
+const TOPIC: &str = "large";
+const PARTITIONS: i32 = 16;
+const BATCH_BYTES: usize = 700_000;
+
+/// For each 16 KiB on a connection, so a single batch takes longer than a request's timeout.
+const LATENCY: Duration = Duration::from_millis(800);
+
+#[test]
+fn comparisons_wait_for_as_long_as_the_source_sends_bytes() {
+    pair::run_with_kafka(1, async |pair| {
+        let (primary, standby) = (&pair.source, &pair.standby);
+        primary.create_topic(TOPIC, PARTITIONS).await;
+        let (now, value) = (primary.brokers()[0].host.clock.wall_time(), vec![7; BATCH_BYTES]);
+        for index in 0..PARTITIONS {
+            let batch = BatchBuilder::new().record(now, None, Some(&value[..]));
+            primary.write(&TopicPartition::new(TOPIC, index), batch, &[]).await.unwrap();
+        }
+        let topics = TopicSelector::names(vec![TOPIC.to_owned()]);
+        let request = TopicRequest::new(MIRROR, &topics);
+        let admin = MirrorAdmin::new(standby.client.clone());
+        admin.start(&request, LocalRecordsPolicy::Keep).await.unwrap();
+        standby.wait_for("the copy", |row| row.high_watermark == 1).await;
+        admin.stop(&request).await.unwrap();
+        standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+
+        // Only the way back is slow.
+        primary.cluster.to_source.lead_to(&standby.cluster.running, LATENCY);
+        primary.create_mirror(standby).await;
+        primary.write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), &[1]).await.unwrap();
+        let admin = MirrorAdmin::new(primary.client.clone());
+        let preview = admin.preview_start(&request).await.unwrap().remove(0);
+        assert_eq!(preview.outcome.failure_line(), None);
+        assert_eq!(preview.truncations, [(0, 1)].into());
+
+        admin.start(&request, LocalRecordsPolicy::Discard).await.unwrap();
+        sleep(Duration::from_secs(140)).await;
+        // The second offset is the control record of the standby's stop.
+        primary
+            .wait_for("the copy", |row| row.state == "MIRRORING" && row.high_watermark == 2)
+            .await;
+    });
+}

@@ -1,0 +1,141 @@
+//! What a swap verifies, and what becomes of staging topics whose tool has died.
+
+use std::time::Duration;
+
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::staging::{Staging, SwapPartition, is_fenced};
+use mirror::positions::Translation;
+use mirror::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
+use protocol::ids::{Offset, PartitionIndex, TopicPartition};
+use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
+use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
+use tokio::time::sleep;
+
+use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::pair;
+use crate::harness::mirroring::site::{Site, TOPIC, batches};
+use crate::harness::seeds::seeds;
+
+/// Long enough for followers to join the ISR, and for the controller to check its leases.
+const SETTLING: Duration = Duration::from_secs(5);
+
+async fn last_record(site: &Site) -> RecordDigest {
+    let last = batches(&site.leader(0).await.1).pop().unwrap();
+    RecordDigest::last_below(&last, Offset(i64::MAX)).unwrap()
+}
+
+#[test]
+fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
+    for seed in seeds(3) {
+        pair::run(seed, async |pair| {
+            fail_over(pair).await;
+            let mut expected = pair.source.records(0).await;
+            pair.write(5).await;
+            pair.source.delete_records(0, 8).await;
+            expected.extend(pair.source.records(0).await);
+            let live = pair.standby.records(0).await;
+            stage(&pair.standby, 5, 0).await;
+            await_staged(&pair.standby, &expected).await;
+            sleep(SETTLING).await;
+            let admin = MirrorAdmin::new(pair.standby.client.clone());
+            let (staging, id) =
+                (Staging::new(&admin, MIRROR, RUN_ID), TopicPartition::new(TOPIC, 0));
+            let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
+            assert_eq!((log.start, log.stable_end, log.synced_end), (8, 10, 10));
+            assert!(log.has_enough_replicas && log.lagging_replicas == 0);
+
+            let swap = async |seal, highest_start, end, last| {
+                let required = SwapPartition {
+                    checkpoint_version: 1,
+                    highest_start,
+                    end,
+                    last_record: Some(last),
+                    translation: Translation::equal_up_to(5),
+                };
+                let obstacles = staging.swap(seal, &[(id.clone(), required)].into()).await;
+                obstacles.map(|found| found.first().map(|(_, obstacle)| *obstacle))
+            };
+            let last = last_record(&pair.source).await;
+            let other = RecordDigest { offset: last.offset, ..last_record(&pair.standby).await };
+            let first = staging.seal().await.unwrap();
+            assert_eq!(swap(first, 8, 11, last).await.unwrap(), Some(SwapObstacle::Behind));
+            assert_eq!(swap(first, 7, 10, last).await.unwrap(), Some(SwapObstacle::StartsTooLate));
+            assert_eq!(swap(first, 8, 10, other).await.unwrap(), Some(SwapObstacle::OtherRecords));
+            staging.unseal().await.unwrap();
+            let second = staging.seal().await.unwrap();
+            assert!(is_fenced(&swap(first, 8, 10, last).await.unwrap_err()));
+            pair.standby_holds(&live).unwrap();
+
+            pair.standby.cluster.to_source.cut();
+            for _ in 0..2 {
+                assert_eq!(swap(second, 8, 10, last).await.unwrap(), None);
+            }
+            sleep(SETTLING).await;
+            pair.standby_holds(&expected).unwrap();
+        });
+    }
+}
+
+#[test]
+fn client_cannot_vouch_for_the_staging_replicas() {
+    pair::run(1, async |pair| {
+        fail_over(pair).await;
+        stage(&pair.standby, 5, 0).await;
+        sleep(SETTLING).await;
+        let admin = MirrorAdmin::new(pair.standby.client.clone());
+        Staging::new(&admin, MIRROR, RUN_ID).seal().await.unwrap();
+        let image = pair.standby.brokers()[0].host.image();
+        let (topic, staging) = image.staging_topics_of(MIRROR).next().unwrap();
+        let staged = &topic.partitions[&PartitionIndex(0)];
+        let partitions = vec![PartitionToSwap {
+            checkpoint_version: 1,
+            end_offset: 100,
+            translation: Translation::equal_up_to(5).encode(),
+            verification: Verification {
+                staging_id: topic.id.0,
+                partition_epoch: staged.partition_epoch.0,
+                replicas: staged.isr.iter().map(|id| id.0).collect(),
+                ..Verification::default()
+            },
+            ..PartitionToSwap::default()
+        }];
+        let request = SwapMirrorTopicsRequest {
+            mirror_name: MIRROR.to_owned(),
+            run_id: RUN_ID,
+            seal_number: staging.seal_number,
+            topics: vec![TopicToSwap { topic_name: TOPIC.to_owned(), partitions }],
+        };
+        let response: SwapMirrorTopicsResponse = pair.standby.call_any(request).await.unwrap();
+        assert_eq!(response.obstacles[0].obstacle, SwapObstacle::Behind as i8);
+    });
+}
+
+#[test]
+fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
+    pair::run(1, async |pair| {
+        fail_over(pair).await;
+        let standby = &pair.standby;
+        stage(standby, 5, 0).await;
+        let is_sealed = || {
+            let image = standby.brokers()[0].host.image();
+            image.staging_topics_of(MIRROR).next().map(|(_, staging)| staging.is_sealed)
+        };
+        let admin = MirrorAdmin::new(standby.client.clone());
+        let staging = Staging::new(&admin, MIRROR, RUN_ID);
+        staging.seal().await.unwrap();
+        for _ in 0..3 {
+            sleep(SEAL_LEASE / 2).await;
+            staging.renew().await.unwrap();
+        }
+        assert_eq!(is_sealed(), Some(true));
+        sleep(SEAL_LEASE + SETTLING).await;
+        assert_eq!(is_sealed(), Some(false));
+        sleep(STAGING_LEASE.saturating_sub(SEAL_LEASE)).await;
+        assert_eq!(is_sealed(), None);
+        assert!(is_fenced(&staging.describe(&[TOPIC.to_owned()], false).await.unwrap_err()));
+        Producer::default().write(standby, 0, &[1_001]).await;
+        assert_eq!(standby.records(0).await.len(), 7);
+    });
+}
