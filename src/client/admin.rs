@@ -1,11 +1,13 @@
 //! Sends admin requests as any Kafka client would. This file decides which broker gets a request
 //! and when it is repeated; its modules build the requests and read the responses.
 
+pub mod acls;
 pub mod configs;
 pub mod fetch;
 pub mod group;
 pub mod leaders;
 pub mod offsets;
+pub mod quotas;
 pub mod replicas;
 pub mod topics;
 

@@ -13,6 +13,7 @@
 
 mod blocker;
 mod codes;
+mod failback;
 mod field;
 mod sentences;
 mod subject;
@@ -25,6 +26,7 @@ use protocol::ids::NodeId;
 
 pub use self::blocker::FailbackPermission;
 pub use self::codes::{Blocker, Item, Problem};
+pub use self::failback::{FailbackDetail, FailbackFailure, FailbackNote};
 pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
 pub use self::sentences::{Clusters, escape, quote};

@@ -1,8 +1,8 @@
 //! `heliograph kafka-acls`: adds, removes and lists ACLs, with the options and output of Kafka's
 //! own tool, and with mirrors as one more type of resource (KIP-1279).
 
-pub(crate) mod admin;
-mod binding;
+mod admin;
+pub(crate) mod binding;
 mod plan;
 
 use std::collections::BTreeSet;

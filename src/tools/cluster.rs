@@ -149,7 +149,12 @@ pub async fn call<T>(admin: &Admin, request: impl Into<Request>) -> Result<T>
 where
     T: TryFrom<Response, Error = protocol::Error>,
 {
-    Ok(with_spinner("waiting for the cluster", admin.send(request)).await?)
+    wait_for(admin.send(request)).await
+}
+
+/// Shows a spinner until the cluster has responded.
+pub async fn wait_for<T>(response: impl Future<Output = client::Result<T>>) -> Result<T> {
+    Ok(with_spinner("waiting for the cluster", Box::pin(response)).await?)
 }
 
 /// Sends a change to the controller, and repeats it only while `check` finds that it reached a

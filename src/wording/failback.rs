@@ -1,15 +1,12 @@
 //! What `standby failback` says: its plan, its results, and why it does not go on.
 
 pub mod errors;
-pub mod notes;
-pub mod phrases;
 pub mod plan;
 
 use client::mirrors::backfill::Report;
 use client::standby::failback::phase::Route;
 
-/// Tells the operator that the drain has begun.
-pub const STOP_APPLICATIONS: &str = "Stop your applications";
+use crate::text::some_of;
 
 /// Explains the table of changed offsets.
 pub const MAPPING_ADVICE: &str = "This command converts consumer groups' offsets to the matching \
@@ -55,4 +52,20 @@ pub fn export_reminder(files: &str, route: Route) -> String {
          processed them. Resend to Kafka any that you still need."
     };
     format!("Look through {files}. {advice} The records' keys and values are in base64.")
+}
+
+/// The first few names, quoted where necessary, and the number of the others.
+pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let names = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    some_of(&names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_with_spaces_is_listed_as_one_word() {
+        assert_eq!(short_list(["a", "b c"]), r#"a, "b\x20c""#);
+    }
 }

@@ -4,12 +4,13 @@
 use super::*;
 
 /// The code that makes, sends or shows the problems of mirrors.
-const OPERATOR_LAYER: [&str; 15] = [
+const OPERATOR_LAYER: [&str; 16] = [
     "actors/api/mirrors",
     "actors/mirrors",
     "actors/node/metrics",
     "actors/partition/mirror",
     "raft/metadata/mirrors",
+    "src/cli/demo",
     "src/cli/dev/mirror",
     "src/cli/drill",
     "src/client/mirrors",

@@ -6,8 +6,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use client::standby::failback::phase::Phase;
 use tokio::sync::mpsc;
 use tools::layout::fit;
+use tools::standby::failback::PhaseLine;
 use tools::terminal_width;
 
 /// Time limit for one command. Some of them would otherwise wait forever.
@@ -40,12 +42,12 @@ impl Operator {
         self.follow(arguments, |_| {}).await
     }
 
-    /// Like [`Operator::run`], and calls `on_line` with each line of output as it appears.
-    pub async fn follow(&self, arguments: &[&str], on_line: impl Fn(&str)) -> Result<()> {
+    /// Like [`Operator::run`], and calls `on_phase` for each line of `--json-phases`.
+    pub async fn follow(&self, arguments: &[&str], on_phase: impl Fn(Phase)) -> Result<()> {
         let command = format!("heliograph standby {}", arguments.join(" "));
         let prompt = fit(&format!("$ {command}"), terminal_width());
         tools::say(&format!("\n{}", terminal::style(prompt).bold()));
-        let status = tokio::time::timeout(TIMEOUT, self.execute(arguments, on_line))
+        let status = tokio::time::timeout(TIMEOUT, self.execute(arguments, on_phase))
             .await
             .with_context(|| format!("`{command}` did not end within {TIMEOUT:?}"))?
             .with_context(|| format!("cannot run `{command}`"))?;
@@ -54,7 +56,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn execute(&self, arguments: &[&str], on_line: impl Fn(&str)) -> Result<ExitStatus> {
+    async fn execute(&self, arguments: &[&str], on_phase: impl Fn(Phase)) -> Result<ExitStatus> {
         // One pipe for both streams keeps their lines in order.
         let (reader, writer) = std::io::pipe()?;
         let child = Command::new(std::env::current_exe()?)
@@ -72,8 +74,10 @@ impl Operator {
             BufReader::new(reader).lines().try_for_each(|line| sender.send(line))
         });
         while let Some(line) = lines.recv().await.transpose()? {
-            show(&line);
-            on_line(&line);
+            match serde_json::from_str(&line) {
+                Ok(PhaseLine { phase }) => on_phase(phase),
+                Err(_) => show(&line),
+            }
         }
         // The child has closed its output by exiting, so this does not block for long.
         Ok(child.0.wait()?)

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use client::admin::topics::new_topic;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::bootstrap;
+use client::standby::failback::phase::Phase;
 use client::topic::Topic;
-use wording::failback::STOP_APPLICATIONS;
 use wording::text::thousands;
 
 use super::application::Application;
@@ -163,17 +163,17 @@ impl Story<'_> {
         Ok(before_the_loss)
     }
 
-    /// Brings the source back, and stops the application when the command says so.
+    /// Brings the source back, and stops the application when the drain begins.
     async fn fail_back(&self, application: &Application<'_>) -> Result<()> {
         self.stage.restore_source().await?;
         say("Kafka is back.\n");
-        let on_line = |line: &str| {
-            if line.contains(STOP_APPLICATIONS) {
+        let on_phase = |phase| {
+            if phase == Phase::Draining {
                 say("Stopping the producer and the consumer.\n");
                 application.stop();
             }
         };
-        self.operator.follow(&["failback", "--yes"], on_line).await
+        self.operator.follow(&["failback", "--yes", "--json-phases"], on_phase).await
     }
 }
 

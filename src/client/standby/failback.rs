@@ -7,6 +7,7 @@
 //! on any machine continues its work.
 
 pub mod blocker;
+pub mod changes;
 pub mod error;
 pub mod new_topics;
 pub mod operator;

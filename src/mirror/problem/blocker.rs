@@ -1,4 +1,4 @@
-//! The fields of a [`Blocker`] that no other code has.
+//! The types of the fields of a [`Blocker`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -43,17 +43,17 @@ impl Show for FailbackPermission {
 }
 
 /// All names are kept, because remedies need them. Only the sentence abbreviates them.
-impl Field for Vec<String> {
+impl<T: Field> Field for Vec<T> {
     fn to_json(&self) -> Value {
-        json!(self)
+        self.iter().map(T::to_json).collect()
     }
 
     fn from_json(json: &Value) -> Option<Self> {
-        Self::deserialize(json).ok()
+        json.as_array()?.iter().map(T::from_json).collect()
     }
 }
 
-impl Show for Vec<String> {
+impl<T: Show + Clone> Show for Vec<T> {
     fn show(&self, style: Style) -> String {
         List::abbreviated(self.iter().cloned()).show(style)
     }

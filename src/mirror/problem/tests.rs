@@ -19,7 +19,16 @@ This page is generated from `src/mirror/problem/sentences.txt`.
 ";
 
 fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
-    Problem::ALL.iter().chain(Item::ALL).chain(Blocker::ALL).copied()
+    [
+        Problem::ALL,
+        Item::ALL,
+        FailbackFailure::ALL,
+        FailbackNote::ALL,
+        FailbackDetail::ALL,
+        Blocker::ALL,
+    ]
+    .concat()
+    .into_iter()
 }
 
 /// Stands for any value of a field.
@@ -159,15 +168,15 @@ fn released_codes_stay_readable() {
     for line in include_str!("released.txt").lines() {
         let (code, fields) = line.split_once(' ').unwrap();
         let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
-        let read = (
-            Problem::from_json(&json).unwrap(),
-            Item::from_json(&json).unwrap(),
-            Blocker::from_json(&json).unwrap(),
-        );
-        assert!(
-            !matches!(read, (Problem::Unknown(_), Item::Unknown(_), Blocker::Unknown(_))),
-            "{line}"
-        );
+        let is_unknown = [
+            matches!(Problem::from_json(&json).unwrap(), Problem::Unknown(_)),
+            matches!(Item::from_json(&json).unwrap(), Item::Unknown(_)),
+            matches!(FailbackFailure::from_json(&json).unwrap(), FailbackFailure::Unknown(_)),
+            matches!(FailbackNote::from_json(&json).unwrap(), FailbackNote::Unknown(_)),
+            matches!(FailbackDetail::from_json(&json).unwrap(), FailbackDetail::Unknown(_)),
+            matches!(Blocker::from_json(&json).unwrap(), Blocker::Unknown(_)),
+        ];
+        assert!(is_unknown.contains(&false), "{line}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use client::admin::acls::{ANY, Acl};
 use client::admin::{Admin, CONNECT_TIMEOUT};
 use client::check_code;
 use net::Dialect;
@@ -10,14 +11,10 @@ use protocol::messages::create_acls_request::AclCreation;
 use protocol::messages::delete_acls_request::DeleteAclsFilter;
 use protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DescribeAclsRequest, DescribeAclsResponse,
 };
 
 use super::binding::{Acls, Entry, Resource, ResourceType};
-use crate::cluster::call;
-
-/// In a filter, matches every type, operation or permission.
-const ANY: i8 = 1;
+use crate::cluster::{call, wait_for};
 
 /// The ACLs of the resources that match the filter.
 pub async fn describe(admin: &Admin, filter: &Resource) -> Result<Acls> {
@@ -34,46 +31,18 @@ pub async fn describe_all(admin: &Admin) -> Result<Acls> {
     Ok(acls)
 }
 
-/// A short phrase for each ACL of a type that Kafka knows, except those of one principal.
-pub async fn summaries(admin: &Admin, except: Option<&str>) -> Result<BTreeSet<String>> {
-    let mut summaries = BTreeSet::new();
-    for (resource, entries) in find(admin, ANY, None, ANY).await? {
-        let others = entries.iter().filter(|entry| Some(entry.principal.as_str()) != except);
-        summaries.extend(others.map(|entry| entry.summary(&resource)));
-    }
-    Ok(summaries)
-}
-
 async fn find(
     admin: &Admin,
-    resource_type_filter: i8,
-    resource_name_filter: Option<String>,
-    pattern_type_filter: i8,
+    resource_type: i8,
+    name: Option<String>,
+    pattern_type: i8,
 ) -> Result<Acls> {
-    let request = DescribeAclsRequest {
-        resource_type_filter,
-        resource_name_filter,
-        pattern_type_filter,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
-    let response: DescribeAclsResponse = call(admin, request).await?;
-    check_code(response.error_code, response.error_message.as_deref())?;
     let mut acls = Acls::new();
-    for found in response.resources {
-        let resource = Resource {
-            resource_type: found.resource_type,
-            name: found.resource_name,
-            pattern_type: found.pattern_type,
-        };
-        acls.entry(resource).or_default().extend(found.acls.into_iter().map(|acl| Entry {
-            principal: acl.principal,
-            host: acl.host,
-            operation: acl.operation,
-            permission: acl.permission_type,
-        }));
+    for acl in wait_for(admin.acls(resource_type, name, pattern_type)).await? {
+        let Acl { resource_type, name, pattern_type, principal, host, operation, permission } =
+            acl;
+        let entries = acls.entry(Resource { resource_type, name, pattern_type }).or_default();
+        entries.insert(Entry { principal, host, operation, permission });
     }
     Ok(acls)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
 use clap::ValueEnum;
+use client::admin::acls::Acl;
 use client::upper_snake_case;
 use wording::text::printable;
 
@@ -109,21 +110,19 @@ impl Operation {
     }
 }
 
-impl Entry {
-    /// For example, "the ACL ALLOW User:alice READ on TOPIC orders".
-    pub fn summary(&self, resource: &Resource) -> String {
-        let is_prefix = resource.pattern_type == PatternType::Prefixed as i8;
-        let host = if self.host == "*" { String::new() } else { format!(" from {}", self.host) };
-        format!(
-            "the ACL {} {}{host} {} on {} {}{}",
-            name(self.permission, |permission: Permission| permission as i8),
-            self.principal,
-            name(self.operation, |operation: Operation| operation as i8),
-            name(resource.resource_type, |kind: ResourceType| kind as i8),
-            if is_prefix { "prefix " } else { "" },
-            resource.name
-        )
-    }
+/// For example, "the ACL ALLOW User:alice READ on TOPIC orders".
+pub fn summary(acl: &Acl) -> String {
+    let is_prefix = acl.pattern_type == PatternType::Prefixed as i8;
+    let host = if acl.host == "*" { String::new() } else { format!(" from {}", acl.host) };
+    format!(
+        "the ACL {} {}{host} {} on {} {}{}",
+        name(acl.permission, |permission: Permission| permission as i8),
+        acl.principal,
+        name(acl.operation, |operation: Operation| operation as i8),
+        name(acl.resource_type, |kind: ResourceType| kind as i8),
+        if is_prefix { "prefix " } else { "" },
+        acl.name
+    )
 }
 
 /// Reads `TYPE:NAME`.

@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow, bail};
 use client::admin::Admin;
+use client::admin::quotas::{Entity, Quotas};
 use client::check_code;
 use protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use protocol::messages::describe_client_quotas_request::ComponentData;
-use protocol::messages::describe_client_quotas_response::EntryData as Described;
-use protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse,
-};
+use protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use wording::text::printable;
 
-use crate::cluster::call;
+use crate::cluster::{call, wait_for};
 use crate::java_double;
 
 /// `MatchType`: the given name, the default, or any name.
@@ -43,7 +40,9 @@ pub type Part = (QuotaType, Option<String>);
 
 /// A line for each entity that matches and has quotas. Without `parts`, all match.
 pub async fn describe(admin: &Admin, parts: &[Part]) -> Result<String> {
-    let mut lines: Vec<String> = entries(admin, parts).await?.iter().map(line).collect();
+    let entries = entries(admin, parts).await?;
+    let mut lines =
+        Vec::from_iter(entries.iter().map(|(entity, quotas)| line(entity, quotas) + "\n"));
     lines.sort();
     Ok(printable(&lines.concat()).into_owned())
 }
@@ -61,9 +60,9 @@ pub async fn alter(
         let value = text.parse().map_err(|_| anyhow!("the value of {key} is not a number"))?;
         ops.push(OpData { key, value, remove: false });
     }
-    let current = if delete.is_empty() { Vec::new() } else { entries(admin, parts).await? };
+    let current = if delete.is_empty() { BTreeMap::new() } else { entries(admin, parts).await? };
     for key in delete {
-        if !current.iter().flat_map(|entry| &entry.values).any(|quota| quota.key == key) {
+        if !current.values().any(|quotas| quotas.contains_key(&key)) {
             bail!("{key} is not set for this entity");
         }
         ops.push(OpData { key, value: 0.0, remove: true });
@@ -79,7 +78,7 @@ pub async fn alter(
     Ok(results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))?)
 }
 
-async fn entries(admin: &Admin, parts: &[Part]) -> Result<Vec<Described>> {
+async fn entries(admin: &Admin, parts: &[Part]) -> Result<BTreeMap<Entity, Quotas>> {
     let components = parts.iter().map(|(kind, name)| {
         let (match_type, r#match) = match name.as_deref() {
             None => (ANY, None),
@@ -88,25 +87,18 @@ async fn entries(admin: &Admin, parts: &[Part]) -> Result<Vec<Described>> {
         };
         ComponentData { entity_type: kind.on_wire.to_owned(), match_type, r#match }
     });
-    let request = DescribeClientQuotasRequest {
-        components: components.collect(),
-        strict: !parts.is_empty(),
-    };
-    let response: DescribeClientQuotasResponse = call(admin, request).await?;
-    check_code(response.error_code, response.error_message.as_deref())?;
-    Ok(response.entries.unwrap_or_default())
+    wait_for(admin.quotas(components.collect())).await
 }
 
-fn line(entry: &Described) -> String {
+/// The quotas of one entity, in the words of Kafka's tool.
+pub fn line(entity: &Entity, quotas: &Quotas) -> String {
     let parts = QUOTA_TYPES.iter().filter_map(|kind| {
-        let part = entry.entity.iter().find(|part| part.entity_type == kind.on_wire)?;
-        Some(match &part.entity_name {
+        Some(match entity.get(kind.on_wire)? {
             Some(name) => format!("{} '{name}'", kind.in_output),
             None => format!("the default {}", kind.in_output),
         })
     });
-    let values = entry.values.iter().map(|it| format!("{}={}", it.key, java_double(it.value)));
-    let mut values: Vec<String> = values.collect();
-    values.sort();
-    format!("Quota configs for {} are {}\n", Vec::from_iter(parts).join(", "), values.join(", "))
+    let values = quotas.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
+    let values = Vec::from_iter(values).join(", ");
+    format!("Quota configs for {} are {values}", Vec::from_iter(parts).join(", "))
 }

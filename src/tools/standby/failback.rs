@@ -18,7 +18,7 @@ use client::mirrors::backfill::{Cluster, Drain};
 use client::mirrors::request::TopicSelector;
 use client::standby::failback;
 use client::standby::failback::options::Options;
-use client::standby::failback::phase::Goal;
+use client::standby::failback::phase::{Goal, Phase};
 use config::schema::split_list;
 use wording::remedy::shell_word;
 
@@ -95,6 +95,10 @@ pub struct Arguments {
     /// Give up if applications take longer than this to stop [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
+    /// Print a line of JSON when a phase begins, so that a script can stop the applications when
+    /// the phase is `draining`
+    #[arg(long)]
+    json_phases: bool,
     #[command(flatten)]
     connection: connection::Options,
     #[command(flatten)]
@@ -105,6 +109,12 @@ pub struct Arguments {
 enum Until {
     Copied,
     ReadOnly,
+}
+
+/// A line that `--json-phases` prints.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct PhaseLine {
+    pub phase: Phase,
 }
 
 /// Runs the command.

@@ -1,13 +1,9 @@
 //! Says why a failback is refused or has failed, and what the operator can do.
 
-use client::mirrors::admin::TopicOutcome;
-use client::mirrors::backfill::Error;
 use client::standby::failback::blocker::{Blocker, Permission};
 use client::standby::failback::options::Options;
-use mirror::problem::{Clusters, escape};
-use protocol::ids::TopicPartition;
+use mirror::problem::{Clusters, FailbackFailure, escape};
 
-use super::phrases::{activity_text, open_transaction_advice};
 use crate::remedy::{self, Command, shell_word};
 use crate::text::some_of;
 
@@ -40,9 +36,6 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
              - If your applications can resume without them, add {}",
             leave_behind(options, topics)
         ),
-        Blocker::OpenTransaction { topic, partition } => {
-            open_transaction_advice(&TopicPartition::new(topic.as_str(), *partition))
-        }
         Blocker::MissingPermission { permission, names } => permission_text(*permission, names),
         _ => text,
     }
@@ -84,33 +77,16 @@ pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
     Some(usable.fold(command, |command, name| command.with(&option, name)))
 }
 
-/// Explains why records or offsets could not be copied.
-#[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no remedy among the options")]
-pub fn backfill_text(error: &Error) -> String {
-    let cause = if let Error::InPartition { cause, .. } = error { cause } else { error };
-    let advice = match cause {
-        Error::ForeignWriter { .. } => " An application is writing to Kafka: stop it.".to_owned(),
-        Error::SourceLostRecords | Error::StandbyLostRecords => {
-            " See `heliograph guide backfill`.".to_owned()
-        }
-        Error::DrainTimedOut(activities) => {
-            let activities = Vec::from_iter(activities.iter().map(activity_text));
-            format!(" --timeout has passed while waiting for {}.", activities.join("; "))
-        }
-        _ => String::new(),
-    };
-    format!("The failback failed: {}.{advice}", escape(error.to_string().trim_end_matches('.')))
-}
-
-/// Explains that mirroring could not be resumed for these topics.
-pub fn cannot_mirror_text(topics: &[TopicOutcome]) -> String {
-    let lines = topics.iter().filter_map(TopicOutcome::failure_line);
-    format!(
-        "The standby cannot copy from Kafka yet.\n{}\nIf Kafka is still starting, try again. To \
-         fail back without a topic, name it in --leave-behind. The records written to that topic \
-         on the standby then stay there, and are not copied to Kafka.",
-        Vec::from_iter(lines.map(|line| escape(&line).into_owned())).join("\n")
-    )
+/// Explains a failure. Each of the `details` gets a line between its text and its advice.
+pub fn failure_text(failure: &FailbackFailure, details: Vec<String>) -> String {
+    let mut text = failure.text(Clusters::STANDBY);
+    // A text may end with the message of a cluster, which has a full stop or not.
+    if !text.ends_with(['.', '?']) {
+        text.push('.');
+    }
+    let separator = if details.is_empty() { " " } else { "\n" };
+    let advice = failure.root_cause().advice(Clusters::STANDBY);
+    Vec::from_iter([text].into_iter().chain(details).chain(advice)).join(separator)
 }
 
 fn leave_behind(options: &Options, topics: &[String]) -> String {
@@ -123,9 +99,28 @@ fn option_value(given: &[String], added: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::mirrors::backfill::{Activity, BlockedGroups, Obstacle};
+    use client::mirrors::backfill::{Activity, BlockedGroups, Error, Obstacle};
+    use client::standby::failback::error::Failure;
+    use protocol::ids::TopicPartition;
 
     use super::*;
+
+    #[test]
+    fn failure_in_a_partition_has_the_code_and_the_advice_of_its_cause() {
+        let cause = Box::new(Error::ForeignWriter { records: 2 });
+        let error = Error::InPartition { partition: TopicPartition::new("orders", 1), cause };
+        let problem = Failure::Backfill(error).problem("kafka:9092");
+        assert_eq!(
+            failure_text(&problem, Vec::new()),
+            "The failback failed: orders-1: another writer has added 2 records on Kafka. An \
+             application is writing to Kafka: stop it."
+        );
+        assert_eq!(problem.root_cause().code(), "foreign-writer");
+        let fields = problem.root_fields();
+        assert_eq!(fields["topic"], "orders");
+        assert_eq!(fields["partition"], 1);
+        assert_eq!(fields["records"], 2);
+    }
 
     #[test]
     fn line_break_in_a_group_name_begins_no_line_and_enters_no_command() {
@@ -133,8 +128,8 @@ mod tests {
         let permission = Permission::CommitOffsets;
         let groups =
             BlockedGroups { obstacle: Obstacle::MembersAtDestination, ids: names.clone() };
-        for text in [permission_text(permission, &names), activity_text(&Activity::Groups(groups))]
-        {
+        let timed_out = Error::DrainTimedOut(vec![Activity::Groups(groups)]).problem();
+        for text in [permission_text(permission, &names), failure_text(&timed_out, Vec::new())] {
             assert!(text.contains("billing") && !text.contains('\n'), "{text}");
         }
         let command = grant(&Blocker::MissingPermission { permission, names }, None).unwrap();

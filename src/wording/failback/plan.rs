@@ -5,9 +5,9 @@ use client::standby::failback::Plan;
 use client::standby::failback::new_topics::Creation;
 use client::standby::failback::scope::Scope;
 use client::text::plural;
+use mirror::problem::FailbackDetail;
 
-use super::phrases::{shift_reason, short_list};
-use super::{notes, state_advice};
+use super::{short_list, state_advice};
 use crate::text::{some_of, some_phrases};
 
 /// The whole plan. `preferred` is the cluster whose offsets win, and `kafka` is Kafka's address.
@@ -32,7 +32,7 @@ pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec
             "- Records will get other offsets in {}, because {}. The offsets of groups are \
              translated for you.",
             short_list(shifted.map(|partition| &partition.id)),
-            shift_reason(shift)
+            FailbackDetail::from(shift)
         ));
     }
     lines.extend(state_advice(preview));
@@ -62,8 +62,7 @@ fn warnings(plan: &Plan) -> Vec<String> {
 
 /// What the plan says about the transactions that the failover has interrupted.
 fn transaction_lines(plan: &Report) -> Vec<String> {
-    let stranded = notes::stranded_note(&plan.partitions);
-    let stranded = stranded.map(|note| format!("- {note}"));
+    let stranded = plan.stranded_note().map(|note| format!("- {note}"));
     let mut lines = Vec::from_iter(stranded);
     let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
     let repeating = Vec::from_iter(repeating.map(|group| &group.id));

@@ -73,7 +73,7 @@ class Readers:
         assert [record.key for record in unread] == [record.key for record in records]
 
     def assert_noted(self, report, text):
-        notes = [note for note in report["notes"] if text in note]
+        notes = [note["text"] for note in report["notes"] if text in note["text"]]
         assert all(name in str(notes) for name in self.names), report["notes"]
 
 

@@ -38,9 +38,9 @@ SOURCES = {
     "src/tools/mirrors/**/*.rs": r"fn selection_text",
     "src/tools/rebalance.rs": None,
     "src/tools/rebalance/*.rs": None,
-    "src/tools/standby/**/*.rs": r"fn (?:refusal_lines|failure_text)|let text =",
+    "src/tools/standby/**/*.rs": r"fn refusal_lines|let text =",
     "src/tools/export.rs": None,
-    "src/wording/failback/errors.rs": r"fn (?:blocker|permission|cannot_mirror)_text",
+    "src/wording/failback/errors.rs": r"fn (?:blocker|permission)_text",
     "src/wording/failover.rs": "const REFUSAL",
     "src/wording/outcome.rs": "fn error_lines",
 }

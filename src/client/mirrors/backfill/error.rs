@@ -1,10 +1,11 @@
-//! Why a backfill fails. The texts state facts, and each tool adds the remedies that it offers.
+//! Why a backfill fails, and the code under which each error is shown.
 
+use std::fmt;
 use std::num::TryFromIntError;
 
+use mirror::problem::{FailbackDetail, FailbackFailure, List};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
-use serde_json::{Value, json};
 
 use super::Blocker;
 use super::records::activity::Activity;
@@ -12,7 +13,6 @@ use crate::mirrors::export::sink::SinkError;
 use crate::mirrors::outcome::OperationError;
 use crate::mirrors::source::{OtherCluster, OtherTopic};
 use crate::mirrors::{export, source};
-use crate::text::plural;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -28,180 +28,167 @@ const TEMPORARY_CODES: [ErrorCode; 4] = [
 /// Why a run has failed. It is always safe to repeat the run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error(transparent)]
     Client(#[from] crate::Error),
-    #[error(transparent)]
     Batch(#[from] protocol::batch::Error),
-    #[error(transparent)]
     Record(#[from] protocol::record::Error),
-    #[error(transparent)]
     Marker(#[from] protocol::control::Error),
-    #[error(transparent)]
     Sink(#[from] SinkError),
-    #[error(transparent)]
     CountOutOfRange(#[from] TryFromIntError),
-    #[error("{partition}: {cause}")]
-    InPartition { partition: TopicPartition, cause: Box<Error> },
-    #[error("on Kafka: {0}")]
+    InPartition {
+        partition: TopicPartition,
+        cause: Box<Error>,
+    },
     AtSource(Box<Error>),
-    #[error("{0} has no leader")]
     NoLeader(TopicPartition),
     /// The operator has to act first. A report lists the reasons in its ending.
-    #[error("refused")]
     Refused(Vec<Blocker>),
 
     // Opening the topics.
-    #[error(transparent)]
-    Selection(#[from] SelectionError),
-    #[error("cannot reach Kafka: {0}")]
+    Selection(SelectionError),
     SourceUnreachable(crate::Error),
-    #[error("no Kafka broker is ready")]
     SourceNotReady,
-    #[error(transparent)]
     OtherCluster(OtherCluster),
-    #[error("cannot read Kafka's settings: {0}")]
     SourceSettings(crate::Error),
     /// The other topics can be backfilled without this one.
-    #[error("topic {topic}: {cause}")]
-    UnusableTopic { topic: String, cause: Box<Error> },
-    #[error(transparent)]
+    UnusableTopic {
+        topic: String,
+        cause: Box<Error>,
+    },
     OtherTopic(OtherTopic),
 
     // Storing the checkpoints.
-    #[error("the stored checkpoint of {partition} cannot be read: {cause}")]
-    MalformedCheckpoint { partition: TopicPartition, cause: serde_json::Error },
-    #[error("the stored checkpoint of {0} cannot be read")]
+    MalformedCheckpoint {
+        partition: TopicPartition,
+        cause: serde_json::Error,
+    },
     UnknownPhase(TopicPartition),
-    #[error("the checkpoint has no producer ids")]
     NoProducerIds,
-    #[error("another run keeps backfilling these topics: end it first")]
     TakeoverFailed,
-    #[error("another run, or a failover, has taken over these topics")]
     Fenced,
 
     // Comparing the logs.
-    #[error(
-        "Kafka does not know leader epoch {0}, which was mirrored from it, so the logs \
-         cannot be compared. Was it restored from a backup?"
-    )]
     UnknownEpoch(i32),
-    #[error("Kafka has lost records since the backfill began. The standby still has them")]
     SourceLostRecords,
-    #[error(
-        "the standby has lost records since the backfill began, and their offsets may now hold \
-         other records"
-    )]
     StandbyLostRecords,
-    #[error("another writer has added {} on Kafka", plural(records, "record"))]
-    ForeignWriter { records: u64 },
+    ForeignWriter {
+        records: u64,
+    },
 
     // Backfilling the records.
-    #[error("cannot add partitions on Kafka: {0}")]
     AddPartitions(crate::Error),
-    #[error(
-        "the record at offset {offset} is too old for Kafka: raise its \
-         message.timestamp.before.max.ms"
-    )]
-    RecordTooOld { offset: i64 },
-    #[error("the record at offset {offset} has no key: change Kafka's cleanup.policy")]
-    RecordWithoutKey { offset: i64 },
-    #[error("cannot write to Kafka: {0}")]
+    RecordTooOld {
+        offset: i64,
+    },
+    RecordWithoutKey {
+        offset: i64,
+    },
     WriteRecords(crate::Error),
-    #[error("cannot write a marker to Kafka: {0}")]
     WriteFillers(crate::Error),
-    #[error("Kafka has acknowledged a batch that is not in its log")]
     AcknowledgedBatchMissing,
 
     // Draining, and moving the groups.
-    #[error("the drain has timed out")]
     DrainTimedOut(Vec<Activity>),
-    #[error("{0} was added during this run")]
     PartitionAdded(TopicPartition),
-    #[error("Kafka has not returned the backfilled records from offset {from} on")]
-    BackfilledRecordsMissing { from: i64 },
-    #[error("cannot move a group to Kafka: {0}")]
+    BackfilledRecordsMissing {
+        from: i64,
+    },
     MoveGroup(crate::Error),
-    #[error("a client came back during the last step: stop it, and run the command again")]
     ClientCameBack,
 }
 
 /// Why the options do not select topics that can be backfilled.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum SelectionError {
-    #[error("a pattern matches no topic of the mirror")]
     Pattern(Box<OperationError>),
-    #[error("topic {topic} is not in the mirror")]
     NotInMirror { topic: String },
-    #[error("the mirror has no stopped topics")]
     NoStoppedTopics,
-    #[error("{partition} is {state}, not stopped")]
     NotStopped { partition: TopicPartition, state: String },
 }
 
 impl Error {
-    /// Names the innermost cause, for scripts.
-    pub fn code(&self) -> &'static str {
+    /// Its code and fields, from which its sentence is made.
+    #[expect(clippy::too_many_lines, reason = "a flat match over all variants")]
+    pub fn problem(&self) -> FailbackFailure {
+        use FailbackFailure as F;
         match self {
-            Error::InPartition { cause, .. }
-            | Error::AtSource(cause)
-            | Error::UnusableTopic { cause, .. } => cause.code(),
-            Error::Batch(_) | Error::Record(_) | Error::Marker(_) => "malformed-batch",
-            Error::Client(_) => "request-failed",
-            Error::Sink(_) => "export-failed",
-            Error::CountOutOfRange(_) => "count-out-of-range",
-            Error::NoLeader(_) => "no-leader",
-            Error::Refused(_) => "refused",
-            Error::Selection(_) => "invalid-selection",
-            Error::SourceUnreachable(_) => "source-unreachable",
-            Error::SourceNotReady => "source-not-ready",
-            Error::OtherCluster(_) => "other-cluster",
-            Error::SourceSettings(_) => "source-settings",
-            Error::OtherTopic(_) => "other-topic",
-            Error::MalformedCheckpoint { .. } => "malformed-checkpoint",
-            Error::UnknownPhase(_) => "unknown-phase",
-            Error::NoProducerIds => "no-producer-ids",
-            Error::TakeoverFailed => "takeover-failed",
-            Error::Fenced => "fenced",
-            Error::UnknownEpoch(_) => "unknown-epoch",
-            Error::SourceLostRecords => "source-lost-records",
-            Error::StandbyLostRecords => "standby-lost-records",
-            Error::ForeignWriter { .. } => "foreign-writer",
-            Error::AddPartitions(_) => "cannot-add-partitions",
-            Error::RecordTooOld { .. } => "record-too-old",
-            Error::RecordWithoutKey { .. } => "record-without-key",
-            Error::WriteRecords(_) => "cannot-write-records",
-            Error::WriteFillers(_) => "cannot-write-fillers",
-            Error::AcknowledgedBatchMissing => "acknowledged-batch-missing",
-            Error::DrainTimedOut(_) => "drain-timed-out",
-            Error::PartitionAdded(_) => "partition-added",
-            Error::BackfilledRecordsMissing { .. } => "backfilled-records-missing",
-            Error::MoveGroup(_) => "cannot-move-group",
-            Error::ClientCameBack => "client-came-back",
-        }
-    }
-
-    /// The JSON object that goes with [`Error::code`]: where the error is, and its numbers.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most errors have no fields")]
-    pub fn fields(&self) -> Value {
-        let locate = |mut fields: Value, id: &TopicPartition| {
-            fields["topic"] = id.topic.as_str().into();
-            fields["partition"] = id.partition.0.into();
-            fields
-        };
-        match self {
-            Error::InPartition { partition, cause } => locate(cause.fields(), partition),
-            Error::AtSource(cause) => cause.fields(),
-            Error::UnusableTopic { topic, .. } => json!({"topic": topic}),
-            Error::NoLeader(partition)
-            | Error::UnknownPhase(partition)
-            | Error::PartitionAdded(partition)
-            | Error::MalformedCheckpoint { partition, .. } => locate(json!({}), partition),
-            Error::UnknownEpoch(epoch) => json!({"epoch": epoch}),
-            Error::ForeignWriter { records } => json!({"records": records}),
-            Error::RecordTooOld { offset }
-            | Error::RecordWithoutKey { offset }
-            | Error::BackfilledRecordsMissing { from: offset } => json!({"offset": offset}),
-            _ => json!({}),
+            Error::Client(cause) => {
+                F::RequestFailed { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::Batch(cause) => F::MalformedBatch { message: cause.to_string() },
+            Error::Record(cause) => F::MalformedBatch { message: cause.to_string() },
+            Error::Marker(cause) => F::MalformedBatch { message: cause.to_string() },
+            Error::Sink(cause) => F::ExportFailed { message: cause.to_string() },
+            Error::CountOutOfRange(_) => F::CountOutOfRange,
+            Error::InPartition { partition: id, cause } => F::FailedInPartition {
+                topic: id.topic.to_string(),
+                partition: id.partition.0,
+                cause: cause.problem().into(),
+            },
+            Error::AtSource(cause) => F::FailedAtSource { cause: cause.problem().into() },
+            Error::NoLeader(id) => {
+                F::NoLeader { topic: id.topic.to_string(), partition: id.partition.0 }
+            }
+            Error::Refused(blockers) => F::BackfillRefused { blockers: blockers.clone() },
+            Error::Selection(cause) => cause.problem(),
+            Error::SourceUnreachable(cause) => {
+                F::CannotReachSource { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::SourceNotReady => F::SourceNotReady,
+            Error::OtherCluster(other) => F::OtherCluster {
+                mirror: other.mirror.clone(),
+                found: other.found.clone(),
+                expected: other.expected.clone(),
+            },
+            Error::SourceSettings(cause) => {
+                F::CannotReadSettings { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::UnusableTopic { topic, cause } => {
+                F::FailedInTopic { topic: topic.clone(), cause: cause.problem().into() }
+            }
+            Error::OtherTopic(other) => F::OtherTopic {
+                found: other.at_source.to_string(),
+                expected: other.destination.to_string(),
+            },
+            Error::MalformedCheckpoint { partition: id, cause } => F::MalformedCheckpoint {
+                topic: id.topic.to_string(),
+                partition: id.partition.0,
+                message: cause.to_string(),
+            },
+            Error::UnknownPhase(id) => {
+                F::UnknownPhase { topic: id.topic.to_string(), partition: id.partition.0 }
+            }
+            Error::NoProducerIds => F::NoProducerIds,
+            Error::TakeoverFailed => F::TakeoverFailed,
+            Error::Fenced => F::Fenced,
+            Error::UnknownEpoch(epoch) => F::UnknownEpoch { epoch: *epoch },
+            Error::SourceLostRecords => F::SourceLostRecords,
+            Error::StandbyLostRecords => F::StandbyLostRecords,
+            Error::ForeignWriter { records } => F::ForeignWriter { records: *records },
+            Error::AddPartitions(cause) => {
+                F::CannotAddPartitions { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::RecordTooOld { offset } => F::RecordTooOld { offset: *offset },
+            Error::RecordWithoutKey { offset } => F::RecordWithoutKey { offset: *offset },
+            Error::WriteRecords(cause) => {
+                F::CannotWriteRecords { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::WriteFillers(cause) => {
+                F::CannotWriteFillers { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::AcknowledgedBatchMissing => F::AcknowledgedBatchMissing,
+            Error::DrainTimedOut(activities) => F::StandbyNotDrained {
+                activities: List::complete(activities.iter().map(FailbackDetail::from)),
+            },
+            Error::PartitionAdded(id) => {
+                F::PartitionAdded { topic: id.topic.to_string(), partition: id.partition.0 }
+            }
+            Error::BackfilledRecordsMissing { from } => {
+                F::BackfilledRecordsMissing { offset: *from }
+            }
+            Error::MoveGroup(cause) => {
+                F::CannotMoveGroup { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::ClientCameBack => F::ClientCameBack,
         }
     }
 
@@ -221,6 +208,37 @@ impl Error {
             return false;
         };
         cause.is_retriable() || cause.code().is_some_and(|code| TEMPORARY_CODES.contains(&code))
+    }
+}
+
+impl SelectionError {
+    fn problem(&self) -> FailbackFailure {
+        match self {
+            SelectionError::Pattern(_) => FailbackFailure::PatternSelectsNothing,
+            SelectionError::NotInMirror { topic } => {
+                FailbackFailure::TopicOutsideMirror { topic: topic.clone() }
+            }
+            SelectionError::NoStoppedTopics => FailbackFailure::NoStoppedTopics,
+            SelectionError::NotStopped { partition: id, state } => {
+                FailbackFailure::PartitionNotStopped {
+                    topic: id.topic.to_string(),
+                    partition: id.partition.0,
+                    state: state.clone(),
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.problem().fmt(f)
+    }
+}
+
+impl From<SelectionError> for Error {
+    fn from(error: SelectionError) -> Error {
+        Error::Selection(error)
     }
 }
 

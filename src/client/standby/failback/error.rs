@@ -1,7 +1,7 @@
 //! Why a failback ends before its goal.
 
+use mirror::problem::FailbackFailure;
 use protocol::error_code::ErrorCode;
-use serde_json::{Value, json};
 
 use super::blocker::Blocker;
 use crate::mirrors::admin::TopicOutcome;
@@ -45,34 +45,29 @@ impl Failure {
         }
     }
 
-    /// The JSON object that goes with [`Failure::code`].
-    pub fn fields(&self) -> Value {
+    /// Its code and fields. `source_servers` are the addresses that the mirror connects to.
+    pub fn problem(&self, source_servers: &str) -> FailbackFailure {
+        use FailbackFailure as F;
         match self {
-            Failure::Backfill(error) => error.fields(),
-            Failure::CannotMirror(outcomes) => {
-                json!({"topics": Vec::from_iter(outcomes.iter().map(|outcome| &outcome.topic))})
+            Failure::Request(cause) => {
+                F::RequestFailed { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Failure::Request(error) | Failure::Preview(error) | Failure::TopicCreation(error) => {
-                json!({"error": error.refusal_code()})
+            Failure::SourceUnreachable => {
+                F::StandbyCannotReachSource { servers: source_servers.to_owned() }
             }
-            Failure::SourceUnreachable
-            | Failure::Discard(_)
-            | Failure::NotResumed(_)
-            | Failure::PortNotTurned => json!({}),
-        }
-    }
-
-    /// Names the failure, for scripts.
-    pub fn code(&self) -> &'static str {
-        match self {
-            Failure::Request(_) => "request-failed",
-            Failure::SourceUnreachable => "source-unreachable",
-            Failure::Preview(_) | Failure::CannotMirror(_) => "cannot-mirror",
-            Failure::TopicCreation(_) => "cannot-create-topics",
-            Failure::Backfill(error) => error.code(),
-            Failure::Discard(_) => "export-failed",
-            Failure::NotResumed(_) => "not-resumed",
-            Failure::PortNotTurned => "port-not-turned",
+            Failure::Preview(cause) => {
+                F::CannotPreviewStart { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Failure::CannotMirror(outcomes) => F::CannotMirror {
+                topics: outcomes.iter().map(|outcome| outcome.topic.clone()).collect(),
+            },
+            Failure::TopicCreation(cause) => {
+                F::CannotCreateTopics { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Failure::Backfill(cause) => F::BackfillFailed { cause: cause.problem().into() },
+            Failure::Discard(_) => F::DiscardFailed,
+            Failure::NotResumed(_) => F::NotResumed,
+            Failure::PortNotTurned => F::PortNotTurned,
         }
     }
 }

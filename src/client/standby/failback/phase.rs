@@ -23,12 +23,12 @@
 //! An error ends the run in any phase. The next run begins with Planning again, so that it repeats
 //! every check, and each phase skips the work that the clusters show to be done.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Ending;
 
 /// What a run is doing. Phases are ordered as a run takes them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// Compares the clusters, makes the safety checks, and asks the operator. Changes nothing.

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use client::mirrors::backfill::{BacklogChoice, GrowingBacklog};
 use client::text::plural;
-use wording::failback::phrases::short_list;
+use wording::failback::short_list;
 
 use crate::standby::dialog::Dialog;
 

@@ -19,16 +19,15 @@ use client::standby::failback::scope::{BackfillState, Scope};
 use client::standby::failback::{Ending, Plan};
 use client::text::plural;
 use protocol::ids::TimestampMs;
-use wording::failback::{
-    STOP_APPLICATIONS, export_reminder, notes, start_applications, state_advice,
-};
+use serde_json::json;
+use wording::failback::{export_reminder, start_applications, state_advice};
 use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
 use super::backlog::BacklogDialog;
 use super::halt::{EndedRun, start_failures};
-use super::{Arguments, changes, json, progress, tables};
+use super::{Arguments, PhaseLine, changes, json, progress, tables};
 use crate::export;
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, DialogResult, Halt};
@@ -223,7 +222,7 @@ impl<'a> Conversation<'a> {
         let kafka = self.kafka().await?;
         if self.arguments.dialog.dry_run {
             dialog.say(&tables::topics(&plan.preview));
-            dialog.say_all(notes::all(&plan.preview));
+            dialog.say_all(plan.preview.notes());
             dialog.say("");
         }
         let preferred = self.options.preferred_offsets;
@@ -298,11 +297,14 @@ impl<'a> Conversation<'a> {
 
     fn show_phase(&self, phase: Phase) {
         self.phase.set(phase);
-        self.dialog.set("phase", serde_json::json!(phase));
+        self.dialog.set("phase", json!(phase));
         if phase == Phase::Draining {
-            self.dialog.say(&format!(
-                "2/4  Kafka has nearly all records. {STOP_APPLICATIONS} on the standby now."
-            ));
+            self.dialog.say(
+                "2/4  Kafka has nearly all records. Stop your applications on the standby now.",
+            );
+        }
+        if self.arguments.json_phases {
+            self.connection.machine.print(&format!("{}\n", json!(PhaseLine { phase })));
         }
         self.progress.borrow_mut().enter(phase);
     }
@@ -330,7 +332,7 @@ impl<'a> Conversation<'a> {
             backfill::Ending::Complete => "3/4",
             backfill::Ending::Refused(_) | backfill::Ending::Failed(_) => return,
         };
-        self.dialog.say_all(notes::all(report));
+        self.dialog.say_all(report.notes());
         let advice = self.state_advice.get_or_init(|| state_advice(report));
         let mapping = report.mapping();
         if !mapping.is_empty() {

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use client::mirrors::admin::TopicOutcome;
 use client::standby::failback::blocker::Blocker;
 use client::standby::failback::error::{Error, Failure};
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::Phase;
 use serde_json::json;
-use wording::failback::errors::{backfill_text, blocker_text, cannot_mirror_text, grant};
+use wording::failback::errors::{blocker_text, failure_text, grant};
 use wording::remedy::{Command, Side};
 
 use crate::export;
@@ -39,7 +40,8 @@ impl EndedRun<'_> {
             Error::Operator(halt) => return halt,
             Error::Blocked(blockers) => self.refusal_lines(&blockers),
             Error::Failed(failure) => {
-                let (code, fields) = (failure.code(), failure.fields());
+                let problem = failure.problem(self.connection.kafka_servers());
+                let (code, fields) = (problem.root_cause().code(), problem.root_fields());
                 let text = self.failure_text(*failure);
                 self.dialog.set("errors", json!([{"code": code, "fields": fields, "text": text}]));
                 vec![text]
@@ -114,33 +116,22 @@ impl EndedRun<'_> {
 
     /// Explains a failure.
     pub fn failure_text(&self, failure: Failure) -> String {
-        let with_causes = |error: client::Error| {
-            mirror::problem::escape(&format!("{:#}", anyhow::Error::new(error))).into_owned()
+        let problem = failure.problem(self.connection.kafka_servers());
+        // These details are the errors of a start, as `kafka-mirrors` prints them.
+        let details = match failure {
+            Failure::CannotMirror(topics) => {
+                topics.iter().filter_map(TopicOutcome::failure_line).collect()
+            }
+            Failure::Discard(error) => vec![format!("{:#}", export::explain(error))],
+            Failure::NotResumed(report) => start_failures(&report, self.connection),
+            Failure::Request(_)
+            | Failure::SourceUnreachable
+            | Failure::Preview(_)
+            | Failure::TopicCreation(_)
+            | Failure::Backfill(_)
+            | Failure::PortNotTurned => Vec::new(),
         };
-        match failure {
-            Failure::Request(error) => with_causes(error),
-            Failure::SourceUnreachable => format!(
-                "The standby cannot reach Kafka at {}. Run this command again when Kafka is up.",
-                self.connection.kafka_servers()
-            ),
-            Failure::Preview(error) => {
-                format!("The standby cannot copy from Kafka yet: {}", with_causes(error))
-            }
-            Failure::CannotMirror(topics) => cannot_mirror_text(&topics),
-            Failure::TopicCreation(error) => format!(
-                "The new topics are not ready on Kafka, so run the command again: {}",
-                with_causes(error)
-            ),
-            Failure::Backfill(error) => backfill_text(&error),
-            Failure::Discard(error) => format!("{:#}", export::explain(error)),
-            Failure::NotResumed(report) => start_failures(&report, self.connection).join("\n"),
-            Failure::PortNotTurned => {
-                "The standby follows Kafka again. Clients that connect to its bootstrap port are \
-                 still sent to the standby. To send them to Kafka, run kafka-mirrors --start with \
-                 --redirect-clients."
-                    .to_owned()
-            }
-        }
+        failure_text(&problem, details)
     }
 }
 

@@ -32,7 +32,7 @@ fn set_details(dialog: &Dialog, report: &Report) {
     dialog.set("groups", Vec::from_iter(report.groups.iter().map(group_json)));
     let mapping = report.mapping().into_iter().map(|(id, range)| mapping_json(id, &range));
     dialog.set("offsetMapping", Vec::from_iter(mapping));
-    dialog.set("notes", wording::failback::notes::all(report));
+    dialog.set("notes", json!(report.notes()));
 }
 
 fn partition_json(partition: &PartitionReport) -> Value {

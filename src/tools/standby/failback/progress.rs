@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use client::mirrors::backfill::{self, Activity, Event, Stage};
 use client::standby::failback::phase::Phase;
-use mirror::problem::escape;
-use wording::failback::phrases::{activity_text, open_transaction};
+use mirror::problem::{Blocker, FailbackDetail, escape};
 
 use crate::layout::fit;
 use crate::progress::{Progress, Spinner};
@@ -81,7 +80,8 @@ impl View {
             }
             Event::WaitingForTransaction { partition, waited: Duration::ZERO } => {
                 self.hide_spinner();
-                let open = open_transaction(partition);
+                let topic = partition.topic.to_string();
+                let open = Blocker::OpenTransaction { topic, partition: partition.partition.0 };
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
             Event::WaitingForTransaction { partition, waited } => say(&format!(
@@ -128,7 +128,9 @@ impl View {
     }
 
     fn show_activities(&mut self, activities: &[Activity]) {
-        let texts = Vec::from_iter(activities.iter().map(activity_text));
+        let texts = Vec::from_iter(
+            activities.iter().map(|activity| FailbackDetail::from(activity).to_string()),
+        );
         if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
             say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
             self.waiting_for = texts;
