@@ -17,12 +17,14 @@ mod concurrency;
 mod error;
 mod event;
 mod groups;
+mod notes;
 mod options;
 mod plan;
 mod records;
 mod report;
 mod topics;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -55,6 +57,7 @@ use super::admin::MirrorAdmin;
 use super::export::sink::OpenSink;
 use super::source::check_cluster;
 use crate::admin::configs::{MIRROR, Resource};
+use crate::admin::group::Group as GroupClient;
 use crate::admin::offsets::{OffsetSpec, Offsets, topic_names};
 use crate::admin::{Admin, TIMEOUT};
 use crate::standby::applications::SCHEMAS_TOPIC;
@@ -73,6 +76,9 @@ pub struct Backfill<'a> {
     /// A client of the destination cluster.
     destination: Admin,
     source: Admin,
+    /// The clients of the source's groups, by id. They are kept because each remembers its
+    /// coordinator, which takes two round trips to find.
+    source_groups: RefCell<BTreeMap<String, GroupClient>>,
     /// The selected topics, including those that an earlier run has finished.
     topic_names: Vec<String>,
     /// The partitions to backfill, sorted by topic and index.
@@ -140,6 +146,7 @@ impl<'a> Backfill<'a> {
             store,
             destination,
             source,
+            source_groups: RefCell::default(),
             topic_names: topic_names(partitions.iter().map(|partition| &partition.id)),
             partitions,
             finished: Vec::new(),

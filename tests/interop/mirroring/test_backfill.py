@@ -142,6 +142,8 @@ def test_records_that_only_kafka_has_are_saved_first_and_skipped_by_groups(trip,
 
     report = trip.push("--export", trip.file)
     assert "A consumer group skips those records" in str(report["notes"])
+    (note,) = [it for it in report["notes"] if it["code"] == "source-records-stay"]
+    assert {"topic": trip.topic, "partition": 0} in note["fields"]["partitions"]
     assert not total(report, "offsetsEqual")
     assert exported(trip.file, trip.topic) == own
     trip.assert_shifted(own)
@@ -584,10 +586,14 @@ def test_markers_need_no_permission_if_offsets_shift_anyway(rough, issuer):
     log_in(rough, issuer, (AclOperation.WRITE, ResourceType.TOPIC),
            (AclOperation.READ, ResourceType.GROUP))
     rough.fail_over()
-    rough.write(rough.kafka, 1)
     rough.transact(4)
+    # Kafka's first record only takes the offset of the stop's control record, so fillers could
+    # still keep the offsets equal. The second takes the offset of a record.
+    rough.write(rough.kafka, 1)
+    assert codes(rough.push(*READ_ONLY, code=REFUSED)) == ["missing-permission"]
+    rough.write(rough.kafka, 1)
     (row,) = rough.push(*READ_ONLY, "--export", rough.file)["partitions"]
-    assert row["fillers"] == 0 and not row["offsetsEqual"] and rough.ends() == [20]
+    assert row["fillers"] == 0 and not row["offsetsEqual"] and rough.ends() == [21]
 
 
 @pytest.mark.long

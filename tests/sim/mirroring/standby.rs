@@ -1,6 +1,7 @@
 //! The commands of `heliograph standby` are killed before and after each request that changes
 //! something, and repeated on a machine that knows nothing of the earlier run. `drill` only reads.
 
+mod failback_checks;
 mod new_topic;
 mod promises;
 mod round_trip;
@@ -130,6 +131,18 @@ fn failover_names_a_missing_transaction_coordinator_and_completes_after_the_reme
         }
         trip.pair.standby.set(TOPIC_RESOURCE, topic, "min.insync.replicas", "1").await;
         assert_eq!(trip.run_once("failover --yes").await.unwrap()["verdict"], "failed-over");
+    });
+}
+
+#[test]
+fn refusals_of_the_commands_have_codes() {
+    after(ONE_PARTITION, Access::Direct, &[Create], async |trip| {
+        let laptop = trip.last_laptop();
+        let refused = laptop.run("failover --yes").await;
+        assert_eq!(refused["errors"][0]["code"], "kafka-still-works", "{refused}");
+        let failed = laptop.run("create --topics typo").await;
+        assert_eq!(failed["errors"][0]["code"], "kafka-lacks-topics", "{failed}");
+        assert_eq!(failed["errors"][0]["fields"]["topics"][0], "typo");
     });
 }
 

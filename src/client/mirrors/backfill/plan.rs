@@ -77,10 +77,13 @@ pub struct SourceEnds {
 impl Backfill<'_> {
     /// Makes the plan, after waiting up to `timeout` for the source's transactions to end.
     pub(crate) async fn plan(&mut self, timeout: Duration) -> Result<Plan> {
-        let ends = Box::pin(self.source_ends(timeout)).await?;
+        let (ends, missing_permissions) = tokio::join!(
+            Box::pin(self.source_ends(timeout)),
+            Box::pin(self.missing_permissions())
+        );
+        let (ends, missing_permissions) = (ends?, missing_permissions?);
         Box::pin(self.create_checkpoints(&ends.offsets)).await?;
         let checkpoints = Box::pin(self.scan_all(&ends)).await?;
-        let missing_permissions = Box::pin(self.missing_permissions()).await?;
         let staying_topics = Box::pin(self.staying_topics()).await?;
         Ok(Plan {
             source_ends: ends.offsets,
@@ -147,18 +150,20 @@ impl Backfill<'_> {
     async fn missing_permissions(&self) -> Result<Vec<Blocker>> {
         let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
         let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+        let (unwritable, unalterable, denied_groups) = tokio::join!(
+            Box::pin(self.source.denied_topics(&self.topic_names, WRITE)),
+            Box::pin(self.source.denied_topics(&grown, ALTER)),
+            Box::pin(self.denied_groups())
+        );
         let mut refusals = Vec::new();
         let mut refuse = |permission, names: Vec<String>| {
             if !names.is_empty() {
                 refusals.push(Blocker::MissingPermission { permission, names });
             }
         };
-        refuse(
-            Permission::WriteTopics,
-            self.source.denied_topics(&self.topic_names, WRITE).await?,
-        );
-        refuse(Permission::AddPartitions, self.source.denied_topics(&grown, ALTER).await?);
-        refuse(Permission::CommitOffsets, self.denied_groups().await?);
+        refuse(Permission::WriteTopics, unwritable?);
+        refuse(Permission::AddPartitions, unalterable?);
+        refuse(Permission::CommitOffsets, denied_groups?);
         Ok(refusals)
     }
 }
@@ -185,7 +190,7 @@ async fn find_divergence(
 async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<Checkpoint> {
     let source_end = ends.offsets[&partition.id];
     let scanned = scan::scan_source(partition, source_end).await;
-    let SourceScan { mut checkpoint, foreign_records } =
+    let SourceScan { mut checkpoint, foreign_records, newest_foreign_ms } =
         scanned.map_err(|error| error.in_partition(&partition.id))?;
     // An interrupted run has not verified its last batches.
     if partition.checkpoint.records > 0 {
@@ -200,6 +205,8 @@ async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<
     partition.totals.stranded = stranded.range(checkpoint.next..).count();
     partition.stranded = Rc::new(stranded);
     partition.totals.only_at_source = foreign_records;
+    partition.totals.is_source_in_use =
+        partition.failover.time_ms.is_some_and(|time_ms| newest_foreign_ms > Some(time_ms));
     if foreign_records > 0 {
         checkpoint.exported_end = source_end;
     }

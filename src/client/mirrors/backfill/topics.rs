@@ -79,12 +79,14 @@ async fn open_pairs(
     now: TimestampMs,
 ) -> Result<Vec<TopicPair>> {
     let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
-    let mut our_settings = destination.topic_settings(&names).await?;
-    let mut their_settings = source.topic_settings(&names).await.map_err(Error::SourceSettings)?;
-    let (our_topics, their_topics) = tokio::join!(
+    let (our_settings, their_settings, our_topics, their_topics) = tokio::join!(
+        Box::pin(destination.topic_settings(&names)),
+        Box::pin(source.topic_settings(&names)),
         Box::pin(Topic::open_all(destination.client(), &names)),
         Box::pin(Topic::open_all(source.client(), &names))
     );
+    let mut our_settings = our_settings?;
+    let mut their_settings = their_settings.map_err(Error::SourceSettings)?;
     let mut pairs = Vec::new();
     for ((ours, theirs), row) in our_topics.into_iter().zip(their_topics).zip(rows) {
         let name = &row.topic;

@@ -41,8 +41,10 @@ impl LostRecords {
         truncation: Range<i64>,
         mut on_offset: impl FnMut(i64),
     ) -> Result<LostRecords> {
-        let log_start = topic.start(partition).await?;
-        let first_open = topic.end(partition, Isolation::Committed).await?;
+        let (log_start, first_open) = tokio::try_join!(
+            Box::pin(topic.start(partition)),
+            Box::pin(topic.end(partition, Isolation::Committed))
+        )?;
         let mut unread = truncation.start.min(first_open).max(log_start)..truncation.end;
         let mut lost = LostRecords::new(truncation);
         let mut step = FIRST_STEP;

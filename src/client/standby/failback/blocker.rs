@@ -35,7 +35,7 @@ pub(super) fn of_plan(
     blockers
 }
 
-/// Offsets shift anyway where the source has records of its own.
+/// Offsets shift anyway where the source's own records have taken the offsets of the new ones.
 fn could_keep_offsets(partition: &PartitionReport) -> bool {
     partition.shift.is_none_or(|shift| shift == Shift::NoPermission)
 }

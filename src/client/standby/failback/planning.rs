@@ -67,9 +67,8 @@ impl<O: Operator> Failback<'_, O> {
         let allows_schemas = self.options.allows_conflicting_schemas;
         refuse_if_any(blocker::of_plan(&preview, new_topics, &creation, allows_schemas))?;
 
-        let states = self.admin.protection(Some(&self.options.mirror)).await?;
         let plan = Plan {
-            is_source_in_use: states.values().any(|state| state.cause == Some(Cause::SourceInUse)),
+            is_source_in_use: self.is_source_in_use(&preview).await?,
             groups_at_source: groups_with_members(&source, &preview).await?,
             source,
             preview,
@@ -79,6 +78,16 @@ impl<O: Operator> Failback<'_, O> {
         self.operator.confirm(question).await.map_err(Error::Operator)?;
         self.plan = Some(plan);
         Ok(PhaseOutcome::Completed)
+    }
+
+    /// The brokers watch the source as a whole, which says nothing about this run's topics once
+    /// others are back there. The records' timestamps decide then, although producers choose them.
+    async fn is_source_in_use(&self, preview: &Report) -> crate::Result<bool> {
+        if self.scope.has_other_topics_at_source {
+            return Ok(preview.partitions.iter().any(|it| it.totals.is_source_in_use));
+        }
+        let states = self.admin.protection(Some(&self.options.mirror)).await?;
+        Ok(states.values().any(|state| state.cause == Some(Cause::SourceInUse)))
     }
 
     async fn preview_backfill(&self, source: &Admin) -> Result<Report, backfill::Error> {

@@ -169,6 +169,7 @@ fn confirm(
     }
     partition.version = sent.version;
     partition.saved_at = Instant::now();
+    partition.saved_plan.clone_from(&partition.checkpoint.planned);
     Ok(())
 }
 

@@ -92,8 +92,7 @@ impl Backfill<'_> {
             .map_err(Error::at_source)?;
         for (partition, offsets) in self.partitions.iter().zip(translated) {
             let source = source_starts.get(&partition.id).copied().unwrap_or(0);
-            let starts =
-                LogStarts { source, copy: partition.failover.log_start_offset.unwrap_or(-1) };
+            let starts = LogStarts { source, copy: partition.failover.log_start_offset };
             let checkpoint = &partition.checkpoint;
             translations
                 .insert(&partition.id, TranslatedPartition { checkpoint, starts, offsets });
@@ -121,6 +120,10 @@ fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<
             continue;
         };
         group.is_inexact |= !translation.is_exact;
-        group.placements.insert(id.clone(), place(checkpoint, *starts, translation, their_offset));
+        let placement = place(checkpoint, *starts, translation, their_offset);
+        // The start was read after the end, and may have passed it.
+        let log = starts.source..=checkpoint.source_end.max(starts.source);
+        debug_assert!(log.contains(&placement.offset), "a group resumes inside the source's log");
+        group.placements.insert(id.clone(), placement);
     }
 }

@@ -27,8 +27,8 @@ impl Translation {
 #[derive(Clone, Copy, Debug)]
 pub struct LogStarts {
     pub source: i64,
-    /// Where this cluster's log began at the failover; -1 for a partition that was added later.
-    pub copy: i64,
+    /// Where this cluster's log began at the failover; `None` for a partition added later.
+    pub copy: Option<i64>,
 }
 
 /// Where a group resumes in a partition, and what the operator has to know about it.
@@ -57,9 +57,9 @@ pub fn place(
 ) -> Placement {
     let translated = translation.offset.max(starts.source);
     // The group may not have read the records below this offset here: the copy lacked them.
-    let lacking_end = starts.copy.min(checkpoint.start).min(translated);
+    let lacking_end = starts.copy.map(|start| start.min(checkpoint.start).min(translated));
     let first_unread = theirs.map(|offset| offset.max(starts.source));
-    let held_at = first_unread.filter(|offset| *offset < lacking_end);
+    let held_at = first_unread.filter(|offset| lacking_end.is_some_and(|end| *offset < end));
     let offset = held_at.unwrap_or(translated);
     let deleted = (starts.source.min(checkpoint.tail()) - translation.offset).max(0);
     let first_unread_export = first_unread.unwrap_or(starts.source).max(checkpoint.start);
@@ -87,13 +87,13 @@ mod tests {
 
     #[test]
     fn offset_below_the_sources_start_becomes_that_start() {
-        let found = placed(LogStarts { source: 100, copy: 0 }, 50, Some(50));
+        let found = placed(LogStarts { source: 100, copy: Some(0) }, 50, Some(50));
         assert_eq!(found, Placement { offset: 100, unavailable: 50, ..Placement::default() });
     }
 
     #[test]
     fn group_is_not_moved_over_records_that_the_copy_lacked() {
-        let starts = LogStarts { source: 10, copy: 50 };
+        let starts = LogStarts { source: 10, copy: Some(50) };
         let cases = [
             (Some(20), 20, Some(110)),
             (Some(5), 10, Some(110)),
@@ -110,7 +110,7 @@ mod tests {
     fn exported_records_are_skipped_only_by_a_group_that_has_not_read_them() {
         let checkpoint = Checkpoint { exported_end: 60, ..Checkpoint::new(10, 60) };
         let skips = |offset, theirs| {
-            let starts = LogStarts { source: 0, copy: 0 };
+            let starts = LogStarts { source: 0, copy: Some(0) };
             place(&checkpoint, starts, Translation::exact(offset), theirs).skips_exported
         };
         assert!(skips(60, None) && skips(65, Some(59)));

@@ -120,7 +120,9 @@ impl Backfill<'_> {
     }
 
     pub(crate) fn group_at_source(&self, group: &Group) -> GroupClient {
-        self.source.group(&group.id).of_type(&group.group_type)
+        let mut known = self.source_groups.borrow_mut();
+        let client = known.entry(group.id.clone()).or_insert_with(|| self.source.group(&group.id));
+        client.clone().of_type(&group.group_type)
     }
 }
 

@@ -17,6 +17,8 @@ pub struct SourceScan {
     pub checkpoint: Checkpoint,
     /// The number of records from other writers.
     pub foreign_records: u64,
+    /// The highest timestamp among those records.
+    pub newest_foreign_ms: Option<i64>,
 }
 
 /// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
@@ -24,14 +26,13 @@ pub struct SourceScan {
 pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
     let topic = &partition.topic;
     let index = partition.index();
-    let mut epoch = partition.last_mirrored_epoch;
     let mut end = partition.mirrored_end.min(source_end);
+    let Some(mut epoch) = partition.last_mirrored_epoch else { return Ok(end) };
     // This cluster may have lost mirrored records too, and have written others in their place.
-    if epoch >= 0
-        && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
-    {
+    if let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await? {
         end = end.min(our_end);
     }
+    // A broker may respond with the epoch -1 if it has no earlier one.
     while epoch >= 0 && end > 0 {
         let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
             // Retention deletes the epochs together with their records.
@@ -92,19 +93,24 @@ pub async fn scan_tail(
     let mut checkpoint = partition.checkpoint.clone();
     let source_end = tail.end();
     let mut records_found = 0;
+    let mut newest_foreign_ms = None;
     let is_foreign = |_: &LostRecords, batch: &BatchHeader| {
         let is_backfilled = checkpoint.confirm(batch);
         if is_backfilled {
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
-        !is_backfilled && !partition.spanning.has_committed(batch)
+        let is_foreign = !is_backfilled && !partition.spanning.has_committed(batch);
+        if is_foreign {
+            newest_foreign_ms = newest_foreign_ms.max(Some(batch.max_timestamp.0));
+        }
+        is_foreign
     };
     let foreign_records = tail.save(is_foreign, sink).await?;
     if records_found < checkpoint.records - partition.checkpoint.records {
         Box::pin(check_skipped_sequences(partition, &checkpoint)).await?;
     }
     checkpoint.source_end = source_end;
-    Ok(SourceScan { checkpoint, foreign_records })
+    Ok(SourceScan { checkpoint, foreign_records, newest_foreign_ms })
 }
 
 /// Sequences are missing at the source if it has cleaned their records up, which leaves their

@@ -42,10 +42,10 @@ impl SpanningTransactions {
         forwards_transactions: bool,
     ) -> Result<SpanningTransactions> {
         let divergence = partition.checkpoint.start;
-        let offsets = divergence..partition.stop_end;
-        if offsets.is_empty() {
+        let Some(stop_end) = partition.stop_end.filter(|end| *end > divergence) else {
             return Ok(SpanningTransactions { divergence, ..Self::default() });
-        }
+        };
+        let offsets = divergence..stop_end;
         let finding =
             LostRecords::find(&partition.topic.destination, partition.index(), offsets, |_| {});
         let tail = Box::pin(finding).await?;

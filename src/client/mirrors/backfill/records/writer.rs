@@ -106,6 +106,10 @@ impl Writer<'_> {
         let bytes = records::encode(batch, producer_id, sequence).bytes;
         self.meter.throttle(bytes.len()).await;
         self.store.renew_lease(self.partition).await?;
+        debug_assert!(
+            batch.iter().all(|record| self.partition.has_announced(record.offset())),
+            "the offsets of records are stored before the records are sent"
+        );
         let may_be_refused = self.partition.topic.may_refuse(batch, bytes.len());
         window.send_batch(bytes, BatchSize::of(batch)?).await;
         if may_be_refused {

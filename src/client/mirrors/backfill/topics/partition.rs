@@ -1,6 +1,6 @@
 //! What a run knows about one partition. No I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use mirror::backfill::BackfillPhase;
@@ -24,6 +24,8 @@ pub struct Totals {
     pub fillers: i64,
     /// Records that only the source has.
     pub only_at_source: u64,
+    /// Whether the timestamp of any such record is later than the failover.
+    pub is_source_in_use: bool,
     /// Those of the records to backfill that the source has aborted, but this cluster has
     /// committed.
     pub stranded: usize,
@@ -33,12 +35,13 @@ pub struct Totals {
 pub struct Partition {
     pub id: TopicPartition,
     pub topic: Rc<TopicPair>,
-    /// The leader epoch of the last mirrored batch.
-    pub last_mirrored_epoch: i32,
+    /// The leader epoch of the last mirrored batch, if there is one.
+    pub last_mirrored_epoch: Option<i32>,
     /// The offset after the last mirrored batch.
     pub mirrored_end: i64,
-    /// The offset after the markers with which the stop has ended all transactions.
-    pub stop_end: i64,
+    /// The offset after the markers with which the stop has ended all transactions; `None` for a
+    /// partition that was added later.
+    pub stop_end: Option<i64>,
     pub failover: Failover,
     /// The producers whose transactions the stop has aborted.
     pub aborted_producers: Vec<i64>,
@@ -51,6 +54,8 @@ pub struct Partition {
     pub phase: BackfillPhase,
     /// When this run last stored the checkpoint.
     pub saved_at: Instant,
+    /// The value of [`Checkpoint::planned`] that it stored then.
+    pub saved_plan: VecDeque<(i64, i64)>,
     pub totals: Totals,
 }
 
@@ -61,9 +66,9 @@ impl Partition {
         Partition {
             id: TopicPartition::new(&row.topic, row.partition),
             topic,
-            last_mirrored_epoch: row.stop.last_mirror_epoch.unwrap_or(-1),
+            last_mirrored_epoch: row.stop.last_mirror_epoch,
             mirrored_end: row.stop.mirrored_end(),
-            stop_end: row.stop.failover.log_end_offset.map_or(-1, |end| end.min(log_end)),
+            stop_end: row.stop.failover.log_end_offset.map(|end| end.min(log_end)),
             failover: row.stop.failover,
             aborted_producers: row.stop.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
@@ -72,6 +77,7 @@ impl Partition {
             version: 0,
             phase: BackfillPhase::Writable,
             saved_at: Instant::now(),
+            saved_plan: VecDeque::new(),
             totals: Totals::default(),
         }
     }
@@ -83,6 +89,12 @@ impl Partition {
     /// Whether any run has stored a checkpoint for it.
     pub fn is_stored(&self) -> bool {
         self.version > 0
+    }
+
+    /// Whether the stored checkpoint announces the record at `offset`, so that a later run would
+    /// recognize it at the source.
+    pub fn has_announced(&self, offset: i64) -> bool {
+        self.saved_plan.iter().any(|&(start, end)| (start..end).contains(&offset))
     }
 
     /// Whether the source had this partition when the run began.
