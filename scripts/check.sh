@@ -236,7 +236,8 @@ export -f build tidy sources ignored documentation kafka interop deny
 export root binaries quick long SKIPPED TIMEOUT
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
-before=$(git status --porcelain 2>/dev/null)
+# A caller that has run steps of its own passes the status from before them, which may be empty.
+before=${GIT_STATUS_BEFORE-$(git status --porcelain 2>/dev/null)}
 step needs $TIMEOUT scripts/setup.sh --check ${long:+long}
 step crates $LONG_TIMEOUT scripts/setup.sh rust
 if [ -n "$long" ]; then

@@ -42,6 +42,8 @@ public final class AdminRound {
     public static void main(String[] args) throws Exception {
         Map<String, Object> settings = new HashMap<>();
         settings.put(AdminClientConfig.BOOTSTRAP_SERVERS_CONFIG, args[0]);
+        settings.put(AdminClientConfig.REQUEST_TIMEOUT_MS_CONFIG, 10_000);
+        settings.put(AdminClientConfig.DEFAULT_API_TIMEOUT_MS_CONFIG, 20_000);
         try (Admin admin = Admin.create(settings)) {
             AdminRound round = new AdminRound(admin, args[1], Short.parseShort(args[2]));
             round.cluster();

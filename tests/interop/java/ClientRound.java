@@ -59,7 +59,8 @@ public final class ClientRound {
         settings.put("enable.idempotence", true);
         settings.put("compression.type", compression);
         settings.put("linger.ms", 5);
-        settings.put("delivery.timeout.ms", 60_000);
+        settings.put("delivery.timeout.ms", 30_000);
+        settings.put("request.timeout.ms", 10_000);
         return new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
     }
 
