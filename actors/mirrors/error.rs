@@ -26,6 +26,9 @@ impl Error {
             Error::Network(error) if matches!(**error, net::Error::NotAuthenticated { .. }) => {
                 Problem::NotAuthenticated { message: error.to_string() }
             }
+            Error::Network(error) if matches!(**error, net::Error::TimedOut { .. }) => {
+                Problem::NetworkTimedOut { message: error.to_string() }
+            }
             Error::Network(error) => Problem::NetworkFailed { message: error.to_string() },
             Error::Problem(problem) => problem.clone(),
         }

@@ -14,8 +14,10 @@ use client::mirrors::description::OffsetsCopy;
 use client::mirrors::stop::report::Report;
 use client::mirrors::{bootstrap, stop};
 use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
+use mirror::problem::Clusters;
 use serde::Serialize;
 use utoipa::ToSchema;
+use wording::line::{lay_out, printed};
 
 use crate::paragraph::{Paragraph, paragraphs};
 use crate::query::{Named, Parameters};
@@ -96,11 +98,10 @@ pub async fn describe(
         scan.query("the check", Box::pin(admin.check(&name, Duration::ZERO))),
     );
     let report = report?;
+    let warnings = [wording::report::warnings(&report), wording::report::loss_warnings(&report)];
     Ok(Json(FinishedFailover {
         report: LossReport::from(&report),
-        warnings: abridged(paragraphs(
-            [wording::report::warnings(&report), wording::report::loss_warnings(&report)].concat(),
-        )),
+        warnings: abridged(paragraphs(lay_out(&warnings.concat(), Clusters::STANDBY))),
         bootstrap_port: port.flatten().map(|port| port.servers),
         listeners: client_listeners(&scan.broker),
         source_can_mirror: check.and_then(|check| check.source_can_mirror),
@@ -161,7 +162,7 @@ impl From<&Report> for LossReport {
             missing: missing.into(),
             source_heard_ms: oldest_contact_ms.flatten(),
             offsets_copied_ms: oldest_copy.and_then(OffsetsCopy::time_ms),
-            details: abridged(wording::report::details(report)),
+            details: abridged(printed(&wording::report::details(report), Clusters::STANDBY)),
         }
     }
 }

@@ -15,6 +15,7 @@ use client::mirrors::rows::{ListRow, PartitionRow};
 use client::mirrors::{check, pause, resume};
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
+use mirror::problem::Clusters;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use wording::notes::Mode;
@@ -260,8 +261,8 @@ async fn perform(
     Ok(MirrorOutcome {
         ok: outcome.failures.is_empty(),
         output: wording::outcome::text(&outcome, mirror),
-        notes: wording::notes::lines(&outcome.notes, Mode::Real),
-        errors: wording::outcome::failure_lines(&outcome, mirror),
+        notes: wording::notes::lines(&outcome.notes, Mode::Real, Clusters::MIRROR),
+        errors: wording::outcome::failure_lines(&outcome, mirror, Clusters::MIRROR),
         check: None,
     })
 }
@@ -337,5 +338,6 @@ fn current_problems(mut description: Description) -> Vec<String> {
             *status = MirrorStatus { bootstrap, ..MirrorStatus::default() }.into();
         }
     }
-    [problems::all(&description), wording::line::texts(&problems::of_stopped(&stopped))].concat()
+    let warnings = wording::line::printed(&problems::of_stopped(&stopped), Clusters::MIRROR);
+    [problems::all(&description), warnings].concat()
 }

@@ -12,8 +12,10 @@ use client::mirrors::check::{self, Verdict};
 use client::mirrors::stop::{self, Stopped};
 use client::mirrors::wait::WaitOptions;
 use client::standby::failover::{Assessment, Standby, allows_switchover};
+use mirror::problem::{Clusters, Notice};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use wording::line::lay_out;
 use wording::notes::Mode;
 
 use crate::failover::{LossReport, client_listeners};
@@ -170,7 +172,7 @@ impl Takeover {
         let is_allowed = assessment.allows_failover(self.is_forced);
         let headline = match is_allowed {
             true => wording::failover::headline(assessment),
-            false => wording::failover::REFUSAL,
+            false => &Notice::KafkaStillWorks.text(Clusters::STANDBY),
         };
         StandbyOutcome {
             ok: is_allowed,
@@ -234,8 +236,11 @@ impl Takeover {
     /// Says how a stop has ended, and what the operator must do next.
     pub fn conclude(&self, stopped: &Stopped) -> StandbyOutcome {
         let Takeover { standby, servers, .. } = self;
-        let failures =
-            abridged(wording::outcome::failure_lines(&stopped.outcome, &standby.mirror));
+        let failures = abridged(wording::outcome::failure_lines(
+            &stopped.outcome,
+            &standby.mirror,
+            Clusters::STANDBY,
+        ));
         let outcome = match &stopped.report {
             Some(report) if failures.is_empty() => StandbyOutcome {
                 lines: paragraphs(wording::failover::precautions(standby, report)),
@@ -251,7 +256,10 @@ impl Takeover {
         };
         StandbyOutcome {
             report: stopped.report.as_ref().map(LossReport::from),
-            notes: abridged(paragraphs(wording::stop::notes(stopped, Mode::Real))),
+            notes: abridged(paragraphs(lay_out(
+                &wording::stop::notes(stopped, Mode::Real),
+                Clusters::STANDBY,
+            ))),
             ..outcome
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::wait::WaitOptions;
 use client::mirrors::{catch_up, stop};
+use mirror::problem::Clusters;
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -68,7 +69,8 @@ impl MirroredPair {
             let wait = catch_up::wait(admin, Self::MIRROR, &topics, WaitOptions::silent(TIMEOUT));
             let Some(caught_up) = Box::pin(wait).await? else { return Ok(None) };
             let copy = catch_up::copy_group_offsets(admin, Self::MIRROR, &topics);
-            for warning in wording::wait::offset_warnings(&Box::pin(copy).await) {
+            for warning in wording::wait::offset_warnings(&Box::pin(copy).await, Clusters::MIRROR)
+            {
                 tracing::warn!("{warning}");
             }
             Ok(Some(wording::wait::failures(&caught_up)))
@@ -111,7 +113,7 @@ impl MirroredPair {
                     Box::pin(drain).await?
                 }
             };
-            Ok(wording::outcome::failure_lines(&stopped.outcome, Self::MIRROR))
+            Ok(wording::outcome::failure_lines(&stopped.outcome, Self::MIRROR, Clusters::MIRROR))
         })?;
         ensure_no_failures(&failures)?;
         self.has_failed_over.store(true, Ordering::Relaxed);

@@ -15,6 +15,8 @@ mod blocker;
 mod codes;
 mod failback;
 mod field;
+mod notice;
+mod partitions;
 mod sentences;
 mod subject;
 
@@ -29,6 +31,8 @@ pub use self::codes::{Blocker, Item, Problem};
 pub use self::failback::{FailbackDetail, FailbackFailure, FailbackNote};
 pub(crate) use self::field::Field;
 pub use self::field::{List, UnknownCode};
+pub use self::notice::Notice;
+pub use self::partitions::Partitions;
 pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;
 use crate::verdict::finding::Permission;

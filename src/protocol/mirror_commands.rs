@@ -64,15 +64,15 @@ impl PreviewMirrorStartRequest {
 
 impl From<MirrorTopicResult> for StartPreview {
     fn from(result: MirrorTopicResult) -> Self {
-        let MirrorTopicResult { name, error_code, error_message } = result;
-        Self { name, error_code, error_message, ..Self::default() }
+        let MirrorTopicResult { name, error_code, error_message, notes } = result;
+        Self { name, error_code, error_message, notes, ..Self::default() }
     }
 }
 
 impl From<StartPreview> for MirrorTopicResult {
     fn from(preview: StartPreview) -> Self {
-        let StartPreview { name, error_code, error_message, .. } = preview;
-        Self { name, error_code, error_message }
+        let StartPreview { name, error_code, error_message, notes, .. } = preview;
+        Self { name, error_code, error_message, notes }
     }
 }
 

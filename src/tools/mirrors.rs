@@ -24,13 +24,14 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::selection::Filter;
 use client::mirrors::{bootstrap, pause, resume, start};
+use mirror::problem::Clusters;
 use wording::notes::Mode;
 use wording::text::printable;
 use wording::{problems, syncs};
 
 pub use self::arguments::Arguments;
 use self::plan::{Action, Plan, StartMode, UsageError};
-use self::printout::{Printout, success};
+use self::printout::{Messages, Printout, success};
 use crate::interrupt::Interrupt;
 use crate::layout::{fit, paragraph};
 use crate::{cluster, terminal_width};
@@ -52,7 +53,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             let message = explain(&error, arguments);
             eprintln!("Error while executing mirror command : {}", printable(&message));
             if arguments.json && !arguments.describe {
-                let json = Printout { failures: vec![message], ..Printout::default() }.into_json();
+                let failures = Messages::uncoded([message]);
+                let json = Printout { failures, ..Printout::default() }.into_json();
                 report(&success(json.output));
             }
             ExitCode::FAILURE
@@ -73,7 +75,7 @@ fn report(outcome: &Printout) -> ExitCode {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(outcome.output.as_bytes()).and_then(|()| stdout.flush());
     let terminal = terminal_width();
-    for text in outcome.notes.iter().chain(&outcome.failures) {
+    for text in outcome.notes.iter().chain(outcome.failures.iter()) {
         eprint!("{}", fit(text, terminal));
     }
     if outcome.differs {
@@ -98,7 +100,7 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
         }
         Action::Stop { mirror, topics, mode } => {
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
-            Box::pin(stop::run(&admin, &request, *mode)).await
+            Box::pin(stop::run(&admin, &request, *mode, arguments.json)).await
         }
         Action::Pause { mirror, topics } => {
             Ok(Printout::new(mirror, pause(&admin, mirror, topics).await?))
@@ -175,11 +177,11 @@ async fn start_topics(
     if request.redirect_clients || !outcome.started.is_empty() {
         let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
         let port_notes = bootstrap::start_notes(admin, request, &started, false).await;
-        outcome.notes.extend(port_notes.iter().map(wording::bootstrap::note));
+        outcome.notes.add(port_notes);
     }
     if !outcome.started.is_empty() {
         let excluded = start::to_be_stopped(admin, request).await;
-        outcome.notes.extend(wording::notes::lines(excluded.as_slice(), Mode::Real));
+        outcome.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Real));
         if waits {
             outcome = Box::pin(wait::until_caught_up(admin, mirror, outcome)).await?;
         }
@@ -189,8 +191,8 @@ async fn start_topics(
 
 async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Printout> {
     let settings = crate::properties::read_properties(config)?;
-    let mut notes = Vec::from_iter(admin.create(mirror, &settings).await?);
-    notes.extend(crate::properties::providers::rotation_note(config));
+    let mut notes = Messages::uncoded(admin.create(mirror, &settings).await?);
+    notes.add_uncoded(crate::properties::providers::rotation_note(config));
     Ok(Printout { notes, ..success(format!("Created mirror {mirror}\n")) })
 }
 
@@ -204,20 +206,20 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     let note = "Now that the mirror is deleted, a failback cannot tell which records this cluster \
                 and the source have in common. If you later want to mirror the topics from this \
                 cluster back to the source, you must first delete them at the source.";
-    let notes = vec![note.to_owned()];
+    let notes = Messages::uncoded([note.to_owned()]);
     Ok(Printout { notes, ..deleted })
 }
 
 async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
     let (mut description, unmatched) = filter.describe(admin).await?;
-    let failures = wording::outcome::unmatched_filters(&unmatched);
+    let failures = Messages::uncoded(wording::outcome::unmatched_filters(&unmatched));
     client::mirrors::gaps::add_groups(admin, &mut description.rows).await;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
         let mut problems = description.problems();
         let rows = description.rows;
         problems.retain(|mirror, _| !rows.iter().any(|row| row.mirror == *mirror));
-        let notes = problems::lines(&[], &problems);
+        let notes = Messages::uncoded(problems::lines(&[], &problems));
         return Ok(Printout { notes, failures, ..success(render::json(&rows)?) });
     }
     if filter.only_failed && description.rows.is_empty() {
@@ -239,7 +241,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         render::round_trips(&description.rows),
         problems::stopped_patterns(&description),
         syncs::lines(&description),
-        syncs::offset_copies(&description.rows),
+        wording::line::printed(&syncs::offset_copies(&description.rows), Clusters::MIRROR),
         problems::all(&description),
     ]
     .concat();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use client::mirrors::check::{Cause, Protection, Readiness, Severity, Subject, Verdict};
 use client::text::plural;
-use mirror::problem::{Clusters, Problem};
+use mirror::problem::{Clusters, Notice, Problem};
 
-use crate::line::Line;
 use crate::timestamp::utc;
 
 /// The sentence that must come before all others, if there is one: that Kafka is down and how
@@ -132,15 +131,16 @@ pub fn verdict(readiness: &Readiness) -> String {
 
 /// How old the findings are, if there ever was a comparison.
 pub fn age_line(readiness: &Readiness, clusters: Clusters) -> Option<String> {
-    let source = clusters.source;
-    let time = utc(readiness.checked_ms?);
-    let age = span(readiness.age_ms?);
-    Some(format!("The standby was last compared with {source} {age} ago, at {time}."))
+    Some(age(readiness)?.text(clusters))
+}
+
+fn age(readiness: &Readiness) -> Option<Notice> {
+    Some(Notice::LastCompared { age: span(readiness.age_ms?), time: utc(readiness.checked_ms?) })
 }
 
 /// The findings that the preview of a stop shows. The preview's own report already covers the
 /// copy, and also topics and settings while the source is alive.
-pub fn preview_notes(readiness: &Readiness) -> Vec<Line> {
+pub fn preview_notes(readiness: &Readiness) -> Vec<Notice> {
     let is_old = readiness.source_error.is_some();
     let findings = readiness.findings.iter().filter(|finding| match finding.subject {
         _ if finding.severity == Severity::Ok => false,
@@ -154,16 +154,11 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<Line> {
         | Subject::Quotas
         | Subject::Transactions => true,
     });
-    let lines = findings.map(|finding| match finding.severity {
-        Severity::Blocker => Line::Plain(format!("Not ready: {finding}")),
-        Severity::Unknown | Severity::Warning | Severity::Ok => Line::Warning(finding.to_string()),
+    let notices = findings.cloned().map(Box::new).map(|finding| match finding.severity {
+        Severity::Blocker => Notice::CheckBlocker { finding },
+        Severity::Unknown | Severity::Warning | Severity::Ok => Notice::CheckWarning { finding },
     });
-    age_line(readiness, Clusters::MIRROR)
-        .filter(|_| is_old)
-        .map(Line::Plain)
-        .into_iter()
-        .chain(lines)
-        .collect()
+    age(readiness).filter(|_| is_old).into_iter().chain(notices).collect()
 }
 
 /// A duration, rounded up.

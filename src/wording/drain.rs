@@ -1,89 +1,61 @@
 //! Says what a drain is waiting for, and what the operator can do about it.
 
-use std::collections::BTreeSet;
-
 use client::mirrors::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
-
-use crate::text::{partition_list, some_of, some_phrases};
-
-const HOW_TO_EXCLUDE: &str =
-    "add them to the mirror's mirror.groups.exclude until the drain is over";
+use mirror::problem::{List, Notice, Partitions};
 
 /// Completes "Waiting for".
-pub fn activity(activity: &Activity) -> String {
-    match activity {
-        Activity::FirstResponse => "the source's first response".to_owned(),
-        Activity::SourceError(error) => format!("the source: {error}"),
-        Activity::StepFailed(error) => error.to_string(),
-        Activity::Partitions(why, partitions) => {
-            format!("partitions {}: {}", partition_clause(why), partition_list(partitions))
-        }
+pub fn activity(activity: &Activity) -> Notice {
+    match activity.clone() {
+        Activity::FirstResponse => Notice::AwaitsFirstResponse,
+        Activity::SourceError(error) => Notice::AwaitsSource { cause: error.into() },
+        Activity::StepFailed(error) => Notice::AwaitsRetry { cause: error.into() },
+        Activity::Partitions(why, names) => of_partitions(why, names.iter().collect()),
         Activity::DirectProducers(ids) => {
-            format!("producers that write to the source: {}", producers(ids))
+            let known = ids.range(0..).copied().map(Some);
+            let ids = known.chain(ids.range(..0).next().map(|_| None));
+            let producers = List::abbreviated(ids.map(|id| Notice::DirectProducer { id }));
+            Notice::AwaitsProducers { producers }
         }
-        Activity::Groups(why, names) => groups(*why, &some_of(names)),
-        Activity::NewTopics(names) => {
-            format!("new topics that the next sync will start: {}", some_of(names))
-        }
-        Activity::QuietPeriod(period) => quiet_period(period),
-        Activity::LastOffsetCopy => "the last copy of the groups' offsets".to_owned(),
-        Activity::LastForwardedWrites => "the last forwarded writes".to_owned(),
+        Activity::Groups(why, groups) => of_groups(why, groups),
+        Activity::NewTopics(topics) => Notice::AwaitsNewTopics { topics },
+        Activity::QuietPeriod(period) => quiet_period(&period),
+        Activity::LastOffsetCopy => Notice::AwaitsOffsetCopy,
+        Activity::LastForwardedWrites => Notice::AwaitsForwardedWrites,
     }
 }
 
 /// Names the period, and the reason for its length.
-pub(crate) fn quiet_period(period: &QuietPeriod) -> String {
-    let text = format!("a quiet period of {}", humantime::format_duration(period.length));
-    if period.slowest.is_empty() {
-        return text;
+pub(crate) fn quiet_period(period: &QuietPeriod) -> Notice {
+    Notice::QuietPeriod {
+        length: humantime::format_duration(period.length).to_string(),
+        slowest: Partitions::from_iter(&period.slowest).non_empty(),
     }
-    let slowest = partition_list(&period.slowest);
-    format!("{text}, because of the gaps between the latest writes to {slowest}")
 }
 
-fn partition_clause(activity: &PartitionActivity) -> String {
-    let clause = match activity {
-        PartitionActivity::NotMirroring { state, reason } => {
-            let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-            return format!("that are {state} instead of MIRRORING{reason}");
-        }
-        PartitionActivity::Written => "that are written to",
-        PartitionActivity::WrittenDirectly => "that are written to directly",
-        PartitionActivity::Behind => "that have not caught up",
-        PartitionActivity::StillForwarding => "that still forward writes",
-        PartitionActivity::OnlyAtSource => "that the next sync will add",
-        PartitionActivity::SourceEndUnknown => "whose end the source did not report",
-        PartitionActivity::SourceFollowersBehind => "whose followers at the source are behind",
-        PartitionActivity::NewLeader => "with a new leader on the standby",
-        PartitionActivity::OpenTransaction => "with open transactions",
-    };
-    clause.to_owned()
-}
-
-fn producers(ids: &BTreeSet<i64>) -> String {
-    let names = ids.iter().map(|id| match *id {
-        ..0 => "some without an id".to_owned(),
-        id => format!("id {id}"),
-    });
-    some_phrases(&Vec::from_iter(BTreeSet::from_iter(names)))
-}
-
-fn groups(activity: GroupActivity, names: &str) -> String {
+fn of_partitions(activity: PartitionActivity, partitions: Partitions) -> Notice {
     match activity {
-        GroupActivity::Members => format!("groups with members: {names}"),
-        GroupActivity::RecentlyUsed => format!("groups that have just committed or left: {names}"),
-        GroupActivity::PendingOffsets => {
-            format!("groups whose offsets wait for the end of a transaction: {names}")
+        PartitionActivity::NotMirroring { state, reason } => {
+            Notice::AwaitsMirroring { partitions, state, cause: reason.map(Box::new) }
         }
-        GroupActivity::ConnectWorkers => format!(
-            "workers of Kafka Connect, in the groups: {names}. Shut the workers down. The source \
-             does not reveal which topics they use. If these groups use none of the topics that \
-             you are moving, {HOW_TO_EXCLUDE}."
-        ),
-        GroupActivity::MembersWithoutOffsets => format!(
-            "groups with members, but without offsets in these topics: {names}. If they read \
-             other topics, {HOW_TO_EXCLUDE}."
-        ),
+        PartitionActivity::Written => Notice::AwaitsWrites { partitions },
+        PartitionActivity::WrittenDirectly => Notice::AwaitsDirectWrites { partitions },
+        PartitionActivity::Behind => Notice::AwaitsCopy { partitions },
+        PartitionActivity::StillForwarding => Notice::AwaitsForwarding { partitions },
+        PartitionActivity::OnlyAtSource => Notice::AwaitsNewPartitions { partitions },
+        PartitionActivity::SourceEndUnknown => Notice::AwaitsSourceEnds { partitions },
+        PartitionActivity::SourceFollowersBehind => Notice::AwaitsSourceFollowers { partitions },
+        PartitionActivity::NewLeader => Notice::AwaitsNewLeaders { partitions },
+        PartitionActivity::OpenTransaction => Notice::AwaitsTransactions { partitions },
+    }
+}
+
+fn of_groups(activity: GroupActivity, groups: Vec<String>) -> Notice {
+    match activity {
+        GroupActivity::Members => Notice::AwaitsMembers { groups },
+        GroupActivity::RecentlyUsed => Notice::AwaitsRecentGroups { groups },
+        GroupActivity::PendingOffsets => Notice::AwaitsPendingOffsets { groups },
+        GroupActivity::ConnectWorkers => Notice::AwaitsConnectWorkers { groups },
+        GroupActivity::MembersWithoutOffsets => Notice::AwaitsMembersWithoutOffsets { groups },
     }
 }
 
@@ -91,7 +63,7 @@ fn groups(activity: GroupActivity, names: &str) -> String {
 mod tests {
     use std::time::Duration;
 
-    use mirror::problem::Problem;
+    use mirror::problem::{Clusters, Problem};
     use protocol::ids::TopicPartition;
 
     use super::*;
@@ -145,9 +117,10 @@ mod tests {
             (quiet(60, &[0]), "a quiet period of 1m, because"),
         ];
         for (case, expected) in cases {
-            let text = activity(&case);
+            let text = activity(&case).to_string();
+            assert!(!activity(&case).text(Clusters::STANDBY).contains("source"), "{text}");
             assert!(text.contains(expected), "{expected}: {text}");
         }
-        assert_eq!(activity(&quiet(2, &[])), "a quiet period of 2s");
+        assert_eq!(activity(&quiet(2, &[])).to_string(), "a quiet period of 2s");
     }
 }

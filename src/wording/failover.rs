@@ -6,16 +6,13 @@ use client::mirrors::stop::report::Report;
 use client::standby::failover::{Assessment, Standby};
 use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
-use mirror::problem::Problem;
+use mirror::problem::{Clusters, Problem};
 
 use crate::applications;
-use crate::line::Line;
+use crate::line::{Line, lay_out};
 use crate::text::partition_list;
 use crate::timestamp::utc;
 
-/// Why a failover is refused unless it is forced.
-pub const REFUSAL: &str =
-    "Kafka still works, so a failover would leave two clusters that accept writes.";
 /// For a failover that is repeated.
 pub const REQUESTED_EARLIER: &str = "The failover was requested earlier.";
 
@@ -40,7 +37,7 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
     let mut lines = Vec::new();
     if working.is_empty() {
         let error = preview.report.as_ref().and_then(|report| report.source.status.errors.first());
-        if let Some(error) = error.map(|error| Problem::decode(error).to_string()) {
+        if let Some(error) = error.map(|error| Problem::decode(error).text(Clusters::STANDBY)) {
             lines.push(Line::Plain(format!("The error is: {}.", error.trim_end_matches('.'))));
         }
     } else if !unavailable.is_empty() {
@@ -114,7 +111,7 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<Line> {
     // The election may have happened after the forecast.
     let is_election = |problem: &Problem| matches!(problem, Problem::SurvivorLeads { .. });
     let elections = crate::problems::selected_of_topics(&report.description.rows, is_election);
-    let shown = elections.iter().take(WARNINGS_MAX);
+    let shown = elections.iter().take(WARNINGS_MAX).map(|it| it.text(Clusters::STANDBY));
     let mut lines = Vec::from_iter(shown.map(|problem| Line::Warning(format!("{problem}."))));
     if elections.len() > WARNINGS_MAX {
         lines.push(Line::Plain(
@@ -210,7 +207,7 @@ fn warnings(report: &Report) -> Vec<Line> {
              lacks some of their records: {places}."
         ))
     }));
-    warnings.extend(crate::report::warnings(report));
+    warnings.extend(lay_out(&crate::report::warnings(report), Clusters::STANDBY));
     if warnings.len() > WARNINGS_MAX {
         let more = plural(warnings.len() - WARNINGS_MAX, "more warning");
         warnings.truncate(WARNINGS_MAX);

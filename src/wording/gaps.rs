@@ -2,49 +2,41 @@
 //! the groups that will skip those records.
 
 use client::mirrors::rows::{Gaps, PartitionRow};
-use client::text::plural;
+use mirror::problem::Notice;
 
-use crate::text::{places_of, some_of};
+use crate::text::partitions_of;
 
 /// Partitions that get a line each; the others share one.
 const PARTITIONS_MAX: usize = 10;
 
-/// A few sentences for each partition that has a gap.
-pub fn lines(rows: &[PartitionRow]) -> Vec<String> {
+/// A notice for each partition that has a gap.
+pub fn notices(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut with_gaps = rows.iter().filter_map(|row| Some((row, row.destination.gaps.as_ref()?)));
     let first = with_gaps.by_ref().take(PARTITIONS_MAX);
-    let mut lines = Vec::from_iter(first.map(|(row, gaps)| line(row, gaps)));
-    let others = Vec::from_iter(with_gaps.map(|(row, _)| row));
-    if !others.is_empty() {
-        lines
-            .push(format!("{} also have gaps; --describe --json lists them.", places_of(&others)));
-    }
-    lines
+    let mut notices = Vec::from_iter(first.map(|(row, gaps)| notice(row, gaps)));
+    let others = partitions_of(&Vec::from_iter(with_gaps.map(|(row, _)| row)));
+    notices.extend(others.non_empty().map(|partitions| Notice::MoreGaps { partitions }));
+    notices
 }
 
-fn line(row: &PartitionRow, gaps: &Gaps) -> String {
+fn notice(row: &PartitionRow, gaps: &Gaps) -> Notice {
     let Gaps { offsets, first_offset: first, last_offset: last, .. } = *gaps;
-    let missing = match last.saturating_sub(first) {
-        0 => format!("a gap at offset {first}"),
-        distance if distance < offsets => format!("a gap at offsets {first} to {last}"),
-        _ => format!("gaps of {} between {first} and {last}", plural(offsets, "offset")),
-    };
-    let groups = match gaps.groups.as_deref() {
-        None => "kafka-consumer-groups --describe shows which groups are before the gap".into(),
-        Some([]) => "All groups have passed the gap".to_owned(),
-        Some(groups) => {
-            let names = Vec::from_iter(groups.iter().map(String::as_str));
-            format!(
-                "These groups have not passed the gap yet, and will miss those records: {}",
-                some_of(&names)
-            )
-        }
-    };
-    format!(
-        "{}-{} has {missing}: the source deleted those records before they were copied. If a \
-         transaction was open at the gap, its earlier records count as aborted. {groups}.",
-        row.topic, row.partition
-    )
+    let extent = Box::new(match last.saturating_sub(first) {
+        0 => Notice::GapAt { offset: first },
+        distance if distance < offsets => Notice::GapRange { first, last },
+        _ => Notice::GapsBetween { offsets, first, last },
+    });
+    let readers = Box::new(match gaps.groups.as_deref() {
+        None => Notice::GapReadersUnknown,
+        Some([]) => Notice::GapPassed,
+        Some(groups) => Notice::GapNotPassed { groups: groups.to_vec() },
+    });
+    Notice::PartitionHasGaps {
+        topic: row.topic.clone(),
+        partition: row.partition,
+        extent,
+        readers,
+    }
 }
 
 #[cfg(test)]
@@ -52,6 +44,10 @@ mod tests {
     use client::mirrors::rows::row;
 
     use super::*;
+
+    fn lines(rows: &[PartitionRow]) -> Vec<String> {
+        notices(rows).iter().map(Notice::to_string).collect()
+    }
 
     fn with_gaps(partition: i32, offsets: i64, groups: Option<Vec<String>>) -> PartitionRow {
         let gaps = Gaps { offsets, first_offset: 10, last_offset: 19, groups };

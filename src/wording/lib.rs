@@ -1,5 +1,8 @@
 //! Puts the results of the client's operations on mirrors into words, so that the tools, the
 //! console and the library say the same. It sends no request and prints nothing.
+//!
+//! Whatever `--json` shows becomes a [`mirror::problem::Notice`] here, which has a code and takes
+//! its sentence from the table of problems.
 
 pub mod applications;
 pub mod automatic_failover;

@@ -2,11 +2,10 @@
 
 use client::mirrors::outcome::{Change, OperationError, Outcome};
 use client::mirrors::wait::WaitError;
-use client::text::plural;
+use mirror::problem::{Clusters, List, Notice};
 
-use crate::start::obstacles;
-use crate::text::some_of;
-use crate::{drain, min_isr};
+use crate::line::printed;
+use crate::{drain, min_isr, start};
 
 /// A line about the change in the words of KIP-1279's tool, down to "topic(s)", because
 /// scripts may match them. Empty if there was no change.
@@ -27,82 +26,54 @@ pub fn text(outcome: &Outcome, mirror: &str) -> String {
     format!("{verb} {} {noun} in mirror {mirror}: [{}]\n", names.len(), names.join(", "))
 }
 
-pub fn failure_lines(outcome: &Outcome, mirror: &str) -> Vec<String> {
-    outcome.failures.iter().flat_map(|failure| error_lines(failure, mirror)).collect()
+/// The failures as a terminal shows them.
+pub fn failure_lines(outcome: &Outcome, mirror: &str, clusters: Clusters) -> Vec<String> {
+    printed(&failures(&outcome.failures, mirror), clusters)
 }
 
-/// What went wrong, and the remedies if there are any.
-pub fn error_lines(error: &OperationError, mirror: &str) -> Vec<String> {
+/// Like [`failure_lines`], for one failure.
+pub fn error_lines(error: &OperationError, mirror: &str, clusters: Clusters) -> Vec<String> {
+    printed(&notices(error, mirror), clusters)
+}
+
+/// The failures with their codes.
+pub fn failures(errors: &[OperationError], mirror: &str) -> Vec<Notice> {
+    errors.iter().flat_map(|error| notices(error, mirror)).collect()
+}
+
+fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
+    let mirror = mirror.to_owned();
     vec![match error {
-        OperationError::Topic(topic) => topic.failure_line().unwrap_or_default(),
-        OperationError::NoTopics => format!("No topic of mirror {mirror} matches your selection."),
-        OperationError::NotInMirror(topic) => format!("Topic {topic} is not in mirror {mirror}."),
+        OperationError::Topic(topic) => return Vec::from_iter(topic.refusal()),
+        OperationError::NoTopics => Notice::SelectionEmpty { mirror },
+        OperationError::NotInMirror(topic) => Notice::NotInMirror { topic: topic.clone(), mirror },
         OperationError::UnmatchedPattern(pattern) => {
-            format!("Pattern '{pattern}' matches no topic of mirror {mirror}.")
+            Notice::UnmatchedPattern { pattern: pattern.clone(), mirror }
         }
         OperationError::OnlyStoppedTopics(pattern) => {
-            format!(
-                "Pattern '{pattern}' matches only stopped topics, which the mirror '{mirror}' no \
-                 longer copies. This command cannot be used on stopped topics."
-            )
+            Notice::OnlyStoppedTopics { pattern: pattern.clone(), mirror }
         }
-        OperationError::Blocked(previews, policy) => return obstacles(previews, *policy),
+        OperationError::Blocked(previews, policy) => return start::refusal(previews, *policy),
         OperationError::ExistingTopics(topics) => {
-            let why = "Nothing was started: this cluster is not Heliograph, and cannot say which \
-                       records --start would discard. The existing topics could lose all their \
-                       records on this cluster. To start anyway, add --discard-local-records.";
-            let existing = topics
-                .iter()
-                .map(|topic| format!("Topic {topic} already exists on this cluster."));
-            return existing.chain([why.to_owned()]).collect();
+            let existing = topics.iter().cloned().map(|topic| Notice::TopicExists { topic });
+            return existing.chain([Notice::StartLacksPreview]).collect();
         }
-        OperationError::DrainRefused => "Nothing was stopped.".to_owned(),
+        OperationError::DrainRefused => Notice::DrainRefused,
         OperationError::DrainAbandoned { is_interrupted, waiting_for } => {
-            let why = if *is_interrupted { "Interrupted" } else { "Timed out" };
-            let first = format!("{why}. Nothing was stopped. The drain was waiting for:");
-            let items = waiting_for.iter().map(drain::activity).map(|line| format!("- {line}"));
-            return [first].into_iter().chain(items).collect();
+            let activities = List::complete(waiting_for.iter().map(drain::activity));
+            match is_interrupted {
+                true => Notice::DrainInterrupted { activities },
+                false => Notice::DrainTimedOut { activities },
+            }
         }
-        OperationError::BelowMinIsr(partitions) => match min_isr::denial(partitions) {
-            Some(denial) => format!(
-                "Nothing was stopped. Cannot drain {denial}. Either fix is enough: grant that \
-                 permission, or get the source's replicas back in sync. Then run this command \
-                 again."
-            ),
-            None => format!(
-                "Nothing was stopped. Cannot drain {}. Bring the source's replicas back in sync, \
-                 then run this command again. To stop mirroring without the uncopied records \
-                 instead, run --stop without --drain.",
-                min_isr::problem(partitions).unwrap_or_default()
-            ),
-        },
-        OperationError::StopPending(cause) => format!(
-            "The failover is recorded and continues by itself, but {}; --describe shows its \
-             state.",
-            why_pending(cause)
-        ),
-        OperationError::SourceUnavailable => {
-            "Nothing more was copied, because the topics were already stopped. The source does \
-             not answer, and may have newer records. To find out, run this command again when it \
-             answers."
-                .to_owned()
+        OperationError::BelowMinIsr(partitions) => min_isr::refusal(partitions),
+        OperationError::StopPending(cause) => {
+            Notice::StopPending { cause: why_pending(cause).into() }
         }
-        OperationError::SourceAhead(topics) => source_ahead(topics),
-        OperationError::WrittenAfterDrain => {
-            "The topics are stopped, but a producer wrote to the source after copying had ended. \
-             This cluster lacks those late records."
-                .to_owned()
-        }
+        OperationError::SourceUnavailable => Notice::SourceUnavailable,
+        OperationError::SourceAhead(topics) => Notice::SourceAhead { topics: topics.clone() },
+        OperationError::WrittenAfterDrain => Notice::WrittenAfterDrain,
     }]
-}
-
-pub(crate) fn source_ahead(topics: &[String]) -> String {
-    format!(
-        "The source has newer records in these stopped topics: {}. If producers wrote them to the \
-         source, this cluster lacks them. If the source mirrored them from this cluster, they are \
-         not missing.",
-        some_of(topics)
-    )
 }
 
 /// A line for each name or pattern of a description's filter that matches nothing.
@@ -110,15 +81,12 @@ pub fn unmatched_filters(filters: &[String]) -> Vec<String> {
     filters.iter().map(|filter| format!("No mirror topic matches '{filter}'.")).collect()
 }
 
-fn why_pending(cause: &WaitError) -> String {
+fn why_pending(cause: &WaitError) -> Notice {
     match cause {
-        WaitError::Cancelled => "the wait was interrupted".to_owned(),
-        WaitError::Refused(error) => format!("its progress cannot be read: {error}"),
-        WaitError::TimedOut(None) => "the cluster does not answer".to_owned(),
-        WaitError::TimedOut(Some(pending)) => {
-            let are = if *pending == 1 { "is" } else { "are" };
-            format!("{} {are} not STOPPED yet", plural(pending, "partition"))
-        }
+        WaitError::Cancelled => Notice::WaitInterrupted,
+        WaitError::Refused(error) => Notice::ProgressUnreadable { message: error.to_string() },
+        WaitError::TimedOut(None) => Notice::ClusterSilent,
+        WaitError::TimedOut(Some(count)) => Notice::PartitionsNotStopped { count: *count },
     }
 }
 
@@ -129,6 +97,7 @@ mod tests {
     use client::mirrors::rows::{PartitionRow, row};
     use client::mirrors::selection::{Scope, select};
     use client::mirrors::start;
+    use mirror::problem::Problem;
     use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
     use super::*;
@@ -138,7 +107,7 @@ mod tests {
         TopicOutcome {
             topic: topic.to_owned(),
             code,
-            failure: failure.map(str::to_owned),
+            failure: failure.map(Problem::other),
             ..TopicOutcome::default()
         }
     }
@@ -163,7 +132,10 @@ mod tests {
             [outcome("b", Some("no")), outcome("a", None), outcome("aa", Some("never"))];
         let result = Outcome::of(Change::Stopped, &outcomes);
         assert_eq!(text(&result, "m"), "Stopped mirroring for 1 topic(s) in mirror m: [a]\n");
-        assert_eq!(failure_lines(&result, "m"), ["Topic aa failed: never", "Topic b failed: no"]);
+        assert_eq!(
+            failure_lines(&result, "m", Clusters::MIRROR),
+            ["Topic aa failed: never", "Topic b failed: no"]
+        );
         assert_eq!(Outcome::of(Change::Stopped, &[]).failures.len(), 1);
     }
 
@@ -187,7 +159,7 @@ mod tests {
         let none = select("old.*,y.*", Scope::NotStopped);
         assert_eq!(none.names, [""; 0]);
         assert_eq!(
-            Vec::from_iter(none.failures.iter().flat_map(|failure| error_lines(failure, "m"))),
+            printed(&failures(&none.failures, "m"), Clusters::MIRROR),
             [
                 "Pattern 'old.*' matches only stopped topics, which the mirror 'm' no longer \
                  copies. This command cannot be used on stopped topics.",
@@ -203,7 +175,8 @@ mod tests {
             is_min_isr_denied: true,
             ..SourcePartitionStatus::default()
         };
-        let text = error_lines(&OperationError::BelowMinIsr(vec![denied]), "m").concat();
+        let text = error_lines(&OperationError::BelowMinIsr(vec![denied]), "m", Clusters::MIRROR)
+            .concat();
         assert!(text.contains("drain a 0: ") && text.contains("lacks DESCRIBE_CONFIGS"), "{text}");
     }
 }

@@ -9,13 +9,12 @@ use client::mirrors::rows::{MinIsr, PartitionRow, Retries};
 use client::text::plural;
 use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
-use mirror::problem::{Problem, escape};
+use mirror::problem::{List, Notice, Problem, escape};
 use mirror::verdict::direct_writers;
 
-use crate::line::Line;
-use crate::text::{places_of, some_of};
+use crate::text::{partitions_of, places_of};
 use crate::timestamp::utc;
-use crate::{gaps, min_isr, syncs};
+use crate::{gaps, syncs};
 
 /// With fewer replicas than this, the mirrors' state is worth a warning.
 const STATE_REPLICAS_MIN: usize = 3;
@@ -36,7 +35,7 @@ pub fn all(description: &Description) -> Vec<String> {
         let mirror = &rows[0].mirror;
         lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
-        lines.extend(gaps::lines(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(gaps::notices(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(backfills(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let direct = rows[0]
@@ -71,6 +70,11 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     let of_mirrors = problems.iter().flat_map(|(mirror, problems)| {
         problems.iter().map(move |problem| format!("Mirror {mirror}: {problem}"))
     });
+    of_mirrors.chain(of_partitions(rows).iter().map(Notice::to_string)).collect()
+}
+
+/// One notice per problem, with the partitions that it affects.
+pub(crate) fn of_partitions(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut silent: BTreeMap<&str, i64> = BTreeMap::new();
     // Nobody fetches a paused partition: only its mirror can have a problem.
     let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
@@ -78,30 +82,30 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
         let age = silent.entry(&row.mirror).or_insert(i64::MAX);
         *age = (*age).min(row.source.age_ms.unwrap_or(0) / 1_000);
     }
-    let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
+    let mut affected: BTreeMap<(&str, Notice), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
         if let Some(problem) = row.forwarding.as_ref().and_then(|status| status.problem.as_ref()) {
-            let text = Problem::decode(problem).to_string();
-            affected.entry((row.mirror.as_str(), text)).or_default().push(row);
+            let cause = Notice::ForwardingProblem { cause: Problem::decode(problem).into() };
+            affected.entry((row.mirror.as_str(), cause)).or_default().push(row);
         }
-        let text = match &row.reason {
-            Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
-            None if is_silent(row) => {
-                format!(
-                    "the source has not answered a fetch for at least {} s",
-                    silent[&*row.mirror]
-                )
+        let cause = match row.reason.clone().map(Box::new) {
+            Some(cause) if row.is(MirroringState::Failed) => {
+                Notice::PartitionFailed { cause, retried: row.retries != Retries::Never }
             }
-            None if row.source.min_isr == MinIsr::Below => min_isr::PROBLEM.to_owned(),
-            None if row.source.min_isr == MinIsr::Unknown => min_isr::UNKNOWN.to_owned(),
+            Some(cause) => Notice::PartitionState { state: row.state.to_string(), cause },
+            None if is_silent(row) => Notice::FetchUnanswered { seconds: silent[&*row.mirror] },
+            None if row.source.min_isr == MinIsr::Below => Notice::SourceLacksReplicas,
+            None if row.source.min_isr == MinIsr::Unknown => Notice::SourceReplicasUnknown,
             None => continue,
         };
-        affected.entry((row.mirror.as_str(), text)).or_default().push(row);
+        affected.entry((row.mirror.as_str(), cause)).or_default().push(row);
     }
-    let of_partitions = affected
-        .iter()
-        .map(|((mirror, text), rows)| format!("Mirror {mirror}, {}: {text}", places_of(rows)));
-    of_mirrors.chain(of_partitions).collect()
+    let notices = affected.into_iter().map(|((mirror, cause), rows)| Notice::PartitionProblem {
+        mirror: mirror.to_owned(),
+        partitions: partitions_of(&rows),
+        cause: cause.into(),
+    });
+    notices.collect()
 }
 
 /// A sentence on the records of one mirror that wait for their deletion.
@@ -159,18 +163,9 @@ fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
     })
 }
 
-/// Whether a failure is retried without `--start`.
-fn retry(row: &PartitionRow) -> &'static str {
-    match row.retries {
-        _ if !row.is(MirroringState::Failed) => "",
-        Retries::Never => " (not retried automatically)",
-        Retries::Automatic { .. } => " (retried automatically)",
-    }
-}
-
 /// A warning for each problem of a STOPPED topic, such as too few replicas for acks=all. Unlike
 /// [`lines`], it names every topic.
-pub fn of_stopped(rows: &[PartitionRow]) -> Vec<Line> {
+pub fn of_stopped(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut affected: BTreeMap<&Problem, BTreeSet<&str>> = BTreeMap::new();
     for row in rows.iter().filter(|row| row.is(MirroringState::Stopped)) {
         if let Some(reason) = &row.reason {
@@ -178,13 +173,14 @@ pub fn of_stopped(rows: &[PartitionRow]) -> Vec<Line> {
         }
     }
     let warning = |(reason, topics): (&Problem, BTreeSet<&str>)| {
-        Line::Warning(format!("{}: {reason}.", Vec::from_iter(topics).join(", ")))
+        let topics = List::complete(topics.into_iter().map(str::to_owned));
+        Notice::StoppedTopicProblem { topics, cause: reason.clone().into() }
     };
     affected.into_iter().map(warning).collect()
 }
 
 /// One sentence per problem of whole topics, such as a setting that differs from the source's.
-pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
+pub fn of_topics(rows: &[PartitionRow]) -> Vec<Notice> {
     selected_of_topics(rows, |_| true)
 }
 
@@ -192,7 +188,7 @@ pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
 pub(crate) fn selected_of_topics(
     rows: &[PartitionRow],
     is_selected: fn(&Problem) -> bool,
-) -> Vec<String> {
+) -> Vec<Notice> {
     let mut affected: BTreeMap<&Problem, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
         for problem in row.topic_status.problems.iter().filter(|problem| is_selected(problem)) {
@@ -200,7 +196,8 @@ pub(crate) fn selected_of_topics(
         }
     }
     let line = |(problem, topics): (&Problem, BTreeSet<&str>)| {
-        format!("{}: {problem}", some_of(&Vec::from_iter(topics)))
+        let topics = topics.into_iter().map(str::to_owned).collect();
+        Notice::TopicProblem { topics, cause: problem.clone().into() }
     };
     // Some callers show only the first few, so those about missed records come first.
     let mut affected = Vec::from_iter(affected);
@@ -216,12 +213,10 @@ pub(crate) fn selected_of_topics(
 }
 
 /// Completes "the source last responded". Brokers forget that time when they restart.
-pub fn last_heard(times_ms: impl Iterator<Item = Option<i64>> + Clone) -> String {
-    match (times_ms.clone().min().flatten(), times_ms.max().flatten()) {
-        (Some(first), Some(last)) if utc(first) == utc(last) => format!("at {}", utc(last)),
-        (Some(first), Some(last)) => format!("between {} and {}", utc(first), utc(last)),
-        (_, Some(last)) => format!("at {}, for some at an unknown time", utc(last)),
-        _ => "at an unknown time".to_owned(),
+pub fn last_heard(times_ms: impl Iterator<Item = Option<i64>> + Clone) -> Notice {
+    match (times_ms.clone().min().flatten().map(utc), times_ms.max().flatten().map(utc)) {
+        (Some(first), Some(last)) if first != last => Notice::HeardBetween { first, last },
+        (first, time) => Notice::HeardAt { partial: first != time, time },
     }
 }
 
@@ -241,13 +236,15 @@ pub fn state_topic_warning(replicas: Option<usize>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use client::mirrors::rows::{DelayedDeletion, row};
+    use mirror::problem::Clusters;
 
     use super::*;
 
     #[test]
     fn unknown_minimum_isr_is_a_problem() {
         let rows = [row("a", 0, 7).with(|row| row.source.min_isr = MinIsr::Unknown)];
-        assert!(lines(&rows, &BTreeMap::new()).concat().ends_with(min_isr::UNKNOWN));
+        let expected = Notice::SourceReplicasUnknown.to_string();
+        assert!(lines(&rows, &BTreeMap::new()).concat().ends_with(&expected));
     }
 
     #[test]
@@ -261,7 +258,7 @@ mod tests {
         rows.push(short("late", "STOPPING"));
         rows.push(PartitionRow { reason: None, ..short("fine", "STOPPED") });
         assert_eq!(
-            crate::line::texts(&of_stopped(&rows)),
+            crate::line::printed(&of_stopped(&rows), Clusters::MIRROR),
             ["Warning: a, b, c, d, e, f: too few replicas."]
         );
     }

@@ -1,89 +1,81 @@
 //! Says which records a start would discard, and why a start is refused.
 
 use client::mirrors::admin::TopicPreview;
-use client::mirrors::count::Count;
 use client::mirrors::request::LocalRecordsPolicy;
 use client::mirrors::start::is_incomparable;
-use client::text::plural;
+use mirror::problem::{Clusters, List, Notice};
 
+use crate::line::printed;
 use crate::timestamp::utc;
 
 /// Why nothing may be started, and the remedies; empty if nothing blocks the start.
 pub fn obstacles(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<String> {
+    printed(&refusal(previews, policy), Clusters::MIRROR)
+}
+
+/// The [`obstacles`] with their codes.
+pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<Notice> {
     let incomparable = previews.iter().filter(|preview| is_incomparable(preview));
-    let incomparable =
-        Vec::from_iter(incomparable.filter_map(|preview| preview.outcome.failure_line()));
-    let in_the_way: Vec<String> = match policy {
-        LocalRecordsPolicy::Keep => previews.iter().filter_map(in_the_way).collect(),
+    let incomparable = Vec::from_iter(incomparable.filter_map(|it| it.outcome.refusal()));
+    let losses = match policy {
+        LocalRecordsPolicy::Keep => previews.iter().filter_map(losses).collect(),
         LocalRecordsPolicy::Discard => Vec::new(),
     };
-    if !in_the_way.is_empty() {
-        [incomparable, in_the_way, ways_out()].concat()
+    if !losses.is_empty() {
+        [incomparable, losses, vec![Notice::StartNeedsConsent]].concat()
     } else if !incomparable.is_empty() {
-        [incomparable, vec!["Nothing was started.".to_owned()]].concat()
+        [incomparable, vec![Notice::StartRefused { preview: false }]].concat()
     } else {
         Vec::new()
     }
 }
 
-/// The records that a start would discard, if there are any: a sentence for each kind.
-pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
-    let TopicPreview { outcome, deleted_at_source: deleted, copied_again, .. } = preview;
-    let topic = &outcome.topic;
-    let deleted = (deleted.minimum() > 0).then(|| {
-        format!(
-            "Topic {topic} has {} that the source has deleted. On this cluster, those records \
-             are still within the topic's retention limits, but mirroring would delete them.",
-            plural(deleted, "old record")
-        )
-    });
-    let copied_again = (copied_again.minimum() > 0).then(|| {
-        format!(
-            "Topic {topic} has {} in compacted logs that must be emptied on this cluster to \
-             match the source. The mirror empties those logs automatically, and copies their \
-             records again. Until the mirror has caught up, only the source has all the records.",
-            plural(copied_again, "record")
-        )
-    });
-    let sentences = [local_records(preview), deleted, copied_again].into_iter().flatten();
-    sentences.reduce(|all, next| format!("{all} {next}"))
+/// The records of each kind that a start would discard, if there are any.
+pub fn losses(preview: &TopicPreview) -> Option<Notice> {
+    let topic = || preview.outcome.topic.clone();
+    let mut removals = Vec::from_iter(local_records(preview));
+    if let (records @ 1.., minimum) = preview.deleted_at_source.bound() {
+        removals.push(Notice::HasDeletedRecords { topic: topic(), records, minimum });
+    }
+    if let (records @ 1.., minimum) = preview.copied_again.bound() {
+        removals.push(Notice::HasOutdatedRecords { topic: topic(), records, minimum });
+    }
+    let removals = List::complete(removals).non_empty()?;
+    Some(Notice::TopicLosesRecords { topic: topic(), removals })
 }
 
-fn local_records(preview: &TopicPreview) -> Option<String> {
-    let topic = &preview.outcome.topic;
-    let records = preview.records_to_truncate;
-    let is_minimum = matches!(records, Count::AtLeast(_));
-    let when = match preview.timestamps {
-        None => String::new(),
-        Some((first, _)) if is_minimum => format!(" from {} on", utc(first)),
-        Some((first, last)) if utc(first) == utc(last) => format!(" from {}", utc(first)),
-        Some((first, last)) => format!(" from {} to {}", utc(first), utc(last)),
-    };
-    let what = "that the source does not have";
-    (records.minimum() > 0)
-        .then(|| format!("Topic {topic} has {}{when} {what}.", plural(records, "record")))
+fn local_records(preview: &TopicPreview) -> Option<Notice> {
+    let (records @ 1.., minimum) = preview.records_to_truncate.bound() else { return None };
+    let (first, last) = preview.timestamps.map(|(first, last)| (utc(first), utc(last))).unzip();
+    let last = last.filter(|last| !minimum && Some(last) != first.as_ref());
+    let onwards = minimum && first.is_some();
+    let topic = preview.outcome.topic.clone();
+    Some(Notice::HasLocalRecords { topic, records, minimum, first, last, onwards })
 }
 
-fn ways_out() -> Vec<String> {
+/// The commands and options that deal with records which block a start.
+pub(crate) fn ways_out(Clusters { source, .. }: Clusters) -> [String; 4] {
     [
-        "Nothing was started, because that would discard these records. Your choices are:",
-        "  heliograph standby failback            copy the new records to the source",
-        "  --discard-local-records                start, and discard them",
-        "  --discard-local-records --export FILE  first save those that the source lacks",
-        "  --stop                                 make a FAILED topic writable again",
+        format!("  heliograph standby failback            copy the new records to {source}"),
+        "  --discard-local-records                start, and discard them".to_owned(),
+        format!("  --discard-local-records --export FILE  first save those that {source} lacks"),
+        "  --stop                                 make a FAILED topic writable again".to_owned(),
     ]
-    .map(str::to_owned)
-    .to_vec()
 }
 
 #[cfg(test)]
 mod tests {
     use client::mirrors::admin::NOT_COMPARABLE_NOW;
+    use client::mirrors::count::Count;
     use client::mirrors::start::{is_blocked, needs_consent};
     use protocol::error_code::ErrorCode;
     use protocol::messages::preview_mirror_start_response::StartPreview;
 
     use super::*;
+
+    fn in_the_way(preview: &TopicPreview) -> Option<String> {
+        losses(preview).as_ref().map(Notice::to_string)
+    }
 
     fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
         let name = "orders".to_owned();
@@ -143,6 +135,7 @@ mod tests {
 
     #[test]
     fn suggested_remedies_fit_80_columns() {
-        assert!(ways_out().iter().all(|line| line.len() <= 80), "{:?}", ways_out());
+        let lines = ways_out(Clusters::MIRROR);
+        assert!(lines.iter().all(|line| line.len() <= 80), "{lines:?}");
     }
 }

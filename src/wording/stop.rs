@@ -1,18 +1,18 @@
 //! Describes the result of a stop, or of its preview.
 
 use client::mirrors::stop::Stopped;
-use mirror::problem::escape;
+use mirror::problem::{Clusters, Notice, escape};
 
-use crate::line::Line;
+use crate::line::printed;
 use crate::notes::{self, Mode};
 use crate::{check, report};
 
 /// The report's table, and the details to show below it.
-pub fn summary(stopped: &Stopped) -> (Vec<[String; 5]>, String) {
+pub fn summary(stopped: &Stopped, clusters: Clusters) -> (Vec<[String; 5]>, String) {
     let Some(report) = &stopped.report else { return (Vec::new(), String::new()) };
     (
         report::table(report),
-        report::details(report).iter().map(|line| escape(line) + "\n").collect(),
+        report::details(report).iter().map(|detail| detail.text(clusters) + "\n").collect(),
     )
 }
 
@@ -20,25 +20,26 @@ pub fn summary(stopped: &Stopped) -> (Vec<[String; 5]>, String) {
 pub fn forecast(stopped: &Stopped) -> String {
     let Some(report) = &stopped.report else { return String::new() };
     let earlier = stopped.earlier.iter().map(|name| format!("Topic {name} is stopped already."));
-    let lines = earlier.chain(report::forecast(report)).chain(report::details(report));
+    let details = printed(&report::details(report), Clusters::MIRROR);
+    let lines = earlier.chain(report::forecast(report)).chain(details);
     lines.map(|line| escape(&line).into_owned() + "\n").collect()
 }
 
 /// The notes of the stop, followed by the warnings of its report and of a preview's check.
-pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<Line> {
-    let mut lines = Vec::from_iter(stopped.outcome.notes.iter().map(|it| notes::line(it, mode)));
+pub fn notes(stopped: &Stopped, mode: Mode) -> Vec<Notice> {
+    let mut all = notes::notices(&stopped.outcome.notes, mode);
     if let Some(report) = &stopped.report {
         // In a preview, the forecast names the losses.
         if mode == Mode::Real {
-            lines.extend(report::loss_warnings(report));
+            all.extend(report::loss_warnings(report));
         }
-        lines.extend(report::warnings(report));
+        all.extend(report::warnings(report));
     }
     if stopped.has_running_topics {
-        lines.extend(stopped.readiness.iter().flat_map(check::preview_notes));
+        all.extend(stopped.readiness.iter().flat_map(check::preview_notes));
     }
     if let Some(error) = &stopped.check_error {
-        lines.push(Line::Warning(format!("logins were not checked: {error}")));
+        all.push(Notice::CheckFailed { message: error.to_string() });
     }
-    lines
+    all
 }

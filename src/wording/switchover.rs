@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::mirrors::stop::activity::Activity;
 use humantime::format_duration;
+use mirror::problem::Clusters;
 
 use crate::line::Line;
 
@@ -29,6 +30,7 @@ pub fn plan(timeout: Duration) -> String {
 
 /// A heading, and a line for each thing that delays the switchover.
 pub fn waiting_for(active: &[Activity]) -> Vec<Line> {
-    let items = active.iter().map(crate::drain::activity).map(Line::Item);
+    let items = active.iter().map(crate::drain::activity);
+    let items = items.map(|activity| Line::Item(activity.text(Clusters::STANDBY)));
     [Line::Plain("Waiting for:".to_owned())].into_iter().chain(items).collect()
 }

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::mirrors::description::{Description, OffsetsCopy};
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::syncs::SyncRow;
-use mirror::problem::{List, Problem};
+use mirror::problem::{List, Notice, Problem};
 
-use crate::text::some_of;
 use crate::timestamp::utc;
 
 /// A line per mirror: when each sync last succeeded. Most share the time of their neighbours.
@@ -25,7 +24,7 @@ pub fn lines(description: &Description) -> Vec<String> {
 
 /// How old the copied offsets of groups are, by topic: consumers read again here what they
 /// committed later.
-pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
+pub fn offset_copies(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut topics: BTreeMap<OffsetsCopy, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
         let copy = row.topic_status.offsets_copy;
@@ -33,23 +32,15 @@ pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
             copy.time_ms().map_or(copy, |time| OffsetsCopy::At(time - time % 1_000));
         topics.entry(whole_seconds).or_default().insert(&row.topic);
     }
-    let lines = topics.into_iter().map(|(copy, topics)| {
-        let topics = some_of(&Vec::from_iter(topics));
+    let notices = topics.into_iter().map(|(copy, topics)| {
+        let topics = topics.into_iter().map(str::to_owned).collect();
         match copy {
-            OffsetsCopy::At(time) => format!(
-                "The offsets of consumer groups in {topics} were last copied at {}.",
-                utc(time)
-            ),
-            OffsetsCopy::NoGroups => {
-                format!("The last sync found no offsets of consumer groups to copy in {topics}.")
-            }
-            OffsetsCopy::Unknown => format!(
-                "It is not known when the offsets of consumer groups were last copied for \
-                 {topics}. Brokers forget that time when they restart, but they keep the offsets."
-            ),
+            OffsetsCopy::At(time) => Notice::OffsetsCopied { topics, time: utc(time) },
+            OffsetsCopy::NoGroups => Notice::NoOffsetsToCopy { topics },
+            OffsetsCopy::Unknown => Notice::OffsetCopyTimeUnknown { topics },
         }
     });
-    lines.collect()
+    notices.collect()
 }
 
 /// The problems of syncs whose latest run failed. Neighbours with the same error share one.
@@ -85,8 +76,9 @@ mod tests {
         };
         let copied = with_copy("a", OffsetsCopy::At(1_798_059_845_000));
         let unread = with_copy("c", OffsetsCopy::NoGroups);
+        let copies = offset_copies(&[copied, row("b", 0, 0), unread]);
         assert_eq!(
-            offset_copies(&[copied, row("b", 0, 0), unread]),
+            Vec::from_iter(copies.iter().map(Notice::to_string)),
             [
                 "The last sync found no offsets of consumer groups to copy in c.",
                 "It is not known when the offsets of consumer groups were last copied for b. \

@@ -1,11 +1,10 @@
 //! Lists of names, numbers and escapes. Knows nothing about terminals.
 
 use std::borrow::{Borrow, Cow};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use client::mirrors::rows::PartitionRow;
-use mirror::problem::{escape, quote};
+use mirror::problem::{Partitions, escape, quote};
 use protocol::ids::TopicPartition;
 
 /// Topics named per line; the rest are counted.
@@ -27,42 +26,22 @@ pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
 
 /// `orders 0-5, payments 0,2`; empty without partitions.
 pub fn places<'a>(partitions: impl IntoIterator<Item = (&'a str, i32)>) -> String {
-    let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().insert(partition);
-    }
-    let named = topics.iter().take(TOPICS_MAX);
-    let named =
-        named.map(|(topic, partitions)| format!("{} {}", escape(topic), ranges(partitions)));
-    let mut text = named.collect::<Vec<_>>().join(", ");
-    if topics.len() > TOPICS_MAX {
-        text.push_str(&format!(" and {} more topics", topics.len() - TOPICS_MAX));
-    }
-    text
+    Partitions::from_iter(partitions).to_string()
+}
+
+/// The partitions of these rows.
+pub(crate) fn partitions_of(rows: &[&PartitionRow]) -> Partitions {
+    rows.iter().map(|row| (row.topic.as_str(), row.partition)).collect()
 }
 
 /// Like [`places`], for rows.
 pub fn places_of(rows: &[&PartitionRow]) -> String {
-    places(rows.iter().map(|row| (row.topic.as_str(), row.partition)))
+    partitions_of(rows).to_string()
 }
 
 /// Like [`places`], for the names of partitions.
 pub(crate) fn partition_list(partitions: &[TopicPartition]) -> String {
-    places(partitions.iter().map(|name| (&*name.topic, name.partition.0)))
-}
-
-fn ranges(partitions: &BTreeSet<i32>) -> String {
-    let mut ranges: Vec<(i32, i32)> = Vec::new();
-    for partition in partitions {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *partition => *last = *partition,
-            _ => ranges.push((*partition, *partition)),
-        }
-    }
-    let range = |(first, last): &(i32, i32)| {
-        if first == last { first.to_string() } else { format!("{first}-{last}") }
-    };
-    ranges.iter().map(range).collect::<Vec<_>>().join(",")
+    Partitions::from_iter(partitions).to_string()
 }
 
 /// Escapes a whole text, but keeps its lines. This is the last defence of a terminal: a name must

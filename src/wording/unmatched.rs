@@ -2,36 +2,34 @@
 //! `order*` would match `orders`.
 
 use client::mirrors::unmatched::UnmatchedPattern;
-
-use crate::text::some_of;
+use mirror::problem::Notice;
 
 /// Says that the pattern matches nothing, and suggests what may have been meant.
-pub fn explanation(unmatched: &UnmatchedPattern) -> String {
-    let pattern = &unmatched.pattern;
+pub fn explanation(unmatched: &UnmatchedPattern) -> Notice {
+    let pattern = unmatched.pattern.clone();
     if unmatched.matches_excluded_topics {
-        return format!(
-            "Pattern '{pattern}' matches only topics that are excluded from mirroring."
-        );
+        return Notice::OnlyExcludedTopics { pattern };
     }
-    explain(pattern, &Vec::from_iter(unmatched.similar_topics.iter().map(String::as_str)))
-}
-
-fn explain(pattern: &str, similar: &[&str]) -> String {
-    let mut sentences = vec![format!("Pattern '{pattern}' matches no topic of the source.")];
-    if !similar.is_empty() {
-        sentences.push(format!("Did you mean {}?", some_of(similar)));
-    }
+    let topics = Vec::from_iter(unmatched.similar_topics.clone());
+    let topics = Some(topics).filter(|topics| !topics.is_empty());
     let is_for_shell = !pattern.contains(['(', '[', '\\']);
     let as_regex = pattern.replace(".*", "*").replace('*', ".*");
-    if is_for_shell && as_regex != pattern {
-        sentences.push(format!("Patterns are regular expressions, so try '{as_regex}'."));
-    }
-    sentences.join(" ")
+    let regex = (is_for_shell && as_regex != pattern).then_some(as_regex);
+    Notice::UnmatchedAtSource { pattern, topics, regex }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn explain(pattern: &str, similar: &[&str]) -> String {
+        let unmatched = UnmatchedPattern {
+            pattern: pattern.to_owned(),
+            matches_excluded_topics: false,
+            similar_topics: similar.iter().map(ToString::to_string).collect(),
+        };
+        explanation(&unmatched).to_string()
+    }
 
     #[test]
     fn only_a_shell_pattern_is_translated() {

@@ -6,7 +6,7 @@ use client::mirrors::catch_up::{CaughtUp, TopicSummary};
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::wait::WaitStatus;
 use mirror::MirroringState;
-use mirror::problem::Problem;
+use mirror::problem::{Clusters, Problem};
 
 use crate::problems;
 
@@ -57,8 +57,8 @@ pub fn failures(caught_up: &CaughtUp) -> Vec<String> {
 }
 
 /// A warning for each error in the last copy of the groups' offsets.
-pub fn offset_warnings(errors: &[Problem]) -> Vec<String> {
-    errors.iter().map(|error| format!("Warning: {error}")).collect()
+pub fn offset_warnings(errors: &[Problem], clusters: Clusters) -> Vec<String> {
+    errors.iter().map(|error| format!("Warning: {}", error.text(clusters))).collect()
 }
 
 #[cfg(test)]

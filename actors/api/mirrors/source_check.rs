@@ -69,15 +69,6 @@ impl Error {
         }
     }
 
-    /// The error message of a response: the encoded problem, if that has a code of its own.
-    fn message(&self) -> String {
-        let problem = self.problem();
-        if let Problem::Other { message } = problem {
-            return message;
-        }
-        String::from_utf8_lossy(&problem.encode()).into_owned()
-    }
-
     /// None of these codes is retriable: the caller decides whether to copy again.
     fn code(&self) -> i16 {
         match self {
@@ -113,7 +104,8 @@ pub async fn copy_offsets(
 ) -> CopyMirrorOffsetsResponse {
     Box::pin(try_copy(context, request)).await.unwrap_or_else(|error| CopyMirrorOffsetsResponse {
         error_code: error.code(),
-        error_message: Some(error.message()),
+        error_message: Some(error.to_string()),
+        problem: Some(error.problem().encode()),
         ..Default::default()
     })
 }
@@ -236,7 +228,8 @@ mod tests {
             assert!(text.contains(error), "{text}");
             let copy = copy_offsets(&context, CopyMirrorOffsetsRequest::default()).await;
             assert_ne!(copy.error_code, 0);
-            assert_eq!(Problem::decode(copy.error_message.unwrap()).to_string(), text);
+            assert_eq!(copy.problem.as_ref(), status.errors.first());
+            assert_eq!(copy.error_message, Some(text));
         }
     }
 }

@@ -73,7 +73,12 @@ impl StartError {
     }
 
     fn result(self, name: String) -> MirrorTopicResult {
-        MirrorTopicResult { name, error_code: self.code, error_message: Some(self.message) }
+        MirrorTopicResult {
+            name,
+            error_code: self.code,
+            error_message: Some(self.message),
+            notes: Vec::new(),
+        }
     }
 }
 

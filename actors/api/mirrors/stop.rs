@@ -1,6 +1,7 @@
 //! Stops mirror topics, and previews that. A stop contacts no coordinator and not the source: an
 //! operator must always be able to fail over.
 
+use mirror::problem::Problem;
 use protocol::messages::stop_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{
     PreviewMirrorStopRequest, PreviewMirrorStopResponse, StopMirrorTopicsRequest,
@@ -11,9 +12,6 @@ use raft::{MetadataImage, MirrorDesired};
 use super::{is_writable, wait_for_desired};
 use crate::api::admin;
 use crate::request::context::RequestContext;
-
-const ENDS_BACKFILL: &str = "stopping the topic ends the backfill, and allows writes on the \
-    standby. Make sure that no application runs on the source.";
 
 /// Handles a StopMirrorTopics request.
 pub async fn standard(
@@ -67,7 +65,7 @@ fn mark_earlier_stops(before: &MetadataImage, results: &mut [MirrorTopicResult])
         let Some(topic) = before.topics.by_name(&result.name) else { continue };
         result.was_stopped = is_writable(topic);
         if result.was_stopped && topic.is_opened_by_stop() {
-            result.error_message.get_or_insert_with(|| ENDS_BACKFILL.to_owned());
+            result.notes.push(Problem::StopEndsBackfill.encode());
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use mirror::machine::Lead;
+use mirror::problem::Problem;
 use mirror::removal::{StartPlan, StartRemoval};
 use mirror::retry::FailureRetries;
 use mirror::{LogEvent, MirrorEffect, MirrorEvent, PartitionMirror, SourceEvent};
@@ -52,14 +53,14 @@ pub enum Blockage {
 /// Why it is not known what a start would truncate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
-    /// For the operator.
-    pub reason: String,
+    /// What the comparison has run into.
+    pub reason: Problem,
     /// Whether the start would fail for good; otherwise it would wait and try again.
     pub is_final: bool,
 }
 
-impl From<String> for Obstacle {
-    fn from(reason: String) -> Obstacle {
+impl From<Problem> for Obstacle {
+    fn from(reason: Problem) -> Obstacle {
         Obstacle { reason, is_final: false }
     }
 }
@@ -100,8 +101,7 @@ pub async fn preview(
                 note(&mut problem, end.map_or_else(SourceEvent::Failed, SourceEvent::Compared))
             }
             PreviewStep::Retry => {
-                let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
-                return Err(why.into());
+                return Err(problem.unwrap_or(Problem::SourceUnreachable).into());
             }
             PreviewStep::Removal(plan) => {
                 let truncates = plan.to < view.log_end();
@@ -111,7 +111,7 @@ pub async fn preview(
             }
             PreviewStep::Nothing => return Ok(None),
         };
-        let next = mirror::next(&machine, event, host.clock.now()).map_err(|e| e.to_string())?;
+        let next = mirror::next(&machine, event, host.clock.now()).map_err(Problem::other)?;
         (machine, effects) = next;
     }
 }
@@ -138,24 +138,25 @@ fn next_step(effects: &[MirrorEffect]) -> Result<PreviewStep, Obstacle> {
             MirrorEffect::CountRemoval(plan) => PreviewStep::Removal(*plan),
             // Only FAILED is written before the comparison is complete.
             MirrorEffect::WriteState(row) => {
-                let reason =
-                    row.reason.as_ref().map_or_else(|| row.state.to_string(), ToString::to_string);
+                let reason = row.reason.clone().unwrap_or_else(|| Problem::other(row.state));
                 return Err(Obstacle { reason, is_final: row.attempt < 0 });
             }
             // Nothing is left to truncate: at most a log without records is reset.
             MirrorEffect::AwaitFollowers { .. } | MirrorEffect::Truncate { .. } => {
                 PreviewStep::Nothing
             }
-            other => return Err(format!("unexpected while preparing: {other}").into()),
+            other => {
+                return Err(Problem::other(format!("unexpected while preparing: {other}")).into());
+            }
         });
     }
     Ok(PreviewStep::Nothing)
 }
 
 /// Remembers a failure, in case the machine would wait because of it.
-fn note(problem: &mut Option<String>, event: SourceEvent) -> MirrorEvent {
+fn note(problem: &mut Option<Problem>, event: SourceEvent) -> MirrorEvent {
     if let SourceEvent::Failed(error) = &event {
-        *problem = Some(error.to_string());
+        *problem = Some(error.problem());
     }
     event.into()
 }

@@ -88,7 +88,7 @@ impl MirrorRunner {
             let until = Instant::now() + own_log::COUNT_TIME;
             report(match removal::of_start(&host, view, plan, until).await {
                 Ok(removal) => MirrorEvent::from(LogEvent::Removal(Box::new(removal))),
-                Err(reason) => MirrorEvent::StepFailed { reason: Problem::other(reason) },
+                Err(reason) => MirrorEvent::StepFailed { reason },
             });
         });
     }

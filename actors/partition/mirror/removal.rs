@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mirror::problem::Problem;
 use mirror::removal::{Commit, RecordCount, StartPlan, StartRemoval};
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -43,11 +44,11 @@ pub async fn of_start(
     view: Arc<ReadView>,
     plan: StartPlan,
     until: Instant,
-) -> Result<StartRemoval, String> {
+) -> Result<StartRemoval, Problem> {
     let log = MirrorLog::new(host, view);
     let count = move || log.start_removal(plan, until);
     let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
-    counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
+    counted.ok_or(Problem::CountInterrupted)?.map_err(Problem::other)
 }
 
 /// What a start removes from an outdated copy: all that it has. Counts like [`of_start`].
@@ -58,11 +59,11 @@ pub async fn of_copying_again(
     host: &Host,
     view: Arc<ReadView>,
     until: Instant,
-) -> Result<StartRemoval, String> {
+) -> Result<StartRemoval, Problem> {
     let count = move || own_log::records_in(&view, &(view.log_start()..view.log_end()), until);
     let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
-    let counted = counted.ok_or("the count was interrupted")?;
-    let copied_again = counted.map_err(|error| error.to_string())?;
+    let counted = counted.ok_or(Problem::CountInterrupted)?;
+    let copied_again = counted.map_err(Problem::other)?;
     Ok(StartRemoval { copied_again, ..StartRemoval::default() })
 }
 

@@ -71,6 +71,7 @@ impl MetadataImage {
                 name: requested.topic_name.clone(),
                 error_code: attached.as_ref().map_or_else(Error::code, |()| 0),
                 error_message: attached.err().map(|error| error.to_string()),
+                notes: Vec::new(),
             });
         }
         Ok(Decision::new(records, response))

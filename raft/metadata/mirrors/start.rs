@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::epochs;
+use mirror::problem::{List, Problem};
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
     PreviewMirrorStartRequest, PreviewMirrorStartResponse, StartMirroringRequest,
@@ -49,7 +50,7 @@ pub struct StartArgs<'a> {
 struct StartedTopic {
     records: Vec<MetadataRecord>,
     /// A note for the operator on the settings that were not copied.
-    note: Option<String>,
+    note: Option<Problem>,
 }
 
 impl MetadataImage {
@@ -136,15 +137,15 @@ impl MetadataImage {
                     scratch.replay_batch(&started.records).expect("a decided start replays");
                     started
                 });
-            let (error_code, error_message) = match started {
+            let (error_code, error_message, notes) = match started {
                 Ok(started) => {
                     records.extend(started.records);
-                    (0, started.note)
+                    (0, None, started.note.iter().map(Problem::encode).collect())
                 }
-                Err(error) => (error.code(), Some(error.to_string())),
+                Err(error) => (error.code(), Some(error.to_string()), Vec::new()),
             };
             let name = requested.topic_name.clone();
-            response.topics.push(MirrorTopicResult { name, error_code, error_message });
+            response.topics.push(MirrorTopicResult { name, error_code, error_message, notes });
         }
         if request.redirect_clients {
             let codes = response.topics.iter().map(|topic| topic.error_code);
@@ -386,7 +387,7 @@ struct StartContext<'a> {
 impl StartContext<'_> {
     /// The source's explicit settings to copy, and a note about those that are refused here: they
     /// must not keep the topic from being mirrored.
-    fn copied_settings(&self, topic: &TopicName) -> (ExplicitSettings, Option<String>) {
+    fn copied_settings(&self, topic: &TopicName) -> (ExplicitSettings, Option<Problem>) {
         let mut copied = ExplicitSettings::new();
         let mut refused = Vec::new();
         for (key, value) in self.args.configs.get(topic).into_iter().flatten() {
@@ -400,9 +401,8 @@ impl StartContext<'_> {
                 Err(fault) => refused.push(fault.to_string()),
             }
         }
-        let note = (!refused.is_empty())
-            .then(|| format!("Settings of the source that are not copied: {}", refused.join(" ")));
-        (copied, note)
+        let errors = List::complete(refused).non_empty();
+        (copied, errors.map(|errors| Problem::SettingsInvalid { errors }))
     }
 }
 

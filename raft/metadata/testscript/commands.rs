@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mirror::problem::Problem;
 use protocol::ids::{
     BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
     TopicName,
@@ -647,7 +648,8 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let decision = script.image.decide_start_as(authority(args), &request, start);
     finish(script, decision, |response| {
         let result = |t: &start_mirror_topics_response::MirrorTopicResult| {
-            outcome(&t.name, t.error_code, t.error_message.as_deref())
+            let note = t.notes.first().map(|note| Problem::decode(note).to_string());
+            outcome(&t.name, t.error_code, t.error_message.as_deref().or(note.as_deref()))
         };
         response.topics.iter().map(result).collect()
     })

@@ -283,10 +283,12 @@ pub async fn bootstrap_ports(
 
 #[cfg(test)]
 mod tests {
+    use ::mirror::problem::Problem;
+
     use super::*;
 
     fn outcome(topic: &str, code: ErrorCode) -> TopicOutcome {
-        let failure = (code != ErrorCode::None).then(|| code.message().to_owned());
+        let failure = (code != ErrorCode::None).then(|| Problem::other(code.message()));
         TopicOutcome { topic: topic.to_owned(), code: code.code(), failure, ..Default::default() }
     }
 

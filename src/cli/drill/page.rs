@@ -89,7 +89,7 @@ fn findings(report: &Report) -> String {
     let source_error = check
         .source_error
         .iter()
-        .map(|why| format!("The source could not be checked during the drill: {why}"));
+        .map(|why| format!("Kafka could not be checked during the drill: {why}"));
     let checked_at =
         check.checked_ms.map(|time_ms| format!("As of {}.", readable_time(&utc(time_ms))));
     let introduction = Vec::from_iter(checked_at.into_iter().chain(source_error)).join(" ");

@@ -19,6 +19,7 @@ use client::text::plural;
 use client::topic::{self, Isolation, PartitionReader, Topic};
 use embedded::cluster::Cluster;
 use indicatif::DecimalBytes;
+use mirror::problem::Clusters;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use storage::disk::Disk;
@@ -71,12 +72,9 @@ impl<'a> Rehearsal<'a> {
         let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
         let selection =
             select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
-        fail_if_any(
-            selection
-                .failures
-                .iter()
-                .flat_map(|failure| wording::outcome::error_lines(failure, mirror)),
-        )?;
+        fail_if_any(selection.failures.iter().flat_map(|failure| {
+            wording::outcome::error_lines(failure, mirror, Clusters::STANDBY)
+        }))?;
         let names = selection.names;
         let unknown = names.iter().filter(|name| !mirrored.contains(name));
         fail_if_any(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")))?;
@@ -234,7 +232,7 @@ impl<'a> Rehearsal<'a> {
         );
         self.groups = groups::read(&self.standby.admin, &self.ends).await?;
         let errors = catch_up::copy_group_offsets(&self.copy, NAME, names).await;
-        fail_if_any(wording::wait::offset_warnings(&errors))?;
+        fail_if_any(wording::wait::offset_warnings(&errors, Clusters::STANDBY))?;
         let partitions = plural(all.len(), "partition");
         let topics = plural(names.len(), "topic");
         Ok(format!("{partitions} of {topics} caught up with the standby."))
@@ -253,7 +251,7 @@ impl<'a> Rehearsal<'a> {
         });
         let options = WaitOptions { on_progress, ..WaitOptions::silent(Duration::MAX) };
         let stopped = stop::run(&self.copy, &self.request(), options).await?;
-        fail_if_any(wording::outcome::failure_lines(&stopped.outcome, NAME))?;
+        fail_if_any(wording::outcome::failure_lines(&stopped.outcome, NAME, Clusters::STANDBY))?;
         let failover_ms = *writable_after_ms.get().context("No topic was stopped.")?;
         self.report.failover_ms = Some(failover_ms);
         // Delete the mirror, so that the users of a kept cluster cannot use its login.

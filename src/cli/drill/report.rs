@@ -84,7 +84,7 @@ pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
         "The standby was not tested under production load, and its replicas were not all checked \
          for damage. The drill read only from the standby's partition leaders, and wrote nothing \
          to the standby.",
-        "The standby's records and group offsets were not compared with the source. To compare \
+        "The standby's records and group offsets were not compared with Kafka. To compare \
          records with the source, run kafka-mirrors --verify.",
         "The recovery point in this report shows how much data a failover would have lost at the \
          time of the drill. A real failover can lose more or less data. A failback to the source \

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use mirror::problem::{Problem, escape};
+use mirror::problem::{Notice, Problem};
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -34,7 +34,7 @@ use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{ListRow, PartitionRow, known};
 use crate::admin::Admin;
 use crate::admin::topics::metadata_request;
-use crate::error::check_mirror;
+use crate::error::{check_mirror, upper_snake_case};
 use crate::{Error, Result};
 
 /// How long a preview is repeated while partitions elect leaders, here or at the source.
@@ -85,35 +85,52 @@ pub struct TopicOutcome {
     /// Kafka's code, or one of mirroring's own.
     pub code: i16,
     /// Why it failed.
-    pub failure: Option<String>,
-    /// The server's note on a success.
-    pub note: Option<String>,
+    pub failure: Option<Problem>,
+    /// The server's remarks on a success.
+    pub notes: Vec<Problem>,
     /// Whether a stop found the topic writable already.
     pub was_stopped: bool,
 }
 
 impl TopicOutcome {
+    /// The failure with the name of its topic.
+    pub fn refusal(&self) -> Option<Notice> {
+        let cause = self.failure.clone()?.into();
+        Some(Notice::TopicRefused { topic: self.topic.clone(), cause })
+    }
+
     /// The line about a failure.
     pub fn failure_line(&self) -> Option<String> {
-        Some(format!("Topic {} failed: {}", escape(&self.topic), escape(self.failure.as_ref()?)))
+        self.refusal().as_ref().map(Notice::to_string)
+    }
+
+    /// Adds the encoded remarks of a response, unless the topic has failed.
+    fn with_notes(mut self, notes: &[impl AsRef<[u8]>]) -> TopicOutcome {
+        if self.failure.is_none() {
+            self.notes = notes.iter().map(Problem::decode).collect();
+        }
+        self
     }
 }
 
 /// Converts one topic's result in the response to any command on topics.
 macro_rules! outcome {
     ($topic:expr) => {
+        outcome!($topic, None)
+    };
+    ($topic:expr, $cause:expr) => {
         TopicOutcome {
-            failure: failure($topic.error_code, $topic.error_message.as_deref()),
+            failure: failure($topic.error_code, $topic.error_message.as_deref(), $cause),
             topic: $topic.name,
             code: $topic.error_code,
-            note: $topic.error_message.filter(|_| $topic.error_code == ErrorCode::None.code()),
+            notes: Vec::new(),
             was_stopped: false,
         }
     };
 }
 
 fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicOutcome {
-    TopicOutcome { was_stopped: topic.was_stopped, ..outcome!(topic) }
+    TopicOutcome { was_stopped: topic.was_stopped, ..outcome!(topic) }.with_notes(&topic.notes)
 }
 
 impl From<StartPreview> for TopicPreview {
@@ -139,7 +156,8 @@ impl From<StartPreview> for TopicPreview {
                 .map_or_else(|| Ok(topic.rewinds.clone()), Err),
             offsets_to_copy: topic.offsets_to_copy.try_into().ok(),
             bytes_to_copy: topic.bytes_to_copy.try_into().ok(),
-            outcome: outcome!(topic),
+            outcome: outcome!(topic, topic.problem.as_ref().map(Problem::decode))
+                .with_notes(&topic.notes),
         }
     }
 }
@@ -192,7 +210,7 @@ impl MirrorAdmin {
             Some(request) => self.send::<StartMirrorTopicsResponse>(request.into()).await?.topics,
             None => self.send::<StartMirroringResponse>(request.into()).await?.topics,
         };
-        Ok(topics.into_iter().map(|topic| outcome!(topic)).collect())
+        Ok(topics.into_iter().map(|topic| outcome!(topic).with_notes(&topic.notes)).collect())
     }
 
     /// What [`MirrorAdmin::start`] would do. Starts nothing.
@@ -368,23 +386,18 @@ impl MirrorAdmin {
             is_drain,
             source_check: SourceCheck { topics, patterns, ..check },
         };
-        match self.send::<CopyMirrorOffsetsResponse>(request.into()).await {
-            Ok(response) => Ok(response.source),
-            Err(
-                Error::Refused {
-                    code: ErrorCode::UnknownServerError, message: Some(message), ..
-                }
-                | Error::MirrorRefused {
-                    code: MirrorErrorCode::MirrorAuthorizationFailed,
-                    message: Some(message),
-                    ..
-                },
-            ) => Ok(SourceStatus {
-                errors: vec![Problem::decode(message).encode()],
-                ..SourceStatus::default()
-            }),
-            Err(error) => Err(error),
-        }
+        let problem = match self.send::<CopyMirrorOffsetsResponse>(request.into()).await {
+            Ok(CopyMirrorOffsetsResponse { problem: Some(problem), .. }) => problem,
+            Ok(response) => return Ok(response.source),
+            // A broker checks permissions before the handler runs, and then sends only a code.
+            Err(Error::MirrorRefused {
+                code: MirrorErrorCode::MirrorAuthorizationFailed,
+                message: Some(message),
+                ..
+            }) => Problem::CommandRefused { message }.encode(),
+            Err(error) => return Err(error),
+        };
+        Ok(SourceStatus { errors: vec![problem], ..SourceStatus::default() })
     }
 
     /// Like [`MirrorAdmin::describe_all`], with the other fields of the request.
@@ -490,9 +503,17 @@ fn with_remedy(error: Error) -> Error {
     Error::Failed(format!("UNSUPPORTED_VERSION ({code}): {error} {remedy}"))
 }
 
-/// `None` for success, else the name and number of the code, with the server's message if any.
-fn failure(code: i16, message: Option<&str>) -> Option<String> {
-    check_mirror("", code, message).err().map(|error| error.to_string())
+/// Returns `None` for success. Without a coded `cause`, the server's message explains the error
+/// code, or else the code's standard message does.
+fn failure(code: i16, message: Option<&str>, cause: Option<Problem>) -> Option<Problem> {
+    let (name, meaning) = match (MirrorErrorCode::known(code), ErrorCode::from_code(code)) {
+        (Some(ours), _) => (format!("{ours:?}"), ours.message()),
+        (None, ErrorCode::None) => return None,
+        (None, kafkas) => (format!("{kafkas:?}"), kafkas.message()),
+    };
+    let message = message.filter(|message| !message.is_empty()).unwrap_or(meaning);
+    let cause = cause.unwrap_or_else(|| Problem::other(message)).into();
+    Some(Problem::RequestRefused { error: upper_snake_case(&name), code, cause })
 }
 
 #[cfg(test)]
@@ -501,12 +522,26 @@ mod tests {
 
     #[test]
     fn failures_show_the_code_and_prefer_the_servers_message() {
+        let failure = |code, message| failure(code, message, None).map(|it| it.to_string());
         assert_eq!(failure(0, None), None);
         let unknown = failure(137, None).unwrap();
         assert!(unknown.starts_with("UNKNOWN_MIRROR (137): "), "{unknown}");
         let custom = failure(42, Some("a partition is PREPARING")).unwrap();
         assert_eq!(custom, "INVALID_REQUEST (42): a partition is PREPARING");
         assert!(failure(35, Some("")).unwrap().starts_with("UNSUPPORTED_VERSION (35): "));
+    }
+
+    #[test]
+    fn preview_keeps_the_codes_of_its_problem_and_its_notes() {
+        let notes = vec![Problem::OlderRecordsSkipped.encode()];
+        let allowed = StartPreview { notes, ..Default::default() };
+        let problem = Some(Problem::LogNotOpen.encode());
+        let refused = StartPreview { error_code: 42, problem, ..allowed.clone() };
+        assert_eq!(TopicPreview::from(allowed).outcome.notes, [Problem::OlderRecordsSkipped]);
+        let outcome = TopicPreview::from(refused).outcome;
+        let (error, cause) = ("INVALID_REQUEST".to_owned(), Problem::LogNotOpen.into());
+        assert_eq!(outcome.failure, Some(Problem::RequestRefused { error, code: 42, cause }));
+        assert_eq!(outcome.notes, []);
     }
 
     #[test]

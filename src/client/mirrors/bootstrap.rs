@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mirror::bootstrap::BootstrapTarget;
-use mirror::problem::Problem;
+use mirror::problem::Notice;
 
 use super::admin::MirrorAdmin;
 use super::description::{BootstrapPort, Description};
@@ -15,35 +15,6 @@ use crate::Result;
 /// Time limit for a description that is needed only for a note. It outlasts the time that a
 /// broker waits for a silent one.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What an operator should know about the port after a stop or a start, or after a preview.
-#[derive(Debug)]
-pub enum PortNote {
-    LeadsToDestination,
-    WouldLeadToDestination,
-    LeadsToSource,
-    WouldLeadToSource,
-    /// A stop has not redirected the clients.
-    StillLeadsToSource {
-        redirect_requested: bool,
-    },
-    /// A start has not redirected the clients.
-    StillLeadsToDestination {
-        redirect_requested: bool,
-    },
-    /// The source is alive, so the clients that are connected to it stay there.
-    SourceKeepsClients,
-    /// The source may not know the sequences and leader epochs of the clients that return to it.
-    ClientsNeedRestart,
-    /// The port could not be described in time.
-    Unchecked,
-    /// A broker cannot serve the port; the server's message names the broker and the reason.
-    Unusable(Problem),
-    /// Clients are led here, but these topics are still mirrored.
-    ReadOnlyTopics(Vec<String>),
-    /// Clients are led to the source, but these topics are still stopped.
-    WritableInBothClusters(Vec<String>),
-}
 
 /// A mirror's port with its addresses, if it has one.
 pub async fn port(admin: &MirrorAdmin, mirror: &str) -> Result<Option<BootstrapPort>> {
@@ -57,27 +28,26 @@ pub(super) async fn stop_notes(
     description: &Description,
     is_preview: bool,
     is_source_alive: bool,
-) -> Vec<PortNote> {
+) -> Vec<Notice> {
     let Some(port) = description.port(request.mirror) else { return Vec::new() };
     let direction = if port.leads_to == BootstrapTarget::Destination {
-        PortNote::LeadsToDestination
+        Notice::PortLeadsToDestination { preview: false }
     } else if request.redirect_clients && is_preview {
-        PortNote::WouldLeadToDestination
+        Notice::PortLeadsToDestination { preview: true }
     } else {
-        return vec![PortNote::StillLeadsToSource {
-            redirect_requested: request.redirect_clients,
-        }];
+        return vec![Notice::PortStillLeadsToSource { requested: request.redirect_clients }];
     };
     let mut notes = vec![direction];
-    notes.extend(is_source_alive.then_some(PortNote::SourceKeepsClients));
+    notes.extend(is_source_alive.then_some(Notice::SourceKeepsClients));
     let all = describe_briefly(admin, request.mirror).await;
     notes.extend(port_warnings(&all));
-    notes.extend(all.port(request.mirror).is_none().then_some(PortNote::Unchecked));
+    notes.extend(all.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
     let running = all.rows.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
     let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
     let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
     if !left.is_empty() {
-        notes.push(PortNote::ReadOnlyTopics(left.into_iter().map(str::to_owned).collect()));
+        let topics = left.into_iter().map(str::to_owned).collect();
+        notes.push(Notice::RedirectedToReadOnly { topics });
     }
     notes
 }
@@ -89,40 +59,38 @@ pub async fn start_notes(
     request: &TopicRequest<'_>,
     started: &[&str],
     is_preview: bool,
-) -> Vec<PortNote> {
+) -> Vec<Notice> {
     let all = describe_briefly(admin, request.mirror).await;
     let Some(port) = all.port(request.mirror) else {
         if request.redirect_clients {
-            return vec![PortNote::Unchecked, PortNote::ClientsNeedRestart];
+            return vec![Notice::PortUnchecked, Notice::ClientsNeedRestart];
         }
         return Vec::new();
     };
     let direction = if request.redirect_clients && is_preview {
-        PortNote::WouldLeadToSource
+        Notice::PortLeadsToSource { preview: true }
     } else if port.leads_to == BootstrapTarget::Destination {
-        return vec![PortNote::StillLeadsToDestination {
-            redirect_requested: request.redirect_clients,
-        }];
+        return vec![Notice::PortStillLeadsToDestination { requested: request.redirect_clients }];
     } else if request.redirect_clients {
-        PortNote::LeadsToSource
+        Notice::PortLeadsToSource { preview: false }
     } else {
         return Vec::new();
     };
-    let mut notes = vec![direction, PortNote::ClientsNeedRestart];
+    let mut notes = vec![direction, Notice::ClientsNeedRestart];
     notes.extend(port_warnings(&all));
     let stopped = all.rows.iter().filter(|row| row.has_left_source()).map(|row| &*row.topic);
     let started = BTreeSet::from_iter(started.iter().copied());
     let left = Vec::from_iter(&BTreeSet::from_iter(stopped) - &started);
     if !left.is_empty() {
-        notes
-            .push(PortNote::WritableInBothClusters(left.into_iter().map(str::to_owned).collect()));
+        let topics = left.into_iter().map(str::to_owned).collect();
+        notes.push(Notice::WritableInBothClusters { topics });
     }
     notes
 }
 
-fn port_warnings(description: &Description) -> impl Iterator<Item = PortNote> {
+fn port_warnings(description: &Description) -> impl Iterator<Item = Notice> {
     let problems = description.ports().flat_map(|(_, port)| &port.problems);
-    problems.cloned().map(PortNote::Unusable)
+    problems.cloned().map(|cause| Notice::PortProblem { cause: cause.into() })
 }
 
 async fn describe_briefly(admin: &MirrorAdmin, mirror: &str) -> Description {

@@ -36,6 +36,11 @@ impl Count {
         }
     }
 
+    /// The smallest possible value, and whether the true one may be higher.
+    pub fn bound(self) -> (i64, bool) {
+        (self.minimum(), !matches!(self, Count::Exact(_)))
+    }
+
     /// `exact` is null unless it is known, so that scripts cannot mistake a lower bound for it.
     pub fn json(self) -> Value {
         let exact = matches!(self, Count::Exact(_)).then_some(self.minimum());

@@ -105,7 +105,7 @@ async fn resolve_patterns(
     Ok(())
 }
 
-/// Fails with a response's top-level error, unless that only repeats the error of a topic.
+/// Fails with a response's top-level error, unless that only repeats a more precise one.
 fn checked(response: Response) -> Result<Response> {
     macro_rules! check_codes {
         ($($plain:ident),*; $($with_topics:ident),*) => {
@@ -118,6 +118,9 @@ fn checked(response: Response) -> Result<Response> {
                 check_mirror("", body.error_code, body.error_message.as_deref())?;
             })*
         };
+    }
+    if matches!(&response, Response::CopyMirrorOffsets(copy) if copy.problem.is_some()) {
+        return Ok(response);
     }
     check_codes!(
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,

@@ -2,24 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror::problem::Problem;
+use mirror::problem::{Notice, Problem};
 use protocol::ids::TopicPartition;
 
 use super::admin::TopicPreview;
-use super::bootstrap::PortNote;
 use super::stop::activity::QuietPeriod;
 
 /// A side effect of an operation, or a reason for caution. In a preview, it has yet to happen.
 #[derive(Debug)]
 pub enum Note {
-    /// The server's own remark on these topics.
+    /// The server's own remarks on these topics.
     FromServer {
         topics: Vec<String>,
-        text: String,
+        remarks: Vec<Problem>,
     },
-    /// A start sets these groups back, each by a number of offsets. The empty name stands for the
-    /// groups that the caller may not describe.
-    GroupsRewound(BTreeMap<String, i64>),
+    /// A start sets these groups back, each by a number of offsets.
+    GroupsRewound {
+        distances: BTreeMap<String, i64>,
+        /// The total of the groups that the caller may not describe, if there are any.
+        hidden: Option<i64>,
+    },
     /// The servers' reasons why it is not known which groups a start sets back.
     RewindsUnknown(BTreeSet<Problem>),
     /// A start discards the records that this preview has counted.
@@ -45,5 +47,6 @@ pub enum Note {
     ForwardedWritesHeld,
     /// Writes to these partitions were further apart than the drain has waited.
     RareWrites(Vec<TopicPartition>),
-    Port(PortNote),
+    /// Where the bootstrap port leads, or which clients it leaves behind.
+    Port(Notice),
 }

@@ -79,7 +79,7 @@ impl Outcome {
         let names: Vec<String> = succeeded(topics).into_iter().map(str::to_owned).collect();
         let mut failed =
             Vec::from_iter(topics.iter().filter(|topic| topic.failure.is_some()).cloned());
-        failed.sort_by_cached_key(TopicOutcome::failure_line);
+        failed.sort_by(|a, b| a.topic.cmp(&b.topic));
         Outcome {
             change: (!names.is_empty()).then(|| change(names)),
             failures: failed.into_iter().map(OperationError::Topic).collect(),

@@ -159,15 +159,13 @@ pub fn outcome_after<'a>(
     outcome
 }
 
-/// The server's notes on topics that start. Topics with the same text share a note.
+/// The server's notes on topics that start. Topics with the same remarks share a note.
 pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<Note> {
-    let mut topics_by_text: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for outcome in outcomes {
-        if let Some(text) = &outcome.note {
-            topics_by_text.entry(text.clone()).or_default().push(outcome.topic.clone());
-        }
+    let mut by_remarks: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for outcome in outcomes.into_iter().filter(|outcome| !outcome.notes.is_empty()) {
+        by_remarks.entry(outcome.notes.clone()).or_default().push(outcome.topic.clone());
     }
-    topics_by_text.into_iter().map(|(text, topics)| Note::FromServer { topics, text }).collect()
+    by_remarks.into_iter().map(|(remarks, topics)| Note::FromServer { topics, remarks }).collect()
 }
 
 /// Whether a start would remove records, and so needs the operator's consent.

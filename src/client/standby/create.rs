@@ -38,26 +38,20 @@ pub struct Request {
 }
 
 /// Why there is no plan. Nothing was changed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Error {
-    #[error(transparent)]
-    Standby(#[from] crate::Error),
-    #[error(transparent)]
+    Standby(crate::Error),
     Source(crate::Error),
-    #[error(transparent)]
-    Settings(#[from] config::Error),
-    #[error(transparent)]
-    Pattern(#[from] mirror::patterns::Error),
-    #[error(transparent)]
+    Settings(config::Error),
+    Pattern(mirror::patterns::Error),
     OtherCluster(OtherCluster),
-    #[error("the source and the standby are the same cluster")]
     SameCluster,
     /// `available` has the topics that the login can see at the source.
-    #[error("no topic of the source matches")]
-    NothingMatches { available: Vec<String> },
-    #[error("the source has no topic {}", .0.join(", "))]
+    NothingMatches {
+        available: Vec<String>,
+    },
     UnknownTopics(Vec<String>),
-    #[error("the exclusions would stop the running topics {}", .0.join(", "))]
+    /// The exclusions would stop these running topics.
     WouldStop(Vec<String>),
 }
 
@@ -162,6 +156,24 @@ pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> crate::Result<
     };
     let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);
     Ok(Vec::from_iter(BTreeSet::from_iter(rows.map(|row| row.topic))))
+}
+
+impl From<crate::Error> for Error {
+    fn from(error: crate::Error) -> Error {
+        Error::Standby(error)
+    }
+}
+
+impl From<config::Error> for Error {
+    fn from(error: config::Error) -> Error {
+        Error::Settings(error)
+    }
+}
+
+impl From<mirror::patterns::Error> for Error {
+    fn from(error: mirror::patterns::Error) -> Error {
+        Error::Pattern(error)
+    }
 }
 
 impl From<source::Error> for Error {

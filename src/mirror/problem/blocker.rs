@@ -57,4 +57,8 @@ impl<T: Show + Clone> Show for Vec<T> {
     fn show(&self, style: Style) -> String {
         List::abbreviated(self.iter().cloned()).show(style)
     }
+
+    fn quantity(&self) -> usize {
+        self.len()
+    }
 }

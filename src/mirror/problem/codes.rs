@@ -245,11 +245,31 @@ codes! {
         DelayedByQuota = "delayed-by-quota",
         BelowMinIsr { replicas: usize, required: usize } = "below-min-isr",
 
+        // Remarks on the topics of a start or a stop.
+        RequestRefused { error: String, code: i16, cause: Box<Problem> } = "request-refused",
+        TruncationUnknown { cause: Box<Problem> } = "truncation-unknown",
+        PartitionLeaderless { partition: i32 } = "partition-leaderless",
+        LeaderChanged { partition: i32 } = "leader-changed",
+        NodeSilent { node: i32 } = "node-silent",
+        PartitionNotComparable { partition: i32, cause: Box<Problem> }
+            = "partition-not-comparable",
+        LogNotOpen = "log-not-open",
+        StartPositionIgnored = "start-position-ignored",
+        CompactedCopiedWhole = "compacted-copied-whole",
+        OlderRecordsSkipped = "older-records-skipped",
+        TieredSizeEstimated = "tiered-size-estimated",
+        FormatNotChecked = "format-not-checked",
+        SettingsInvalid { errors: List<String> } = "settings-invalid",
+        SettingsWillDiffer { settings: List<Item> } = "settings-will-differ",
+        SourceKeepsLess { settings: List<Item> } = "source-keeps-less",
+        StopEndsBackfill = "stop-ends-backfill",
+
         // Errors of the periodic sync.
         SyncIncomplete { step: String, cause: Box<Problem> } = "sync-incomplete",
         SyncsIncomplete { steps: List<String>, cause: Box<Problem> } = "syncs-incomplete",
         SourceUnreachable = "source-unreachable",
         NetworkFailed { message: String } = "network-failed",
+        NetworkTimedOut { message: String } = "network-timed-out",
         SourceTimedOut = "source-timed-out",
         MirrorsTimedOut = "mirrors-timed-out",
         GroupsTimedOut = "groups-timed-out",

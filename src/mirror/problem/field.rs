@@ -11,7 +11,7 @@ use super::sentences::{Show, Style, escape, quote};
 use super::subject::Subject;
 
 /// How many items an abbreviated list has.
-const ITEMS_SHOWN_MAX: usize = 5;
+pub(super) const ITEMS_SHOWN_MAX: usize = 5;
 
 /// What an item of a list counts against a size limit, in addition to its strings.
 const ITEM_BYTES: usize = 20;

@@ -28,7 +28,7 @@ impl Clusters {
 /// How a value is shown.
 #[derive(Clone, Copy)]
 pub(crate) struct Style {
-    clusters: Clusters,
+    pub(super) clusters: Clusters,
     has_hints: bool,
     /// Whether the value is that of one of the [`NAME_FIELDS`].
     pub(super) is_name: bool,
@@ -109,6 +109,8 @@ pub(super) fn fill(mut template: &str, arguments: &Arguments<'_>, style: Style) 
         match placeholder {
             "source" => sentence.push_str(style.clusters.source),
             "destination" => sentence.push_str(style.clusters.destination),
+            "Source" => sentence.extend(capitalized(style.clusters.source)),
+            "Destination" => sentence.extend(capitalized(style.clusters.destination)),
             "hint" if style.has_hints => {}
             "hint" => return sentence,
             field => sentence.push_str(&show_field(field, arguments, style)),
@@ -116,6 +118,10 @@ pub(super) fn fill(mut template: &str, arguments: &Arguments<'_>, style: Style) 
         template = rest;
     }
     sentence + template
+}
+
+fn capitalized(words: &str) -> impl Iterator<Item = char> {
+    words.chars().take(1).flat_map(char::to_uppercase).chain(words.chars().skip(1))
 }
 
 fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> String {
@@ -132,10 +138,16 @@ fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> Str
         "." => value.show(Style { separator: ". ", ..style }),
         "&" => value.show(Style { separator: ", and ", ..style }),
         "+" => value.show(Style { separator: " with ", ..style }),
+        "," => value.show(Style { separator: ",", ..style }),
+        "_" => value.show(Style { separator: " ", ..style }),
         "#" => value.quantity().to_string(),
         choice => {
             let (one, other) = choice[1..].split_once('|').expect("a choice has two forms");
-            if value.quantity() == 1 { one } else { other }.to_owned()
+            let is_first = match choice.starts_with('?') {
+                true => !value.show(style).is_empty(),
+                false => value.quantity() == 1,
+            };
+            if is_first { one } else { other }.to_owned()
         }
     }
 }

@@ -10,7 +10,7 @@ const HOSTILE: &str = "g\n  On the standby, run:\r\u{1b}[2J\u{2028}";
 const INTRODUCTION: &str = "\
 # Problems and their codes
 
-Brokers report these problems of mirrors. The tools show their sentences, and
+Brokers and commands report these problems. The tools show their sentences, and
 `--json` shows an object with the `code`, its `fields` and the `text`. A script
 should use the code and the fields, because a release may reword the text.
 [Messages](messages.md) shows how to search, and lists the other messages.
@@ -21,6 +21,7 @@ This page is generated from `src/mirror/problem/sentences.txt`.
 fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
     [
         Problem::ALL,
+        Notice::ALL,
         Item::ALL,
         FailbackFailure::ALL,
         FailbackNote::ALL,
@@ -143,6 +144,21 @@ fn words_for_the_clusters_do_not_change_names() {
 }
 
 #[test]
+fn notice_has_typed_fields_and_the_words_of_its_tool() {
+    let partitions = Partitions::from_iter([("a", 0), ("a", 1), ("b\n", 3)]);
+    let notice = Notice::AwaitsSourceEnds { partitions };
+    assert_eq!(json!(notice)["fields"], json!({"partitions": {"a": [0, 1], "b\n": [3]}}));
+    assert!(notice.text(Clusters::STANDBY).ends_with(r"Kafka did not report: a 0-1, b\n 3"));
+    assert!(Notice::SourceTooSlow.to_string().starts_with("The source did not"));
+}
+
+#[test]
+fn optional_field_chooses_by_its_presence_and_not_by_its_value() {
+    let texts = [Some(0), Some(7), None].map(|id| Notice::DirectProducer { id }.to_string());
+    assert_eq!(texts, ["id 0", "id 7", "some without an id"]);
+}
+
+#[test]
 fn failure_before_a_failover_is_shown_without_its_hints() {
     let cause = Problem::GaveUp { attempts: 2, cause: Problem::OldFormat.into() };
     assert!(cause.to_string().ends_with("v1; convert them there; --start tries again"));
@@ -170,6 +186,7 @@ fn released_codes_stay_readable() {
         let json = json!({"code": code, "fields": fields.parse::<Value>().unwrap()});
         let is_unknown = [
             matches!(Problem::from_json(&json).unwrap(), Problem::Unknown(_)),
+            matches!(Notice::from_json(&json).unwrap(), Notice::Unknown(_)),
             matches!(Item::from_json(&json).unwrap(), Item::Unknown(_)),
             matches!(FailbackFailure::from_json(&json).unwrap(), FailbackFailure::Unknown(_)),
             matches!(FailbackNote::from_json(&json).unwrap(), FailbackNote::Unknown(_)),

@@ -18,7 +18,7 @@ const FIELD_BYTES_MAX: usize = 400;
 
 /// A rated problem. Other crates can only make one from a [`Problem`], and do not choose its
 /// severity. The rating is stored and sent with it, for readers that do not know the code.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Finding {
     pub problem: Problem,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// An action that resolves a finding. It applies to the finding's items, and carries none of its
 /// own, so that a command cannot reveal a name that is hidden from the caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Remedy {
     ResumeTopics,

@@ -11,14 +11,12 @@ use client::mirrors::start::{is_blocked, notes, to_be_stopped};
 use client::mirrors::unmatched;
 use client::text::plural;
 use indicatif::DecimalBytes;
+use mirror::problem::Notice;
 use serde_json::{Value, json};
 use wording::notes::Mode;
-use wording::start::in_the_way;
+use wording::start::losses;
 
 use super::printout::Printout;
-
-const FOLLOWS_DELETIONS: &str = "Once mirroring starts, whatever the source deletes would be \
-    deleted on this cluster too, regardless of this cluster's retention.";
 
 /// Previews `--start`, with or without `--discard-local-records`.
 pub(super) async fn start(
@@ -39,33 +37,29 @@ pub(super) async fn start(
         .map(|preview| topic_json(preview, existing.contains(&preview.outcome.topic)));
     outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
-        let mirror = request.mirror;
-        outcome.notes.push(if request.topics.patterns.is_empty() {
-            format!("Mirror {mirror} would not change.")
-        } else {
-            format!(
-                "No matching topics found yet. Mirror {mirror} would save the patterns, and copy \
-                 matching topics when they appear at the source."
-            )
-        });
+        let mirror = request.mirror.to_owned();
+        outcome.notes.add([match request.topics.patterns.is_empty() {
+            true => Notice::WouldNotChange { mirror },
+            false => Notice::WouldSavePatterns { mirror },
+        }]);
     }
     let unmatched = Box::pin(unmatched::find(admin, request, &names)).await?;
-    outcome.notes.extend(unmatched.iter().map(wording::unmatched::explanation));
+    outcome.notes.add(unmatched.iter().map(wording::unmatched::explanation));
     let mut notes = notes(previews.iter().map(|preview| &preview.outcome));
     notes.extend(rewinds::notes(&previews));
-    outcome.notes.extend(wording::notes::lines(&notes, Mode::Preview));
+    outcome.notes.add(wording::notes::notices(&notes, Mode::Preview));
     if !existing.is_empty() {
-        outcome.notes.push(FOLLOWS_DELETIONS.to_owned());
+        outcome.notes.add([Notice::WouldFollowDeletions]);
     }
     let excluded = to_be_stopped(admin, request).await;
-    outcome.notes.extend(wording::notes::lines(excluded.as_slice(), Mode::Preview));
+    outcome.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Preview));
     let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
     if is_blocked(&previews, policy) {
         outcome.output.clear();
-        outcome.failures.push("Nothing would be started.".to_owned());
+        outcome.failures.add([Notice::StartRefused { preview: true }]);
     } else if request.redirect_clients && outcome.failures.is_empty() && !previews.is_empty() {
         let port_notes = start_notes(admin, request, &names, true).await;
-        outcome.notes.extend(port_notes.iter().map(wording::bootstrap::note));
+        outcome.notes.add(port_notes);
     }
     Ok(outcome)
 }
@@ -85,9 +79,7 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
     if new.iter().any(|preview| preview.bytes_to_copy.is_none()) {
-        let note = "The source did not report the sizes of some topics. To read the sizes, the \
-                    mirror's user needs DESCRIBE on the source cluster.";
-        outcome.notes.push(note.to_owned());
+        outcome.notes.add([Notice::SizesUnknown]);
     }
 }
 
@@ -117,26 +109,26 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
 /// Sorts the lines of all topics into output and failures.
 fn outcome(
     previews: &[TopicPreview],
-    line: impl Fn(&TopicPreview) -> Result<String, String>,
+    line: impl Fn(&TopicPreview) -> Result<String, Box<Notice>>,
 ) -> Printout {
     let mut sorted: Vec<&TopicPreview> = previews.iter().collect();
     sorted.sort_by(|a, b| a.outcome.topic.cmp(&b.outcome.topic));
     let mut outcome = Printout::default();
     for preview in sorted {
-        let line = preview.outcome.failure_line().map_or_else(|| line(preview), Err);
+        let line = preview.outcome.refusal().map(Box::new).map_or_else(|| line(preview), Err);
         match line {
             Ok(line) => outcome.output.push_str(&format!("{line}\n")),
-            Err(line) => outcome.failures.push(line),
+            Err(failure) => outcome.failures.add([*failure]),
         }
     }
     outcome
 }
 
-fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<String, String> {
+fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<String, Box<Notice>> {
     let topic = &preview.outcome.topic;
-    match in_the_way(preview) {
-        Some(line) if discard => Ok(format!("{line} They would be discarded.")),
-        Some(line) => Err(line),
+    match losses(preview) {
+        Some(losses) if discard => Ok(format!("{losses} They would be discarded.")),
+        Some(losses) => Err(losses.into()),
         None if !exists => {
             let size = size(&[preview]).map(|size| format!(": {size}")).unwrap_or_default();
             Ok(format!("Topic {topic} would be created and mirrored{size}."))
@@ -156,6 +148,7 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
 #[cfg(test)]
 mod tests {
     use client::mirrors::admin::TopicOutcome;
+    use mirror::problem::Problem;
 
     use super::*;
 
@@ -164,7 +157,7 @@ mod tests {
             outcome: TopicOutcome {
                 topic: topic.to_owned(),
                 code: 0,
-                failure: failure.map(str::to_owned),
+                failure: failure.map(Problem::other),
                 ..TopicOutcome::default()
             },
             records_to_truncate: Count::new(records, true),

@@ -10,8 +10,9 @@ use client::mirrors::backfill::{Error, SelectionError, export_source_records};
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::export::{self, Event};
 use client::mirrors::request::{TopicRequest, TopicSelector};
+use mirror::problem::{Clusters, Notice};
 
-use super::printout::Printout;
+use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
 use crate::cluster::warn;
 use crate::export::{View, explain, failures, notes, saved_line};
@@ -33,8 +34,8 @@ pub(super) async fn start(
     let mut printout = Printout::new(request.mirror, report.outcome);
     if let Some(export) = report.export {
         printout.output.insert_str(0, &saved_line(export.saved.records, path));
-        printout.notes.extend(notes(&export));
-        printout.failures.extend(failures(&export));
+        printout.notes.add_uncoded(notes(&export));
+        printout.failures.add_uncoded(failures(&export));
     }
     Ok(printout)
 }
@@ -53,16 +54,14 @@ pub(super) async fn from_source(
     let exporting = export_source_records(admin, source, mirror, topics, crate::now(), file);
     let result = with_spinner("Reading the source", Box::pin(exporting)).await;
     let exported = result.map_err(|error| explain_source_error(error, mirror, config))?;
-    let note = exported.open_transaction.map(|partition| {
-        format!(
-            "A transaction is open in {partition} at the source. Its saved records may never be \
-             committed."
-        )
+    let note = exported.open_transaction.map(|name| Notice::ExportedOpenTransaction {
+        topic: name.topic.to_string(),
+        partition: name.partition.0,
     });
     Ok(Printout {
         output: saved_line(exported.records, path),
         json: serde_json::json!({ "recordsExported": exported.records }),
-        notes: Vec::from_iter(note),
+        notes: Messages::of(note),
         ..Printout::default()
     })
 }
@@ -85,7 +84,7 @@ fn explain_source_error(error: Error, mirror: &str, config: &Path) -> anyhow::Er
 fn selection_text(error: &SelectionError, mirror: &str) -> String {
     match error {
         SelectionError::Pattern(failure) => {
-            wording::outcome::error_lines(failure, mirror).join(" ")
+            wording::outcome::error_lines(failure, mirror, Clusters::MIRROR).join(" ")
         }
         SelectionError::NotInMirror { topic } => {
             format!("Topic {topic} is not in mirror {mirror}.")

@@ -1,7 +1,9 @@
 //! What an action of `kafka-mirrors` returns to be printed.
 
-use client::mirrors::outcome::{Change, OperationError, Outcome};
-use mirror::problem::Problem;
+use std::ops::Deref;
+
+use client::mirrors::outcome::{Change, Outcome};
+use mirror::problem::{Clusters, Notice, Problem};
 use serde_json::{Value, json};
 use wording::notes::{self, Mode};
 
@@ -11,33 +13,27 @@ pub(super) struct Printout {
     /// The topics that `--start` has started.
     pub started: Vec<String>,
     pub output: String,
-    pub notes: Vec<String>,
-    pub failures: Vec<String>,
+    pub notes: Messages,
+    pub failures: Messages,
     /// `--verify` has found a difference.
     pub differs: bool,
     /// The object that `--json` prints instead of `output`; null if the action failed early.
     pub json: Value,
-    /// The same failures with their codes, if the action has any. Otherwise `--json` says `other`.
-    pub errors: Vec<Value>,
 }
 
 impl Printout {
     pub fn new(mirror: &str, outcome: Outcome) -> Printout {
         let output = wording::outcome::text(&outcome, mirror);
-        let failures = wording::outcome::failure_lines(&outcome, mirror);
-        let errors = outcome.failures.iter().map(|error| error_json(error, mirror)).collect();
-        let notes = notes::lines(&outcome.notes, Mode::Real);
+        let failures = Messages::of(wording::outcome::failures(&outcome.failures, mirror));
+        let notes = Messages::of(notes::notices(&outcome.notes, Mode::Real));
         let started =
             if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
-        Printout { started, output, notes, failures, errors, ..Printout::default() }
+        Printout { started, output, notes, failures, ..Printout::default() }
     }
 
     pub fn into_json(mut self) -> Printout {
-        self.json["notes"] = self.notes.clone().into();
-        if self.errors.is_empty() {
-            self.errors = self.failures.iter().map(|line| json!(Problem::other(line))).collect();
-        }
-        self.json["errors"] = self.errors.clone().into();
+        self.json["notes"] = self.notes.json.clone().into();
+        self.json["errors"] = self.failures.json.clone().into();
         Printout { output: format!("{}\n", self.json), ..self }
     }
 }
@@ -47,27 +43,68 @@ pub(super) fn success(output: String) -> Printout {
     Printout { output, ..Printout::default() }
 }
 
-/// A failure in the same form as a problem: its code, its fields and its text.
-fn error_json(error: &OperationError, mirror: &str) -> Value {
-    use OperationError as E;
-    let (code, fields) = match error {
-        E::Topic(it) => ("topic-refused", json!({"topic": it.topic, "code": it.code})),
-        E::NoTopics => ("no-topic-selected", json!({})),
-        E::NotInMirror(topic) => ("not-in-mirror", json!({"topic": topic})),
-        E::UnmatchedPattern(pattern) => ("unmatched-pattern", json!({"pattern": pattern})),
-        E::OnlyStoppedTopics(pattern) => ("only-stopped-topics", json!({"pattern": pattern})),
-        E::Blocked(..) | E::ExistingTopics(_) => ("start-refused", json!({})),
-        E::DrainRefused => ("drain-refused", json!({})),
-        E::DrainAbandoned { is_interrupted: true, .. } => ("drain-interrupted", json!({})),
-        E::DrainAbandoned { is_interrupted: false, .. } => ("drain-timed-out", json!({})),
-        E::BelowMinIsr(_) => ("source-below-min-isr", json!({})),
-        E::StopPending(_) => ("stop-pending", json!({})),
-        E::SourceUnavailable => ("source-unavailable", json!({})),
-        E::SourceAhead(topics) => {
-            ("source-ahead", json!({"topics": {"items": topics, "count": topics.len()}}))
+/// Notes or failures, both as lines for people and as objects for `--json`.
+#[derive(Debug, Default)]
+pub(super) struct Messages {
+    lines: Vec<String>,
+    json: Vec<Value>,
+}
+
+impl Messages {
+    pub fn of(notices: impl IntoIterator<Item = Notice>) -> Messages {
+        let mut messages = Messages::default();
+        messages.add(notices);
+        messages
+    }
+
+    /// Like [`Messages::add_uncoded`], for a new list.
+    pub fn uncoded(lines: impl IntoIterator<Item = String>) -> Messages {
+        let mut messages = Messages::default();
+        messages.add_uncoded(lines);
+        messages
+    }
+
+    pub fn add(&mut self, notices: impl IntoIterator<Item = Notice>) {
+        let notices = Vec::from_iter(notices);
+        self.lines.extend(wording::line::printed(&notices, Clusters::MIRROR));
+        self.json.extend(notices.iter().map(|notice| json!(notice)));
+    }
+
+    /// Adds the errors of lower layers, or the lines of an action that has no JSON for them.
+    pub fn add_uncoded(&mut self, lines: impl IntoIterator<Item = String>) {
+        for line in lines {
+            self.json.push(json!(Problem::other(&line)));
+            self.lines.push(line);
         }
-        E::WrittenAfterDrain => ("written-after-drain", json!({})),
-    };
-    let text = wording::outcome::error_lines(error, mirror).join("\n");
-    json!({"code": code, "fields": fields, "text": text})
+    }
+}
+
+impl Deref for Messages {
+    type Target = [String];
+
+    fn deref(&self) -> &[String] {
+        &self.lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::mirrors::note::Note;
+    use client::mirrors::outcome::OperationError;
+    use client::mirrors::stop::activity::Activity;
+
+    use super::*;
+
+    #[test]
+    fn json_has_one_coded_object_for_each_note_and_failure() {
+        let waiting_for = vec![Activity::NewTopics(vec!["b".to_owned()])];
+        let failure = OperationError::DrainAbandoned { is_interrupted: false, waiting_for };
+        let notes = vec![Note::AlreadyStopped(vec!["a".to_owned()])];
+        let printout = Printout::new("m", Outcome { notes, ..failure.into() }).into_json();
+        assert_eq!(printout.failures.len(), 2, "a heading and an item");
+        assert_eq!(printout.json["notes"][0]["code"], "already-stopped");
+        let [error] = &printout.json["errors"].as_array().unwrap()[..] else { panic!("not one") };
+        assert_eq!(error["code"], "drain-timed-out");
+        assert_eq!(error["fields"]["activities"]["items"][0]["fields"], json!({"topics": ["b"]}));
+    }
 }

@@ -12,7 +12,7 @@ use client::mirrors::selection::Filter;
 use client::text::plural;
 use mirror::MirroringState::{Failed, Paused, Pausing};
 
-use super::printout::Printout;
+use super::printout::{Messages, Printout};
 
 /// Retries the FAILED partitions of the selected topics, or of all topics if `topics` is `None`.
 pub(super) async fn run(
@@ -22,17 +22,17 @@ pub(super) async fn run(
 ) -> Result<Printout> {
     let filter = Filter { mirror: Some(mirror), topics, only_failed: false };
     let (description, unmatched) = filter.describe(admin).await?;
-    let failures = wording::outcome::unmatched_filters(&unmatched);
+    let failures = Messages::uncoded(wording::outcome::unmatched_filters(&unmatched));
     let mut printout = Printout { failures, ..Printout::default() };
     let rows_in = |state| description.rows.iter().filter(move |row| row.is(state));
     let mut failed_topics = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
     // Leave out paused topics, because the resume request would also end their pause.
     for row in rows_in(Paused).chain(rows_in(Pausing)) {
         if failed_topics.remove(&row.topic) {
-            printout.failures.push(format!(
+            printout.failures.add_uncoded([format!(
                 "Topic {} is paused. To retry its failed partitions, run --resume.",
                 row.topic
-            ));
+            )]);
         }
     }
     if failed_topics.is_empty() {
@@ -40,16 +40,15 @@ pub(super) async fn run(
         return Ok(printout);
     }
     let outcomes = admin.resume(mirror, &Vec::from_iter(failed_topics)).await?;
-    printout.failures.extend(outcomes.iter().filter_map(TopicOutcome::failure_line));
+    printout.failures.add(outcomes.iter().filter_map(TopicOutcome::refusal));
     let names = succeeded(&outcomes);
     if !names.is_empty() {
         let count = rows_in(Failed).filter(|row| names.contains(&&*row.topic)).count();
         let count = plural(count, "FAILED partition");
         let names = names.join(", ");
         printout.output = format!("Retrying {count} in mirror {mirror}: [{names}]\n");
-        printout
-            .notes
-            .push("Run --describe --failed to see which partitions fail again, and why.".into());
+        let note = "Run --describe --failed to see which partitions fail again, and why.";
+        printout.notes.add_uncoded([note.to_owned()]);
     }
     Ok(printout)
 }

@@ -7,10 +7,11 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::TopicRequest;
 use client::mirrors::stop;
 use client::mirrors::stop::drain::DrainProgress;
+use mirror::problem::Clusters;
 use wording::notes::Mode;
 
 use super::plan::StopMode;
-use super::printout::Printout;
+use super::printout::{Messages, Printout};
 use crate::layout::{fit, paragraph, table};
 use crate::terminal_width;
 use crate::waiting;
@@ -23,6 +24,7 @@ pub(super) async fn run(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     mode: StopMode,
+    is_json: bool,
 ) -> Result<Printout> {
     let timeout = if mode == StopMode::Briefly { WAIT_TIMEOUT } else { Duration::MAX };
     let options = waiting::with_progress("stopped", timeout);
@@ -39,15 +41,21 @@ pub(super) async fn run(
         json["check"] = serde_json::to_value(readiness)?;
     }
     let note_mode = if mode == StopMode::DryRun { Mode::Preview } else { Mode::Real };
-    let mut notes = wording::line::texts(&wording::stop::notes(&stopped, note_mode));
+    let mut notes = Messages::of(wording::stop::notes(&stopped, note_mode));
+    let details = stopped.report.iter().flat_map(wording::report::details);
     let below = match mode {
+        // JSON takes the place of the output, so the details go among its notes.
+        _ if is_json => {
+            notes.add(details);
+            String::new()
+        }
         StopMode::UntilStopped | StopMode::Drain { .. } => {
-            let (lines, details) = wording::stop::summary(&stopped);
+            let (lines, details) = wording::stop::summary(&stopped, Clusters::MIRROR);
             table(lines, &[0], terminal_width()) + &fit(&details, terminal_width())
         }
         StopMode::DryRun => fit(&wording::stop::forecast(&stopped), terminal_width()),
         StopMode::Briefly => {
-            notes.extend(stopped.report.iter().flat_map(wording::report::details));
+            notes.add(details);
             String::new()
         }
     };

@@ -1,6 +1,7 @@
 //! `--verify`: shows the progress and the result of comparing a mirror's topics with their source.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -14,10 +15,11 @@ use client::mirrors::source;
 use client::mirrors::verify::{self, Findings, PartitionReport, Verifier};
 use client::text::plural;
 use mirror::MirroringState;
+use mirror::problem::Notice;
 use serde_json::{Value, json};
 use wording::difference;
 
-use super::printout::Printout;
+use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
 use crate::comparison::show_on;
 use crate::layout::{columns, paragraph};
@@ -51,21 +53,17 @@ pub(super) async fn run(
     if complete {
         found.require_complete();
     }
-    let failures = found
-        .failures
-        .iter()
-        .flat_map(|failure| wording::outcome::error_lines(failure, mirror))
-        .collect();
+    let failures = wording::outcome::failures(&found.failures, mirror);
     Ok(report(&found.partitions, failures, terminal_width()))
 }
 
 /// A row per partition, and a line for each difference and failure.
 fn report(
     verified: &[PartitionReport],
-    failures: Vec<String>,
+    failures: Vec<Notice>,
     terminal: Option<usize>,
 ) -> Printout {
-    let mut outcome = Printout { failures, ..Printout::default() };
+    let mut outcome = Printout { failures: Messages::of(failures), ..Printout::default() };
     let mut cells = Vec::new();
     let mut partitions = Vec::new();
     let mut differences = String::new();
@@ -75,11 +73,9 @@ fn report(
         let found = findings.as_ref().ok().cloned().unwrap_or_default();
         let total = behind.entry(topic).or_insert(Count::Exact(0));
         *total = [*total, offsets_behind(findings)].into_iter().sum();
+        outcome.failures.add(findings.as_ref().err().map(|error| failure(row, error)));
         let result = match (&findings, &found.difference) {
-            (Err(error), _) => {
-                outcome.failures.push(format!("{topic}-{partition} was not compared: {error:#}"));
-                "FAILED"
-            }
+            (Err(_), _) => "FAILED",
             (Ok(_), Some(difference)) => {
                 let mut line = difference::line(topic, *partition, difference);
                 if row.is(MirroringState::Stopped)
@@ -92,10 +88,7 @@ fn report(
                 "DIFFERENT"
             }
             (Ok(_), None) if found.starts_later => {
-                let offsets = ranges(found.not_copied.as_slice());
-                outcome.notes.push(format!(
-                    "{topic}-{partition} lacks offsets {offsets}, which the source still has."
-                ));
+                outcome.notes.add(found.not_copied.iter().map(|range| late_start(row, range)));
                 "PARTIAL"
             }
             (Ok(_), None) if found.equal.is_empty() => "EMPTY",
@@ -140,6 +133,17 @@ fn offsets_behind(findings: &Result<Findings, verify::Error>) -> Count {
         }
         Ok(_) | Err(_) => Count::Unknown,
     }
+}
+
+fn failure(row: &PartitionRow, error: &impl Display) -> Notice {
+    let (topic, partition) = (row.topic.clone(), row.partition);
+    Notice::PartitionNotVerified { topic, partition, message: format!("{error:#}") }
+}
+
+fn late_start(row: &PartitionRow, missing: &Range<i64>) -> Notice {
+    let first = missing.start;
+    let last = Some(missing.end - 1).filter(|last| *last > first);
+    Notice::CopyStartsLater { topic: row.topic.clone(), partition: row.partition, first, last }
 }
 
 fn partition_json(
@@ -234,6 +238,6 @@ mod tests {
             )
         );
         assert!(outcome.differs);
-        assert_eq!(outcome.failures, ["orders-2 was not compared: no leader"]);
+        assert_eq!(*outcome.failures, ["orders-2 was not compared: no leader"]);
     }
 }

@@ -7,6 +7,7 @@ use anyhow::Result;
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::TopicRequest;
 use client::mirrors::{catch_up, unmatched};
+use mirror::problem::Notice;
 
 use super::printout::Printout;
 use crate::layout::table;
@@ -25,14 +26,14 @@ pub(super) async fn report_unmatched(
     for found in unmatched::find(admin, request, &started).await? {
         let explanation = wording::unmatched::explanation(&found);
         if !waits {
-            outcome.notes.push(explanation);
+            outcome.notes.add([explanation]);
             continue;
         }
-        outcome.failures.push(format!(
+        outcome.failures.add_uncoded([format!(
             "{} Nothing was copied for this pattern. It is saved for future topics; to remove \
              it, run --stop --topics '{}'.",
             explanation, found.pattern
-        ));
+        )]);
     }
     Ok(())
 }
@@ -48,13 +49,14 @@ pub(super) async fn until_caught_up(
     let Some(caught_up) = catch_up::wait(admin, mirror, topics, options).await? else {
         let failure =
             "Interrupted. Mirroring continues by itself; run --describe to see its progress.";
-        outcome.failures.push(failure.to_owned());
+        outcome.failures.add_uncoded([failure.to_owned()]);
         return Ok(outcome);
     };
     tokio::select! {
         // Best effort: the topics have already caught up.
         errors = catch_up::copy_group_offsets(admin, mirror, topics) => {
-            outcome.notes.extend(wording::wait::offset_warnings(&errors));
+            let causes = errors.into_iter().map(Box::new);
+            outcome.notes.add(causes.map(|cause| Notice::MirrorProblem { cause }));
         }
         () = interrupted() => {}
     }
@@ -63,6 +65,6 @@ pub(super) async fn until_caught_up(
         &[0],
         terminal_width(),
     ));
-    outcome.failures.extend(wording::wait::failures(&caught_up));
+    outcome.failures.add_uncoded(wording::wait::failures(&caught_up));
     Ok(outcome)
 }

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use client::standby::settings::{StoredSettings, set_disarmed};
+use mirror::problem::Notice;
 
 use super::connection;
 use super::dialog::{self, Dialog, DialogResult, Halt};
@@ -51,9 +52,7 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::failover_after_ms(&settings).is_none() {
-        return Err(Halt::Skipped(
-            "This standby never fails over by itself, so there is nothing to disarm.".to_owned(),
-        ));
+        return Err(Halt::Skipped(Notice::NothingToDisarm.into()));
     }
     dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
     set_disarmed(&connection.admin, &connection.mirror, true).await?;
@@ -69,11 +68,10 @@ async fn allow(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
     let settings = StoredSettings::of(&connection.admin, &connection.mirror).await?.readable();
     if config::failover_after_ms(&settings).is_none() {
-        return Err(Halt::Refused(format!(
-            "This standby has no automatic failover, so nothing was changed. Read `heliograph \
-             guide lose-nothing`, and then run:\n{}",
-            connection.command("create --forward --failover-after 30s")
-        )));
+        let refusal = dialog.record_errors(&[Notice::NoAutomaticFailover]);
+        let advice = "Read `heliograph guide lose-nothing`, and then run:";
+        let create = connection.command("create --forward --failover-after 30s");
+        return Err(Halt::Refused(format!("{refusal} {advice}\n{create}")));
     }
     let servers = &connection.servers;
     dialog.confirm(&format!("Let the standby at {servers} fail over by itself?")).await?;

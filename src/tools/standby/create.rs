@@ -6,10 +6,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use client::mirrors::catch_up;
 use client::mirrors::outcome::Change;
 use client::mirrors::request::TopicSelector;
+use client::mirrors::source::OtherCluster;
 use client::mirrors::stop::INCLUDE;
 use client::standby::create::{self, Applied, Error, Exposure, Plan, Request};
 use client::standby::inventory::Inventory;
@@ -17,6 +18,7 @@ use client::standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPIC
 use client::text::plural;
 use config::{Properties, StartPosition};
 use indicatif::DecimalBytes;
+use mirror::problem::{Clusters, Notice};
 use wording::notes::Mode;
 use wording::text::some_of;
 
@@ -148,7 +150,7 @@ async fn create(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let request = request(dialog, arguments, &connection, &kafka)?;
     let planning = create::plan(&connection.admin, &kafka.admin, request);
     let plan = with_spinner("Reading Kafka", planning).await;
-    let plan = plan.map_err(|error| explain(error, &kafka))?;
+    let plan = plan.map_err(|error| explain(dialog, error, &kafka))?;
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
     // A file that cannot be read is replaced below.
     if let Ok(Some(other)) = connection.memory.recall(&connection.mirror, "--from")
@@ -180,7 +182,7 @@ async fn apply(
     if plan.is_empty() {
         return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
     }
-    refuse_exposure(plan, arguments.force)?;
+    refuse_exposure(dialog, plan, arguments.force)?;
     dialog.confirm(&question(plan, connection)).await?;
     let applied = with_spinner("Starting", plan.apply(&connection.admin)).await?;
     show_start(dialog, connection, applied)
@@ -223,45 +225,31 @@ fn request(
     })
 }
 
-fn explain(error: Error, kafka: &Kafka) -> Halt {
-    let servers = &kafka.servers;
-    Halt::Failed(match error {
-        Error::Source(cause) => anyhow!("Cannot use Kafka at {servers}: {cause}"),
-        Error::Standby(cause) => anyhow!("Cannot use the standby: {cause}"),
-        Error::Settings(cause) => anyhow!("The settings for Kafka are not valid: {cause}"),
-        Error::Pattern(cause) => cause.into(),
-        Error::SameCluster => anyhow!("--from and --on name the same cluster."),
-        Error::OtherCluster(other) => anyhow!(
-            "The standby {} already copies the cluster with id {}, but {servers} has cluster id \
-             {}. To create a second standby, add --name with a new name.",
-            other.mirror,
-            other.expected,
-            other.found
-        ),
-        Error::NothingMatches { available } if available.is_empty() => anyhow!(
-            "Kafka at {servers} has no topics, or this user has no permission to describe any. \
-             Nothing was changed."
-        ),
-        Error::NothingMatches { available } => anyhow!(
-            "No topic matches, so nothing was changed. Patterns are regular expressions, such as \
-             'orders.*'. Kafka has these topics: {}.",
-            some_of(&available)
-        ),
-        Error::UnknownTopics(topics) => anyhow!(
-            "Kafka does not have these topics, or this user has no permission to describe them: \
-             {}. Nothing was changed.",
-            some_of(&topics)
-        ),
-        Error::WouldStop(topics) => {
-            return Halt::Refused(format!(
-                "Excluding these topics from the mirror would stop their copying: {}. Once the \
-                 copying stops, the topics become writable on the standby. Nothing was changed. \
-                 To exclude the topics anyway, first stop mirroring them with kafka-mirrors \
-                 --stop.",
-                some_of(&topics)
-            ));
+fn explain(dialog: &Dialog, error: Error, kafka: &Kafka) -> Halt {
+    let servers = kafka.servers.clone();
+    let is_refusal = matches!(error, Error::WouldStop(_));
+    let notice = match error {
+        Error::Source(cause) => Notice::KafkaUnusable { servers, message: cause.to_string() },
+        Error::Standby(cause) => Notice::StandbyUnusable { message: cause.to_string() },
+        Error::Settings(cause) => {
+            // Each faulty setting has a line of its own.
+            let message = Vec::from_iter(cause.to_string().lines().map(str::trim)).join(" ");
+            Notice::KafkaSettingsInvalid { message }
         }
-    })
+        Error::Pattern(cause) => Notice::PatternInvalid { message: cause.to_string() },
+        Error::SameCluster => Notice::SameCluster,
+        Error::OtherCluster(OtherCluster { mirror, expected, found }) => {
+            Notice::CopiesOtherCluster { mirror, expected, servers, found }
+        }
+        Error::NothingMatches { available } if available.is_empty() => {
+            Notice::KafkaHasNoTopics { servers }
+        }
+        Error::NothingMatches { available } => Notice::NothingMatches { topics: available },
+        Error::UnknownTopics(topics) => Notice::KafkaLacksTopics { topics },
+        Error::WouldStop(topics) => Notice::ExclusionWouldStop { topics },
+    };
+    let text = dialog.record_errors(&[notice]);
+    if is_refusal { Halt::Refused(text) } else { Halt::failed(&[text]) }
 }
 
 async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
@@ -366,28 +354,18 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
 }
 
 /// Refuses a change that may open more topics, or Kafka itself, to everybody.
-fn refuse_exposure(plan: &Plan, is_forced: bool) -> DialogResult {
+fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResult {
     let widening_keys = [INCLUDE, EXCLUDE, config::MIRROR_WRITES, config::TRANSACTIONAL_IDS];
     let widens = !plan.new_topics.is_empty()
         || plan.differences.iter().any(|change| widening_keys.contains(&change.key.as_str()));
     if plan.exposures.is_empty() || !widens || is_forced {
         return Ok(());
     }
-    let reasons = plan.exposures.iter().map(|exposure| match exposure {
-        Exposure::NoLogins => "Kafka requires a login, and the standby does not. ",
-        Exposure::NoAcls => "Kafka checks ACLs, and the standby does not. ",
-    });
-    let risk = if config::forwards_writes(&plan.settings) {
-        "read the copy, and use the standby's login on Kafka to write, create topics, delete \
-         records and fence producers"
-    } else {
-        "read the copy"
-    };
-    Err(Halt::Refused(format!(
-        "{}Everybody who can connect to the standby could {risk}, so nothing was changed. \
-         Secure the standby as `heliograph guide security` describes, or add --force.",
-        String::from_iter(reasons)
-    )))
+    Err(Halt::Refused(dialog.record_errors(&[Notice::StandbyUnprotected {
+        logins: plan.exposures.contains(&Exposure::NoLogins),
+        acls: plan.exposures.contains(&Exposure::NoAcls),
+        forwards: config::forwards_writes(&plan.settings),
+    }])))
 }
 
 fn question(plan: &Plan, connection: &Connection) -> String {
@@ -404,20 +382,19 @@ fn show_start(
     applied: Applied,
 ) -> DialogResult<Vec<String>> {
     let Applied { remark, outcome, is_undone } = applied;
-    let mut failures = Vec::from_iter(outcome.as_ref().err().map(ToString::to_string));
+    let error = outcome.as_ref().err().map(ToString::to_string);
+    let mut failures = Vec::from_iter(error.map(|message| Notice::StartRequestFailed { message }));
     let outcome = outcome.unwrap_or_default();
-    failures.extend(wording::outcome::failure_lines(&outcome, &connection.mirror));
-    let notes = wording::notes::lines(&outcome.notes, Mode::Real);
+    failures.extend(wording::outcome::failures(&outcome.failures, &connection.mirror));
+    failures.extend(is_undone.then_some(Notice::CreationUndone));
+    let failures = (!failures.is_empty()).then(|| dialog.record_errors(&failures));
+    let notes = wording::notes::notices(&outcome.notes, Mode::Real);
+    dialog.set("notes", serde_json::to_value(&notes)?);
+    let notes = wording::line::printed(&notes, Clusters::STANDBY);
     let started =
         if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
-    if started.is_empty() && (is_undone || !failures.is_empty()) {
-        failures.splice(..0, remark);
-        failures.extend(is_undone.then(|| {
-            "Copying did not start for any topic, so the new mirror was \
-                 removed."
-                .into()
-        }));
-        return Err(Halt::failed(&failures));
+    if started.is_empty() && failures.is_some() {
+        return Err(Halt::failed(&Vec::from_iter(remark.into_iter().chain(failures))));
     }
     dialog.say_all(remark.into_iter().chain(notes).chain(failures));
     Ok(started)
@@ -442,7 +419,7 @@ async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) ->
         }
         let copying = catch_up::copy_group_offsets(admin, mirror, started);
         let errors = with_spinner("Copying the offsets of groups", copying).await;
-        dialog.say_all(wording::wait::offset_warnings(&errors));
+        dialog.say_all(wording::wait::offset_warnings(&errors, Clusters::STANDBY));
     }
     dialog.say("");
     Ok(Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?)

@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use client::mirrors::wait::WaitOptions;
-use serde_json::{Map, Value};
+use mirror::problem::{Clusters, Notice, Problem};
+use serde_json::{Map, Value, json};
 
 use super::machine::Machine;
 use crate::layout::fit;
@@ -41,7 +42,7 @@ pub enum Halt {
     /// `status` has found another verdict than READY.
     NotReady,
     /// An unattended command leaves everything as it is, for this reason. That is no failure.
-    Skipped(String),
+    Skipped(Box<Notice>),
     /// The command is unsafe or was not confirmed. The text says what to do instead.
     Refused(String),
     Failed(anyhow::Error),
@@ -86,10 +87,17 @@ impl Dialog {
             }
             Err(Halt::NotReady) => ("done", ExitCode::from(NOT_READY), None),
             Err(Halt::Skipped(reason)) => {
+                dialog.set("notes", json!([reason]));
+                let reason = reason.text(Clusters::STANDBY);
                 ("skipped", ExitCode::SUCCESS, Some(format!("Nothing was changed. {reason}")))
             }
             Err(Halt::Refused(text)) => ("refused", ExitCode::from(REFUSED), Some(text)),
-            Err(Halt::Failed(error)) => ("failed", ExitCode::FAILURE, Some(format!("{error:#}"))),
+            Err(Halt::Failed(error)) => {
+                let message = format!("{error:#}");
+                let uncoded = json!([Problem::other(&message)]);
+                dialog.json.borrow_mut().entry("errors").or_insert(uncoded);
+                ("failed", ExitCode::FAILURE, Some(message))
+            }
         };
         if let Some(message) = &message {
             dialog.machine.eprint(&fit_text(message));
@@ -128,6 +136,12 @@ impl Dialog {
         self.json.borrow_mut().insert(key.to_owned(), value.into());
     }
 
+    /// Makes these the `errors` that `--json` prints, and returns their text for a [`Halt`].
+    pub fn record_errors(&self, errors: &[Notice]) -> String {
+        self.set("errors", json!(errors));
+        wording::line::printed(errors, Clusters::STANDBY).join("\n")
+    }
+
     /// With `--json`, prints the fields that were set so far, and forgets them.
     pub fn flush_json(&self) {
         if self.options.json {
@@ -149,10 +163,8 @@ impl Dialog {
             return Ok(());
         }
         if !self.is_interactive() {
-            return Err(Halt::Refused(format!(
-                "{question}\nThere is no terminal to answer on, so this was not done. To agree, \
-                 add --yes."
-            )));
+            let refusal = self.record_errors(&[Notice::ConfirmationNeeded]);
+            return Err(Halt::Refused(format!("{question}\n{refusal}")));
         }
         eprint!("{} ", fit_text(&format!("{question} [y/N]")).trim_end());
         let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
@@ -160,7 +172,7 @@ impl Dialog {
         if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
             return Ok(());
         }
-        Err(Halt::Refused("Cancelled.".to_owned()))
+        Err(Halt::Refused(self.record_errors(&[Notice::NotConfirmed])))
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use client::mirrors::check::{Finding, Subject, Verdict};
 use client::mirrors::stop::{self, Stopped};
 use client::standby::failover::{Assessment, Standby};
+use mirror::problem::Notice;
 use tokio::time::{Instant, sleep, timeout};
-use wording::failover::{REFUSAL, REQUESTED_EARLIER, question};
+use wording::failover::{REQUESTED_EARLIER, question};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
@@ -65,7 +66,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
-    let standby = describe(connection).await?;
+    let standby = describe(dialog, connection).await?;
     if standby.has_stopped() {
         let stopped = Box::pin(continue_stop(dialog, connection, &standby)).await?;
         return Box::pin(conclude(dialog, connection, &standby, &stopped)).await;
@@ -75,7 +76,7 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let (assessment, is_blocked) =
         with_spinner("Trying to reach Kafka", Box::pin(assessing)).await;
     if !assessment.allows_failover(arguments.force) {
-        return Err(Halt::Refused(refusal(connection, &standby)));
+        return Err(Halt::Refused(refusal(dialog, connection, &standby)));
     }
     show_assessment(dialog, &standby, &assessment);
     if is_blocked {
@@ -87,23 +88,25 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
 }
 
 /// Describes a standby that has topics.
-pub(super) async fn describe(connection: &Connection) -> DialogResult<Standby> {
+pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> DialogResult<Standby> {
     let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
     if standby.rows.is_empty() {
         let create = connection.command("create");
-        return Err(Halt::failed(&["The standby has no topics yet. Run:".to_owned(), create]));
+        let error = dialog.record_errors(&[Notice::StandbyEmpty]);
+        return Err(Halt::failed(&[format!("{error} Run:"), create]));
     }
     Ok(standby)
 }
 
-fn refusal(connection: &Connection, standby: &Standby) -> String {
+fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> String {
     let is_failing_back = standby.rows.iter().any(|row| row.is_failing_back());
     let (advice, command) = match is_failing_back {
         true => ("A failback has begun. To finish it, run:", "failback"),
         false => ("For a planned move, which loses nothing, run:", "switchover"),
     };
+    let refusal = dialog.record_errors(&[Notice::KafkaStillWorks]);
     format!(
-        "{REFUSAL} Nothing was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
+        "{refusal} Nothing was changed.\n{advice}\n{}\nTo fail over all the same, add --force.",
         connection.command(command)
     )
 }
@@ -171,10 +174,7 @@ pub(super) async fn unless_blocked(
         () = Box::pin(blocked) => {}
     }
     show_problems(dialog, connection, Finding::is_missing_coordinator).await;
-    let message = "The topics are not writable yet, because a transaction coordinator on the \
-        standby is unavailable. A failover that has begun finishes by itself once the coordinator \
-        is back. Then run this command again.";
-    Err(Halt::failed(&[message.to_owned()]))
+    Err(Halt::failed(&[dialog.record_errors(&[Notice::FailoverAwaitsCoordinator])]))
 }
 
 async fn lacks_coordinator(connection: &Connection) -> bool {
@@ -198,13 +198,14 @@ pub(super) async fn conclude(
     standby: &Standby,
     stopped: &Stopped,
 ) -> DialogResult {
-    let failures = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
-    let Some(report) = &stopped.report else { return Err(Halt::failed(&failures)) };
+    let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
+    let errors = dialog.record_errors(&failures);
+    let Some(report) = &stopped.report else { return Err(Halt::failed(&[errors])) };
     report::save(dialog, connection, stopped);
     if !failures.is_empty() {
         let advice =
             format!("To see where the standby stands, run:\n{}", connection.command("status"));
-        return Err(Halt::failed(&[failures, vec![advice]].concat()));
+        return Err(Halt::failed(&[errors, advice]));
     }
     dialog.set("verdict", Verdict::FailedOver.name());
     let next_step = wording::failover::next_step(standby, report, &connection.servers);

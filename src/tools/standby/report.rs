@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::stop::{self, Stopped};
+use mirror::problem::Clusters;
 use wording::notes::Mode;
 use wording::timestamp::utc;
 
@@ -19,8 +20,9 @@ fn file_name(rows: &[PartitionRow]) -> String {
 }
 
 fn text(stopped: &Stopped) -> String {
-    let (rows, details) = wording::stop::summary(stopped);
-    let notes = wording::line::texts(&wording::stop::notes(stopped, Mode::Real));
+    let (rows, details) = wording::stop::summary(stopped, Clusters::STANDBY);
+    let notes =
+        wording::line::printed(&wording::stop::notes(stopped, Mode::Real), Clusters::STANDBY);
     format!("{}{details}{}\n", table(rows, &[0], None), notes.join("\n"))
 }
 
@@ -28,6 +30,8 @@ fn text(stopped: &Stopped) -> String {
 pub fn save(dialog: &Dialog, connection: &Connection, stopped: &Stopped) {
     let Some(report) = &stopped.report else { return };
     dialog.set("report", report.json());
+    let notes = [wording::stop::notes(stopped, Mode::Real), wording::report::details(report)];
+    dialog.set("notes", serde_json::json!(notes.concat()));
     let name = file_name(&report.description.rows);
     let earlier = connection.memory.path(&connection.mirror, &name).filter(|path| path.exists());
     let saved: Result<PathBuf> = earlier

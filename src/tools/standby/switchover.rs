@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use client::mirrors::stop::{self, drain::DrainProgress};
 use client::standby::failover::allows_switchover;
-use wording::switchover::{ABANDONED, FINISH_FAILBACK, FORWARDING, STOP_APPLICATIONS};
+use mirror::problem::Notice;
+use wording::switchover::{ABANDONED, FORWARDING, STOP_APPLICATIONS};
 
 use super::connection::{self, Connection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
@@ -59,7 +60,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
-    let standby = failover::describe(connection).await?;
+    let standby = failover::describe(dialog, connection).await?;
     if standby.has_stopped() {
         let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
         let verifying = client::standby::switchover::verify(&connection.admin, &standby, stopped);
@@ -75,7 +76,8 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let stop = stop::after_drain(&connection.admin, &request, None, draining, stopping);
     let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
     if stopped.is_drain_abandoned() {
-        let mut lines = wording::outcome::failure_lines(&stopped.outcome, &connection.mirror);
+        let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
+        let mut lines = vec![dialog.record_errors(&failures)];
         lines.push(format!(
             "{ABANDONED} To move without waiting, and lose what was not copied, run:\n{}",
             connection.command("failover --force")
@@ -94,12 +96,9 @@ async fn refuse_unless_ready(
     if allows_switchover(status.verdict(), is_forced) {
         return Ok(());
     }
-    let refusal = match status.verdict().is_stopped() {
-        true => FINISH_FAILBACK,
-        false => "Fix the problems first, or add --force to switch over despite them.",
-    };
     status.show(dialog, false)?;
-    Err(Halt::Refused(format!("\nThe standby is not ready, so nothing was changed. {refusal}")))
+    let refusal = Notice::StandbyNotReady { failback: status.verdict().is_stopped() };
+    Err(Halt::Refused(format!("\n{}", dialog.record_errors(&[refusal]))))
 }
 
 fn show_drain(progress: DrainProgress) {

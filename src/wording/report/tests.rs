@@ -3,13 +3,14 @@
 use client::mirrors::description::Description;
 use client::mirrors::rows::{Retries, row};
 use client::mirrors::stop::source::{Observation, mirroring};
+use mirror::problem::Clusters;
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
 
 use super::*;
-use crate::line::texts;
+use crate::line::printed;
 
 fn stopped(lag: i64) -> PartitionRow {
     row("a", 0, lag).with(|row| {
@@ -48,12 +49,13 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
     let description = Description { rows: vec![row], ..Description::default() };
     let report = Report::new(description, source.clone(), removals);
     let lost = report.topics().next().unwrap().1.to_string();
-    (
-        lost,
-        [details(&report), texts(&loss_warnings(&report)), texts(&warnings(&report))]
-            .concat()
-            .join("\n"),
-    )
+    let notices = [details(&report), loss_warnings(&report), warnings(&report)].concat();
+    let for_standby = printed(&notices, Clusters::STANDBY).concat();
+    assert!(
+        !for_standby.contains("source") && !for_standby.contains("this cluster"),
+        "{for_standby}"
+    );
+    (lost, printed(&notices, Clusters::MIRROR).join("\n"))
 }
 
 #[test]
@@ -113,7 +115,7 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
         let description = Description { rows: vec![row], ..Description::default() };
         let report = Report::new(description, source, StopRemovals::default().into());
         let offset = report.json()["partitions"][0]["rewindOffset"].as_i64();
-        let text = details(&report).concat();
+        let text = printed(&details(&report), Clusters::MIRROR).concat();
         assert!(offset.is_none_or(|to| text.contains(&format!("rewind a-0 to {to} "))), "{text}");
         assert_eq!(text.contains("rewind"), offset.is_some(), "{text}");
         offset
@@ -236,4 +238,16 @@ fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
 fn aborted_producers_are_named() {
     let row = stopped(0).with(|row| row.stop.aborted_producers = vec![4002, 4001]);
     assert!(report(row, &source(&[100])).1.contains("producer ids 4001, 4002"));
+}
+
+#[test]
+fn source_without_a_response_is_reported_once_as_either_slow_or_failed() {
+    let codes = |error: Problem, is_unconfirmed| {
+        let status = SourceStatus { errors: vec![error.encode()], ..Default::default() };
+        let source = Observation { status, is_unconfirmed, ..Observation::default() };
+        let report = Report::new(Description::default(), source, Removals::default());
+        Vec::from_iter(details(&report).iter().map(|detail| detail.code().to_owned()))
+    };
+    assert_eq!(codes(Problem::SourceTimedOut, true), ["source-too-slow"]);
+    assert_eq!(codes(Problem::SourceUnreachable, false), ["source-not-checked"]);
 }

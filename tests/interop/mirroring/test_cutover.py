@@ -220,7 +220,7 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
     with member(source, other, **{"group.protocol": "consumer"}) as consumer:
         read(consumer, [], consumer.assignment)
         report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
-    assert "group.protocol" not in "".join(report["notes"])
+    assert "group.protocol" not in str(report["notes"])
     [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
     assert row["rewindOffset"] is None
@@ -236,7 +236,7 @@ def test_drain_waits_for_members_that_block_the_offset_sync(source, destination,
             commit(at_source, topic, 90)
         with mirrored.draining(tmp_path) as drain:
             wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
-            notes = "".join(mirrored.json("--stop", "--dry-run")["notes"])
+            notes = str(mirrored.json("--stop", "--dry-run")["notes"])
             assert f"groups that had members on the standby: {topic}" in notes
             at_destination.close()
             assert drain.child.wait(60) == 0, drain.tail()
@@ -276,7 +276,9 @@ def test_stop_reports_misspelt_names_and_repetition(source, destination, unique)
         done = cli.run("--stop", mode, "--mirror", topic, "--topics", f"{topic},typo.*")
         assert done.returncode == 1 and "Pattern 'typo.*' matches no topic" in done.stderr, done
         assert mirrored.states() == {state}
-    assert f"These topics were stopped already: {topic}" in mirrored.json("--stop")["notes"]
+    assert {"code": "already-stopped", "fields": {"topics": [topic]},
+            "text": f"These topics were stopped already: {topic}"
+            } in mirrored.json("--stop")["notes"]
 
 
 def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destination, unique):
@@ -323,18 +325,18 @@ def test_stop_and_verify_report_what_only_the_source_has(source, destination, un
 
 def test_stop_warns_of_a_source_that_is_still_written_to(source, destination, unique):
     """A stop gives up on the source after 850 ms, and a Kafka on a busy machine can be slower.
-    So a stop without the warning is repeated, but only if it took that long.
+    So a stop is repeated, but only if it says that the source was too slow.
     tests/sim/mirroring/live_source.rs tests the timing itself, in virtual time."""
     for attempt in range(3):
         mirrored = Mirrored(source, destination, unique(f"alive{attempt}"))
         with load.Load(source.bootstrap, mirrored.topic) as producer:
             harness.eventually(lambda: producer.acknowledged)
-            began = time.monotonic()
-            done = mirrored.cli.run("--stop", *mirrored.selection)
-            may_have_given_up = time.monotonic() - began >= 0.85
+            done = mirrored.cli.run("--stop", *mirrored.selection, "--json")
         assert done.returncode == 0, done
-        if "still being written to" in done.stderr or not may_have_given_up:
+        notes = {note["code"]: note["fields"] for note in json.loads(done.stdout)["notes"]}
+        if "source-too-slow" not in notes:
             break
+    assert notes.get("source-still-written") == {"topics": [mirrored.topic]}, done
     assert f"the source is still being written to: {mirrored.topic}." in done.stderr, done
     assert " lacks at least " in done.stderr, done
 

@@ -41,8 +41,6 @@ SOURCES = {
     "src/tools/standby/**/*.rs": r"fn refusal_lines|let text =",
     "src/tools/export.rs": None,
     "src/wording/failback/errors.rs": r"fn (?:blocker|permission)_text",
-    "src/wording/failover.rs": "const REFUSAL",
-    "src/wording/outcome.rs": "fn error_lines",
 }
 
 TOKEN = re.compile(
@@ -116,7 +114,8 @@ def table_of_problems():
     table = (harness.ROOT / "src/mirror/problem/sentences.txt").read_text().replace("\n    ", " ")
     table = "\n".join(re.findall(r"(?m)^  (?:text|advice): (.*)", table)).replace("{hint}", "")
     table = table.replace("{source}", "the source").replace("{destination}", "this cluster")
-    return "\n".join(re.sub(r"\{\w+\|(.*?)\|(.*?)\}", form, table) for form in (r"\1", r"\2"))
+    table = table.replace("{Source}", "The source").replace("{Destination}", "This cluster")
+    return "\n".join(re.sub(r"\{\w+[|?](.*?)\|(.*?)\}", form, table) for form in (r"\1", r"\2"))
 
 
 def test_each_quoted_message_is_in_the_code():

@@ -71,7 +71,10 @@ async fn announced_rewind(site: &Site) -> Option<i64> {
         error.map_or(Ok(preview), Err)
     });
     let rewinds = preview.await.rewinds;
-    rewinds.iter().find(|rewind| rewind.group_id == GROUP).map(|rewind| rewind.distance)
+    rewinds
+        .iter()
+        .find(|rewind| rewind.group_id.as_deref() == Some(GROUP))
+        .map(|rewind| rewind.distance)
 }
 
 #[test]

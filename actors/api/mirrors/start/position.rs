@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::StartPosition;
 use mirror::SourceError;
+use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::messages::StartMirroringRequest;
 use protocol::messages::preview_mirror_start_response::StartPreview;
@@ -19,18 +20,6 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
-const EXISTS: &str = "The start position applies only to topics that are new on this cluster. \
-                      For a topic that already exists here, mirroring continues from the end of \
-                      this cluster's log.";
-const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
-const SKIPS: &str = "Records before the start position are not copied. After a failover, a \
-                     consumer group that has not reached the start position skips the records \
-                     between its offset and that position.";
-const TIERED: &str = "The source does not report the size of records in tiered storage, so that \
-                      size can only be estimated from a few records.";
-const UNREAD: &str = "The first records of some partitions could not be read in time, so their \
-                      format was not checked. The mirror's user needs READ on the topic.";
-
 /// Whether the source is also queried for the size and the format of the records to copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sizes {
@@ -43,7 +32,7 @@ pub(super) enum Sizes {
 pub(super) struct StartRanges {
     ranges: CopyRanges,
     /// For each topic to which the start position does not apply, the reason.
-    notes: BTreeMap<String, &'static str>,
+    notes: BTreeMap<String, Problem>,
     sizes: Sizes,
 }
 
@@ -71,13 +60,13 @@ impl StartRanges {
             let name = &topic.topic_name;
             if image.topics.by_name(name).is_some() {
                 if request.start_position.is_some() {
-                    notes.insert(name.clone(), EXISTS);
+                    notes.insert(name.clone(), Problem::StartPositionIgnored);
                 }
             } else if starts_late && !compacted.contains(name) {
                 late_topics.push(topic);
             } else {
                 if starts_late {
-                    notes.insert(name.clone(), COMPACTED);
+                    notes.insert(name.clone(), Problem::CompactedCopiedWhole);
                 }
                 if with_sizes {
                     whole_topics.push(topic);
@@ -115,27 +104,24 @@ impl StartRanges {
                 result.error_message = Some(message);
                 continue;
             }
-            let mut notes = self.notes_on(&result.name, ranges);
-            notes.extend(result.error_message.as_deref());
-            if !notes.is_empty() {
-                result.error_message = Some(notes.join(" "));
-            }
+            let notes = self.notes_on(&result.name, ranges);
+            result.notes.splice(..0, notes.iter().map(Problem::encode));
         }
     }
 
-    fn notes_on(&self, topic: &str, ranges: &[CopyRange]) -> Vec<&str> {
+    fn notes_on(&self, topic: &str, ranges: &[CopyRange]) -> Vec<Problem> {
         let mut notes = Vec::new();
         if let Some(note) = self.notes.get(topic) {
-            notes.push(*note);
+            notes.push(note.clone());
         } else if ranges.iter().any(|range| range.start > range.log_start) {
-            notes.push(SKIPS);
+            notes.push(Problem::OlderRecordsSkipped);
         }
         if self.sizes == Sizes::Estimate {
             if ranges.iter().any(CopyRange::is_tiered) {
-                notes.push(TIERED);
+                notes.push(Problem::TieredSizeEstimated);
             }
             if ranges.iter().any(|range| range.start < range.end && range.sample.is_none()) {
-                notes.push(UNREAD);
+                notes.push(Problem::FormatNotChecked);
             }
         }
         notes

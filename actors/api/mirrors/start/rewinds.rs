@@ -43,7 +43,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     let access = context.access();
     let describe = |(group, distance): (&String, &i64)| {
         let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
-        let group_id = if is_visible { group.clone() } else { String::new() };
+        let group_id = is_visible.then(|| group.clone());
         GroupRewind { group_id, distance: *distance }
     };
     for (topic_id, result) in affected {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
-use mirror::problem::Item;
+use mirror::problem::{Item, List, Problem};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use protocol::messages::StartMirroringRequest;
@@ -28,7 +28,7 @@ pub(super) struct StartSettings {
     /// The topics that the source compacts.
     pub(super) compacted: BTreeSet<String>,
     /// What will differ, by topic.
-    warnings: BTreeMap<String, Vec<String>>,
+    warnings: BTreeMap<String, Vec<Problem>>,
 }
 
 impl StartSettings {
@@ -100,11 +100,8 @@ impl StartSettings {
         differences: &[Item],
     ) {
         if !differences.is_empty() {
-            let warning = format!(
-                "Some settings will differ from the source's: {}. The mirror does not copy these \
-                 settings; see the mirror's setting mirror.topic.properties.exclude.",
-                listed(differences)
-            );
+            let warning =
+                Problem::SettingsWillDiffer { settings: List::complete(differences.to_vec()) };
             self.warnings.entry(topic.to_string()).or_default().push(warning);
         }
         if is_new {
@@ -126,27 +123,17 @@ impl StartSettings {
             ours.get(key).is_some_and(|it| keeps_less(key, it, at_source))
         });
         if !stricter.is_empty() {
-            self.warnings.entry(topic.to_string()).or_default().push(format!(
-                "The source keeps less data: {}. This cluster will copy these settings from the \
-                 source and delete records accordingly, even records that the source never had. \
-                 To keep the records, first change these settings on the source to this \
-                 cluster's values.",
-                listed(&differences(ours, &stricter, false))
-            ));
+            let settings = List::complete(differences(ours, &stricter, false));
+            let warning = Problem::SourceKeepsLess { settings };
+            self.warnings.entry(topic.to_string()).or_default().push(warning);
         }
     }
 
     /// Adds the warnings to the results of topics that start.
     pub(super) fn warn(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
-            let warnings = self.warnings.get(&result.name).cloned().unwrap_or_default();
-            let notes: Vec<String> =
-                result.error_message.take().into_iter().chain(warnings).collect();
-            result.error_message = (!notes.is_empty()).then(|| notes.join(" "));
+            let warnings = self.warnings.get(&result.name).into_iter().flatten();
+            result.notes.extend(warnings.map(Problem::encode));
         }
     }
-}
-
-fn listed(differences: &[Item]) -> String {
-    Vec::from_iter(differences.iter().map(Item::to_string)).join("; ")
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::problem::Problem;
 use mirror::removal::StartRemoval;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
@@ -41,7 +42,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
                 Some(leader) => {
                     leaders.entry(leader).or_default().insert(result.name.clone());
                 }
-                None => refuse(result, &format!("partition {index} has no leader")),
+                None => refuse(result, Problem::PartitionLeaderless { partition: index.0 }),
             }
         }
     }
@@ -63,7 +64,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
                     merge_all(result, led, &previews.partitions);
                 }
                 None if result.error_code == 0 => {
-                    refuse(result, &format!("node {leader} does not answer"));
+                    refuse(result, Problem::NodeSilent { node: leader.0 });
                 }
                 None => {}
             }
@@ -84,7 +85,7 @@ fn merge_all(
             Some(preview) if preview.error_code == 0 && preview.offset < 0 => {}
             Some(preview) => merge(result, preview),
             None if result.error_code == 0 => {
-                refuse(result, &format!("the leader of partition {index} has just changed"));
+                refuse(result, Problem::LeaderChanged { partition: index.0 });
             }
             None => {}
         }
@@ -112,8 +113,7 @@ fn merge(result: &mut StartPreview, part: &PartitionPreview) {
         return;
     }
     if part.error_code != 0 {
-        (result.error_code, result.records_to_truncate) = (part.error_code, -1);
-        result.error_message.clone_from(&part.error_message);
+        fail(result, part.error_code, part.problem.as_ref().map(Problem::decode).as_ref());
         return;
     }
     result.records_to_truncate += part.records_to_truncate.max(0);
@@ -134,12 +134,15 @@ fn merge(result: &mut StartPreview, part: &PartitionPreview) {
 }
 
 /// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
-fn refuse(result: &mut StartPreview, why: &str) {
-    result.error_code = ErrorCode::LeaderNotAvailable.code();
-    result.error_message = Some(format!(
-        "It is not known what --start would truncate (delete) from this cluster's copy of the \
-         topic: {why}. Try again later."
-    ));
+fn refuse(result: &mut StartPreview, cause: Problem) {
+    let problem = Problem::TruncationUnknown { cause: cause.into() };
+    fail(result, ErrorCode::LeaderNotAvailable.code(), Some(&problem));
+}
+
+fn fail(result: &mut StartPreview, code: i16, problem: Option<&Problem>) {
+    result.error_code = code;
+    result.error_message = problem.map(Problem::to_string);
+    result.problem = problem.map(Problem::encode);
     result.records_to_truncate = -1;
 }
 
@@ -180,10 +183,12 @@ async fn of_topic(
                 } else {
                     ErrorCode::LeaderNotAvailable
                 };
+                let problem =
+                    Problem::PartitionNotComparable { partition: index.0, cause: reason.into() };
                 partitions.push(PartitionPreview {
                     partition: index.0,
                     error_code: code.code(),
-                    error_message: Some(format!("Partition {index}: {reason}.")),
+                    problem: Some(problem.encode()),
                     ..PartitionPreview::default()
                 });
             }
@@ -236,7 +241,7 @@ async fn of_partition(
         return (index, Ok(None));
     }
     let Some(view) = broker.partitions.get(&id).and_then(|found| found.shared().view()) else {
-        return (index, Err("its log is not open".to_owned().into()));
+        return (index, Err(Problem::LogNotOpen.into()));
     };
     let services = NodeMirrorServices::new(&broker.shards, &broker.mirrors);
     let previewed = PreviewedPartition {
@@ -275,6 +280,11 @@ mod tests {
         let result = merged(&[0, 1], &[(0, 5)]);
         assert_eq!(result.error_code, ErrorCode::LeaderNotAvailable.code());
         assert_eq!(result.records_to_truncate, -1);
+        let cause = Problem::LeaderChanged { partition: 1 }.into();
+        assert_eq!(
+            result.problem.map(Problem::decode),
+            Some(Problem::TruncationUnknown { cause })
+        );
     }
 
     #[test]

@@ -19,6 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The broker gives up earlier, so that its reason arrives.
 const BROKER_TIMEOUT_MS: i32 = 850;
 
+/// Two responses that are closer together than this would miss even a busy producer.
+const WINDOW_MIN: Duration = Duration::from_millis(100);
+
 /// How long a stop may be held up to find out which partitions are MIRRORING.
 const STATES_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -31,7 +34,7 @@ pub struct Observation {
     pub growing: BTreeSet<String>,
     /// The topics with partitions that may be below their minimum ISR, where producers wait.
     pub below_min_isr: BTreeSet<String>,
-    /// The second response did not arrive, so any topic may be growing.
+    /// One of the two responses did not arrive in time, so any topic may be growing.
     pub is_unconfirmed: bool,
     /// The partitions that were MIRRORING when the stop began. Nothing has compared the others
     /// with the source, which may have lost records and taken new ones at the same offsets.
@@ -115,30 +118,48 @@ pub async fn observe(
     let began = Instant::now();
     let query = async || {
         let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
-        let failed = |error: String| SourceStatus {
-            errors: vec![Problem::other(error).encode()],
+        let failed = |problem: Problem| SourceStatus {
+            errors: vec![problem.encode()],
             ..SourceStatus::default()
         };
         let mut status =
             match timeout_at(began + TIMEOUT, admin.check_source(request, check)).await {
                 Ok(Ok(status)) => status,
-                Ok(Err(error)) => failed(format!("{error:#}")),
-                Err(_) => failed("no response within a second".to_owned()),
+                Ok(Err(error)) => failed(Problem::other(error)),
+                Err(_) => failed(Problem::SourceTimedOut),
             };
         status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
         status
     };
     let first = query().await;
-    if first.partitions.is_empty() || window.is_zero() {
+    if window.is_zero() {
         return Observation::of(first);
     }
+    if first.partitions.is_empty() {
+        let is_unconfirmed = first.errors.iter().any(|error| is_timeout(&Problem::decode(error)));
+        return Observation { is_unconfirmed, ..Observation::of(first) };
+    }
+    let earliest = Instant::now() + WINDOW_MIN;
     // A distant source needs as long again for its second response.
     sleep_until(began + window.min(TIMEOUT.saturating_sub(began.elapsed() * 2))).await;
-    let second = query().await;
+    let mut second = query().await;
+    if Instant::now() < earliest {
+        sleep_until(earliest).await;
+        second = query().await;
+    }
     if second.heard_ms < 0 {
         return Observation { is_unconfirmed: true, ..Observation::of(first) };
     }
-    Observation { growing: growing(&first, &second), ..Observation::of(second) }
+    // An end that only the second response has cannot show growth.
+    let before = ends(&first);
+    let is_unconfirmed =
+        ends(&second).iter().any(|(key, end)| *end >= 0 && before.get(key) == Some(&-1));
+    Observation { growing: growing(&first, &second), is_unconfirmed, ..Observation::of(second) }
+}
+
+/// Whether an error of a query leaves open that the source works, and is only slow.
+pub fn is_timeout(error: &Problem) -> bool {
+    matches!(error, Problem::SourceTimedOut | Problem::NetworkTimedOut { .. })
 }
 
 /// The end of each partition; -1 if unknown.

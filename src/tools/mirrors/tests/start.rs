@@ -231,7 +231,7 @@ async fn wait_ends_with_the_failure_reason() {
     assert!(outcome.output.ends_with("orders 1          0         1      ?\n"));
     let reason =
         "Mirror m, orders 0: FAILED: it would have to truncate (not retried automatically)";
-    assert_eq!(outcome.failures, [reason]);
+    assert_eq!(*outcome.failures, [reason]);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use client::standby::settings::{EXCLUDE, StoredSettings};
 use config::schema::split_list;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
-use wording::text::some_of;
+use mirror::problem::Notice;
 
 use super::{Arguments, apply, explain, request, show_plan};
 use crate::standby::connection::{Connection, Kafka};
@@ -41,17 +41,12 @@ pub(super) async fn create(
         Err(Error::Source(error)) if is_in_use && error.is_retriable() => {
             return Err(skip_outage(&error.into()));
         }
-        planned => planned.map_err(|error| explain(error, &kafka))?,
+        planned => planned.map_err(|error| explain(dialog, error, &kafka))?,
     };
     // An operator who stays on the standby for good may have deleted the mirror.
     let writable = Vec::from_iter(topics.into_iter().filter(|it| plan.new_topics.contains(it)));
     if !writable.is_empty() {
-        return Err(Halt::Skipped(format!(
-            "These topics already exist on both Kafka and the standby: {}. Mirroring would make \
-             them read-only on the standby. Exclude those topics from the mirror, or delete them \
-             on the standby. Then run this command again.",
-            some_of(&writable)
-        )));
+        return Err(Halt::Skipped(Notice::SkippedExistingTopics { topics: writable }.into()));
     }
     Box::pin(show_plan(dialog, &plan, &kafka)).await;
     Box::pin(apply(dialog, arguments, connection, &plan)).await?;
@@ -68,16 +63,15 @@ fn skip_after_intervention(rows: &[PartitionRow]) -> DialogResult {
     let is_paused =
         |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
-        "The standby is failing back. Run this command again after the failback."
+        Notice::SkippedDuringFailback
     } else if stopped > 0 && (stopped == rows.len() || has_stopped_patterns) {
-        "The standby has failed over. Run this command again after the failback."
+        Notice::SkippedAfterFailover
     } else if rows.iter().any(is_paused) {
-        "The standby has paused topics. Resume mirroring with kafka-mirrors --resume, and then \
-         run this command again."
+        Notice::SkippedWhilePaused
     } else {
         return Ok(());
     };
-    Err(Halt::Skipped(reason.to_owned()))
+    Err(Halt::Skipped(reason.into()))
 }
 
 /// A refused login or a faulty file is no outage: waiting would not help.
@@ -86,9 +80,7 @@ fn is_outage(error: &anyhow::Error) -> bool {
 }
 
 fn skip_outage(error: &anyhow::Error) -> Halt {
-    Halt::Skipped(format!(
-        "Kafka does not respond. Run this command again when it does.\n{error:#}"
-    ))
+    Halt::Skipped(Notice::SkippedDuringOutage { message: format!("{error:#}") }.into())
 }
 
 /// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left

@@ -18,6 +18,7 @@ use client::standby::failback::phase::{Goal, Phase, Route};
 use client::standby::failback::scope::{BackfillState, Scope};
 use client::standby::failback::{Ending, Plan};
 use client::text::plural;
+use mirror::problem::Clusters;
 use protocol::ids::TimestampMs;
 use serde_json::json;
 use wording::failback::{export_reminder, start_applications, state_advice};
@@ -135,7 +136,8 @@ impl Operator for Conversation<'_> {
                 self.dialog.say(&self.ended_run().failure_text(*failure));
             }
             Event::CaughtUp { offset_errors } => {
-                self.dialog.say_all(wording::wait::offset_warnings(offset_errors));
+                self.dialog
+                    .say_all(wording::wait::offset_warnings(offset_errors, Clusters::STANDBY));
             }
             Event::ApplicationsMayStart => self.show_release(),
         }
@@ -256,7 +258,8 @@ impl<'a> Conversation<'a> {
 
     async fn confirm_discard(&self, previews: &[TopicPreview]) -> DialogResult {
         self.dialog.say("To follow Kafka again, the standby must discard some records:");
-        let reasons = previews.iter().filter_map(wording::start::in_the_way);
+        let reasons = previews.iter().filter_map(wording::start::losses);
+        let reasons = reasons.map(|losses| losses.text(Clusters::STANDBY));
         self.dialog.say_all(reasons.map(|reason| format!("- {reason}")));
         let question = format!(
             "The records that Kafka lacks will first be saved to {}. Discard the records listed \
@@ -354,7 +357,11 @@ impl<'a> Conversation<'a> {
             self.dialog.say(&export::saved_line(export.saved.records, &self.discard_path));
             self.dialog.say_all(export::notes(export));
         }
-        self.dialog.say_all(wording::notes::lines(&report.outcome.notes, Mode::Real));
+        self.dialog.say_all(wording::notes::lines(
+            &report.outcome.notes,
+            Mode::Real,
+            Clusters::STANDBY,
+        ));
     }
 
     fn show_resumed(&self, report: &client::mirrors::export::Report, has_backfilled: bool) {

@@ -7,6 +7,7 @@ use client::standby::failback::blocker::Blocker;
 use client::standby::failback::error::{Error, Failure};
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::Phase;
+use mirror::problem::Clusters;
 use serde_json::json;
 use wording::failback::errors::{blocker_text, failure_text, grant};
 use wording::remedy::{Command, Side};
@@ -140,7 +141,8 @@ pub fn start_failures(
     report: &client::mirrors::export::Report,
     connection: &Connection,
 ) -> Vec<String> {
-    let mut lines = wording::outcome::failure_lines(&report.outcome, &connection.mirror);
+    let mut lines =
+        wording::outcome::failure_lines(&report.outcome, &connection.mirror, Clusters::STANDBY);
     lines.extend(report.export.iter().flat_map(export::failures));
     lines
 }
