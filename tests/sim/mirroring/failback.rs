@@ -11,6 +11,7 @@ mod cases;
 mod incidents;
 mod ledger;
 mod plan;
+mod preparation;
 mod promises;
 mod story;
 

@@ -152,10 +152,6 @@ impl Operator for Command {
         Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
     }
 
-    fn interruption(&self) -> Result<impl Future<Output = ()>, Declined> {
-        Ok(std::future::pending())
-    }
-
     fn wait_options(&self) -> WaitOptions<WaitStatus> {
         WaitOptions::silent(WAIT_TIMEOUT)
     }

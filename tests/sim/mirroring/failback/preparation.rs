@@ -1,0 +1,112 @@
+//! What a failback checks and asks before the pause, and how long it waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::api::ApiKey;
+use protocol::ids::{NodeId, TopicPartition};
+use tokio::time::sleep;
+
+use super::incidents::STOP_APPLICATIONS;
+use super::plan::{Incident, Setup, Trigger};
+use super::{after_outage, complete};
+use crate::harness::faults::kill_plan::Moment;
+use crate::harness::mirroring::laptop::{Laptop, STANDBY};
+use crate::harness::mirroring::site::TOPIC;
+
+async fn until_shown(laptop: &Laptop, phrase: &str) {
+    while !laptop.has_shown(phrase) {
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn failback_without_space_for_the_second_copy_is_refused_before_any_change() {
+    after_outage(Setup::default(), async |story| {
+        let id = TopicPartition::new(TOPIC, 0);
+        let end = story.kafka.end(&id).await;
+        story.pair.standby.cluster.disk(NodeId(1)).set_free_bytes(90 << 20);
+        let result = story.command("failback").await;
+        assert_eq!(result["errors"][0]["code"], "staging-lacks-space", "{result}");
+        assert_eq!(result["errors"][0]["fields"]["missing"], 1);
+        assert_eq!(result["phase"], "planning");
+        assert_eq!(story.kafka.end(&id).await, end);
+        story.pair.standby.cluster.disk(NodeId(1)).set_free_bytes(1 << 40);
+        complete(story, "").await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn records_that_kafka_has_deleted_are_saved_before_the_pause_and_their_readers_are_named() {
+    after_outage(Setup::default(), async |story| {
+        let id = TopicPartition::new(TOPIC, 0);
+        story.applications.write(&id).await;
+        story.succeed("failback --until copied").await;
+        story.standby.commit(&id, "behind", 0).await;
+        // Kafka keeps only the last of the records whose offsets have shifted.
+        let mut deleted = story.standby.records(&id).await;
+        let (_, kept) = deleted.pop_last().unwrap();
+        story.pair.source.delete_records(0, story.kafka.end(&id).await - 1).await;
+
+        let mut run = story.command("failback");
+        let laptop = Arc::clone(story.laptops.last().unwrap());
+        tokio::select! {
+            biased;
+            () = until_shown(&laptop, STOP_APPLICATIONS) => {}
+            result = &mut run => panic!("{result}"),
+        }
+        assert_eq!(laptop.exported(), deleted.into_values().collect());
+        assert!(laptop.has_shown("would miss the rest: ") && laptop.has_shown("behind"));
+        let result = run.await;
+        assert_eq!(result["result"], "done", "{result}");
+        assert_eq!(result["laterDiscardedFiles"], serde_json::json!([]));
+        assert_eq!(story.standby.records(&id).await.pop_last().unwrap().1, kept);
+    });
+}
+
+#[test]
+#[ignore = "long: waits for the time limit of the staging logs"]
+fn applications_are_not_stopped_while_the_standby_cannot_read_from_kafka() {
+    after_outage(Setup::default(), async |story| {
+        let mut run = story.command("failback");
+        let laptop = Arc::clone(story.laptops.last().unwrap());
+        tokio::select! {
+            biased;
+            () = until_shown(&laptop, "to copy to Kafka") => {}
+            result = &mut run => panic!("{result}"),
+        }
+        story.pair.standby.cluster.to_source.cut();
+        let result = run.await;
+        assert_eq!(result["errors"][0]["code"], "staging-stalled", "{result}");
+        assert!(!laptop.has_shown(STOP_APPLICATIONS));
+        story.work_on_standby(2).await;
+        story.pair.standby.cluster.to_source.heal();
+        complete(story, "").await;
+    });
+}
+
+#[test]
+#[ignore = "long: the drain takes eleven simulated minutes"]
+fn run_keeps_its_staging_topics_through_a_drain_that_outlasts_their_lease() {
+    after_outage(Setup::default(), async |story| {
+        let laptop = Laptop::new(&story.pair, &story.tool);
+        let command = format!("failback --quiet-period 11m --yes --on {STANDBY}");
+        let result = Box::pin(laptop.run(&command)).await;
+        assert_eq!(result["result"], "done", "{result}");
+        story.check_standby().await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn failover_before_the_swap_says_that_it_cancels_the_failback() {
+    after_outage(Setup::default(), async |story| {
+        let at = Trigger::at(Moment::Before, ApiKey::SwapMirrorTopics);
+        assert!(story.attempt(Incident::KafkaIsLost { at, tool_survives: false }, "").await);
+        let laptop = story.laptops.last().unwrap();
+        assert!(laptop.has_shown("This cancels the unfinished failback"));
+        assert!(!laptop.has_shown("has moved the applications to Kafka"));
+    });
+}
