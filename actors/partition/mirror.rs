@@ -31,7 +31,7 @@ use mirror::retry::FailureRetries;
 use mirror::truncation::LogFacts;
 use mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
-    MirroringState, PartitionMirror, StopEvent, StoredState, WriteAccess,
+    MirroringState, PartitionMirror, SourceEvent, StopEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
 use protocol::ids::{
@@ -210,6 +210,8 @@ pub struct MirrorRunner {
     offsets_at_stop: Option<Range<Offset>>,
     /// The task that starts fetching as soon as the mirror's actor runs.
     fetching: Option<crate::runtime::runtimes::AbortOnDrop>,
+    /// The comparison with the source's log, while the machine waits for it.
+    comparison: Option<crate::runtime::runtimes::AbortOnDrop>,
     /// The task that has the stop recorded, and the leader epoch it does so in.
     recording: Option<(LeaderEpoch, crate::runtime::runtimes::AbortOnDrop)>,
 }
@@ -250,6 +252,7 @@ impl MirrorRunner {
             offsets_at_stop: None,
             fetching: None,
             recording: None,
+            comparison: None,
         }))
     }
 
@@ -335,6 +338,7 @@ impl MirrorRunner {
                 partition.observe_copy(CopyEvent::Truncated);
             }
             let name = event.name();
+            let has_failed = matches!(event, MirrorEvent::Source(SourceEvent::Failed(_)));
             match mirror::next(&self.machine, event, self.host.clock.now()) {
                 Ok((machine, effects)) => {
                     self.machine = machine;
@@ -346,6 +350,9 @@ impl MirrorRunner {
                     }
                     if self.machine.truncation_epoch().is_none() {
                         self.truncation = None;
+                    }
+                    if has_failed || !self.machine.is_comparing() {
+                        self.comparison = None;
                     }
                     self.publish_copy_end();
                     self.suspend_deletions();

@@ -10,6 +10,7 @@ pub mod offsets;
 pub mod quotas;
 pub mod replicas;
 pub mod topics;
+pub mod transactions;
 
 use std::time::Duration;
 

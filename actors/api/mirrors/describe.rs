@@ -184,7 +184,8 @@ async fn report(
     at: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<DescribedMirrorPartition> {
-    let partition = broker.partitions.get(&at)?;
+    let partition =
+        broker.partitions.get(&at).filter(|it| it.shared().is_current(&broker.host.image()))?;
     let mirror = match &role {
         MirrorRole::Mirroring { mirror, .. } | MirrorRole::Stopped { mirror, .. } => {
             broker.mirrors.get(mirror)

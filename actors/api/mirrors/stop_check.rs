@@ -164,7 +164,8 @@ async fn led_partition(
     at: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<LedPartition> {
-    let partition = broker.partitions.get(&at)?;
+    let partition =
+        broker.partitions.get(&at).filter(|it| it.shared().is_current(&broker.host.image()))?;
     let view = partition.shared().view()?;
     let (start, end) = match role {
         MirrorRole::Stopped { stop, .. } => {

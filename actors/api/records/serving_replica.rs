@@ -57,6 +57,15 @@ pub fn serving_replica(
     Ok(ServingReplica { handle, view, serving })
 }
 
+/// Keeps consumers away from a topic whose logs are about to be swapped. Other nodes may already
+/// have applied the swap, and so give them offsets of the new logs.
+///
+/// # Errors
+/// NOT_LEADER_OR_FOLLOWER, which every client retries.
+pub fn check_unsealed(image: &MetadataImage, topic_id: TopicId) -> Result<(), ErrorCode> {
+    if image.is_sealed(topic_id) { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
+}
+
 /// The code for a failed read of this node's replica. Clients give up at CORRUPT_MESSAGE, so they
 /// are sent to look for the leader as long as another replica can take over.
 pub fn read_error_code(host: &Host, id: TopicIdPartition, error: &storage::Error) -> ErrorCode {

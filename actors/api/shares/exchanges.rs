@@ -37,6 +37,8 @@ struct RequestedPartition {
     is_named: bool,
     /// Whether the request acquires records from the partition.
     is_fetched: bool,
+    /// Whether the request has already tried the partition, and is now waiting for records.
+    was_attempted: bool,
     /// The acknowledgements that the share partition has not received yet.
     acknowledgements: Vec<AcknowledgementBatch>,
     writes: Vec<PendingWrite>,
@@ -209,7 +211,7 @@ impl RequestedPartition {
         let acknowledges = !self.acknowledgements.is_empty();
         let has_room =
             limits.demand.records > 0 && limits.bytes_max > 0 && limits.account.room() > 0;
-        let is_first_attempt = self.data.records.is_none();
+        let is_first_attempt = !std::mem::replace(&mut self.was_attempted, true);
         let exchange = Exchange {
             member: Arc::clone(member),
             // A client lists a partition without acknowledgements only to add it to its session.

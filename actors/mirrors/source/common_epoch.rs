@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
-use mirror::overlap::{Finding, Probe, Sample, Search};
+use mirror::overlap::{Conclusion, Probe, Sample, Search};
 use mirror::truncation::CommonPrefix;
 use net::{Client, Dialect, PEEK_BYTES, Position};
 use protocol::batch;
@@ -97,11 +97,11 @@ impl SourceLog {
                 while let Some(probe) = search.probe() {
                     search.record(self.compare(log, probe).await?);
                 }
-                match search.finding() {
-                    Finding::Same => return Ok((end, true)),
-                    Finding::Deleted => return Ok((end, false)),
-                    Finding::Different { common_end: Some(end) } => return Ok((end, true)),
-                    Finding::Different { common_end: None } => {}
+                match search.conclusion() {
+                    Conclusion::Same => return Ok((end, true)),
+                    Conclusion::Deleted => return Ok((end, false)),
+                    Conclusion::Different { common_end: Some(end) } => return Ok((end, true)),
+                    Conclusion::Different { common_end: None } => {}
                 }
             }
             epoch = theirs.epoch.min(LeaderEpoch(ours.epoch.0 - 1));

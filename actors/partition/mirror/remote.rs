@@ -63,14 +63,18 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn compare_logs(&self, epoch: LeaderEpoch) {
+    pub(super) fn compare_logs(&mut self, epoch: LeaderEpoch) {
+        // A new leader epoch repeats the effect, which must not read the source's batches again.
+        if self.comparison.is_some() {
+            return;
+        }
         let report = self.reporter();
         let partition = self.source.clone();
         let log = Arc::clone(&self.lease.view);
         let end = self.services.compare_logs(&self.mirror, partition, epoch, log);
-        self.spawn(async move {
+        self.comparison = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(async move {
             report(end.await.map_or_else(SourceEvent::Failed, SourceEvent::Compared));
-        });
+        })));
     }
 
     pub(super) fn probe_source(&self) {

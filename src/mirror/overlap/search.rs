@@ -17,7 +17,7 @@ pub struct Search {
     /// The offsets that are still in question.
     offsets: Range<Offset>,
     next_probe: Offset,
-    finding: Finding,
+    conclusion: Conclusion,
 }
 
 /// What to compare next.
@@ -40,7 +40,7 @@ pub struct Sample {
 
 /// What a search has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum Conclusion {
     /// The last record that both logs have is the same, or compaction has left them none.
     Same,
     /// The other log has deleted the records that would decide.
@@ -57,10 +57,10 @@ impl Search {
     #[must_use]
     pub fn new(offsets: Range<Offset>) -> Search {
         let next_probe = Offset(offsets.end.0.saturating_sub(1));
-        Search { offsets, next_probe, finding: Finding::Same }
+        Search { offsets, next_probe, conclusion: Conclusion::Same }
     }
 
-    /// The next probe; `None` once the finding is final.
+    /// The next probe; `None` once the conclusion is final.
     #[must_use]
     pub fn probe(&self) -> Option<Probe> {
         let from = self.next_probe;
@@ -75,14 +75,14 @@ impl Search {
         }
         let Range { start, end } = self.offsets;
         match sample.map(|sample| sample.overlap) {
-            None => (self.finding, self.offsets) = (Finding::Deleted, end..end),
+            None => (self.conclusion, self.offsets) = (Conclusion::Deleted, end..end),
             Some(Overlap::Nothing) if self.next_probe > start => {
                 let distance = end.since(self.next_probe).saturating_mul(STEP);
                 self.next_probe = start.max(Offset(end.0.saturating_sub(distance)));
             }
             Some(Overlap::Same | Overlap::Nothing) => self.offsets = end..end,
             Some(Overlap::Different) => {
-                self.finding = Finding::Different { common_end: None };
+                self.conclusion = Conclusion::Different { common_end: None };
                 // This probe settles the usual case: two epochs that only share their number.
                 self.next_probe = start;
             }
@@ -91,14 +91,14 @@ impl Search {
 
     /// What has been found so far.
     #[must_use]
-    pub fn finding(&self) -> Finding {
-        self.finding
+    pub fn conclusion(&self) -> Conclusion {
+        self.conclusion
     }
 
     /// Whether the logs differ. The remaining probes only find out where that begins.
     #[must_use]
     pub fn has_found_difference(&self) -> bool {
-        matches!(self.finding, Finding::Different { .. })
+        matches!(self.conclusion, Conclusion::Different { .. })
     }
 
     fn bisect(&mut self, sample: Option<Sample>) {
@@ -109,7 +109,7 @@ impl Search {
             None => self.offsets.start = batch.end,
             Some(Overlap::Same) => {
                 self.offsets.start = batch.end.min(self.offsets.end);
-                self.finding = Finding::Different { common_end: Some(self.offsets.start) };
+                self.conclusion = Conclusion::Different { common_end: Some(self.offsets.start) };
             }
             Some(Overlap::Different | Overlap::Nothing) => self.offsets.end = batch.start,
         }
@@ -121,8 +121,8 @@ impl Search {
 mod tests {
     use super::*;
 
-    /// Searches 16 batches of 1,000 records. Returns the finding and the number of probes.
-    fn search(overlap_of_batch: impl Fn(i64) -> Option<Overlap>) -> (Finding, usize) {
+    /// Searches 16 batches of 1,000 records. Returns the conclusion and the number of probes.
+    fn search(overlap_of_batch: impl Fn(i64) -> Option<Overlap>) -> (Conclusion, usize) {
         let (mut search, mut probes) = (Search::new(Offset(0)..Offset(16_000)), 0);
         while let Some(Probe { from, .. }) = search.probe() {
             let batch = from.0 / 1_000;
@@ -130,32 +130,32 @@ mod tests {
             search.record(overlap_of_batch(batch).map(|overlap| Sample { overlap, first_batch }));
             probes += 1;
         }
-        (search.finding(), probes)
+        (search.conclusion(), probes)
     }
 
     #[test]
     fn equal_or_deleted_logs_need_one_probe() {
-        assert_eq!(search(|_| Some(Overlap::Same)), (Finding::Same, 1));
-        assert_eq!(search(|_| None), (Finding::Deleted, 1));
+        assert_eq!(search(|_| Some(Overlap::Same)), (Conclusion::Same, 1));
+        assert_eq!(search(|_| None), (Conclusion::Deleted, 1));
     }
 
     #[test]
     fn divergence_is_found_by_bisecting_batches_instead_of_offsets() {
         for common in 0..16 {
-            let (finding, probes) = search(|batch| {
+            let (conclusion, probes) = search(|batch| {
                 Some(if batch < common { Overlap::Same } else { Overlap::Different })
             });
             let common_end = (common > 0).then_some(Offset(common * 1_000));
-            assert_eq!(finding, Finding::Different { common_end });
+            assert_eq!(conclusion, Conclusion::Different { common_end });
             assert!(probes <= 6, "{probes} probes for {common} common batches");
         }
     }
 
     #[test]
     fn earlier_records_decide_if_compaction_has_removed_the_last() {
-        let (finding, _) =
+        let (conclusion, _) =
             search(|batch| Some(if batch < 3 { Overlap::Different } else { Overlap::Nothing }));
-        assert_eq!(finding, Finding::Different { common_end: None });
-        assert_eq!(search(|_| Some(Overlap::Nothing)).0, Finding::Same);
+        assert_eq!(conclusion, Conclusion::Different { common_end: None });
+        assert_eq!(search(|_| Some(Overlap::Nothing)).0, Conclusion::Same);
     }
 }

@@ -29,10 +29,21 @@ impl Client {
         request: impl Into<Request>,
         timeout: Duration,
     ) -> Result<Response, Error> {
+        self.call_bulk_on(node_id, self.next_bulk_lane(node_id), request, timeout).await
+    }
+
+    /// Like [`Client::call_bulk`], for a caller that has its own lanes.
+    pub async fn call_bulk_on(
+        &self,
+        node_id: i32,
+        lane: u16,
+        request: impl Into<Request>,
+        timeout: Duration,
+    ) -> Result<Response, Error> {
         if !self.knows(node_id) {
             Box::pin(self.refresh(timeout)).await?;
         }
-        let link = self.reconnecting(node_id, self.next_bulk_lane(node_id));
+        let link = self.reconnecting(node_id, lane);
         let connection = link.connection(timeout).await?;
         let silence = async {
             let (mut received, mut since) = (connection.received_bytes(), Instant::now());

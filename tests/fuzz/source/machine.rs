@@ -53,6 +53,7 @@ pub fn run(mut input: Reader) -> Option<()> {
 /// The event that makes this node the leader. The bits choose the partition's history.
 fn lead(bits: i8) -> MirrorEvent {
     let record = ControllerRecord {
+        origin: mirror::CopyOrigin::Start,
         mirrored_before: bits & 1 == 0,
         nothing_mirrored: false,
         stopped: false,

@@ -31,7 +31,14 @@ impl<'a> Log<'a> {
     async fn take(cluster: &'a Fixture) -> Log<'a> {
         let host = &cluster.node(NODE).host;
         let partition = cluster.node(NODE).partitions.get(&cluster.id("t", 0)).unwrap();
-        let lease = partition.shared().request_lease(host).unwrap().receive().await.unwrap().0;
+        let lease = partition
+            .shared()
+            .request_lease(host, &host.image())
+            .unwrap()
+            .receive()
+            .await
+            .unwrap()
+            .0;
         Log { cluster, dir: host.log_dir().unwrap(), lease }
     }
 

@@ -6,6 +6,8 @@ use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use protocol::messages::FetchRequest;
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use tokio::time::sleep;
 
 use crate::harness::mirroring::operator::MIRROR;
@@ -17,6 +19,20 @@ const BATCH_BYTES: usize = 700_000;
 
 /// For each 16 KiB on a connection, so a single batch takes longer than a request's timeout.
 const LATENCY: Duration = Duration::from_millis(800);
+
+#[test]
+fn bulk_call_times_out_if_no_byte_arrives() {
+    pair::run_without_mirror(1, async |pair| {
+        let (site, partitions) = (&pair.source, vec![FetchPartition::default()]);
+        let topic_id = site.topic_id().unwrap().0;
+        let topics = vec![FetchTopic { topic_id, partitions, ..Default::default() }];
+        let long_poll =
+            FetchRequest { topics, min_bytes: 1, max_wait_ms: 20_000, ..Default::default() };
+        let (leader, _) = site.leader(0).await;
+        let result = site.client.call_bulk(leader.0, long_poll, Duration::from_secs(3)).await;
+        assert!(matches!(result, Err(net::Error::TimedOut { .. })), "{result:?}");
+    });
+}
 
 #[test]
 fn comparisons_wait_for_as_long_as_the_source_sends_bytes() {

@@ -20,7 +20,7 @@ use protocol::messages::{
     ProduceResponse, UpdateBackfillRequest, UpdateBackfillResponse,
 };
 use protocol::queries::LATEST;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::harness::mirroring::clients::Producer;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
@@ -164,6 +164,43 @@ fn truncations_need_no_consent_before_the_swap_but_do_after_it() {
             pair.standby_holds(&held).unwrap();
         });
     }
+}
+
+#[test]
+fn seed_is_compared_by_content_if_the_source_uses_an_epoch_again() {
+    pair::run(1, async |pair| {
+        let node = pair.source.cluster.nodes()[0];
+        pair.write(2).await;
+        let source = &mut pair.source.cluster;
+        source.crash(&[node], Crash::Kill).await;
+        let (logs, metadata) = (source.snapshot(node), source.store(node).backup());
+        source.heal().await;
+        fail_over(pair).await;
+        let epoch = pair.source.leader(0).await.1.last_epoch();
+        let source = &mut pair.source.cluster;
+        source.crash(&[node], Crash::Kill).await;
+        source.restore(&logs);
+        source.store(node).restore(&metadata);
+        source.heal().await;
+        pair.write(8).await;
+        assert_eq!(pair.source.leader(0).await.1.last_epoch(), epoch);
+        stage(&pair.standby, 7, 0).await;
+        await_staged(&pair.standby, &pair.source.records(0).await).await;
+    });
+}
+
+#[test]
+fn staging_does_not_wait_for_the_backoff_of_a_long_outage() {
+    pair::run(1, async |pair| {
+        fail_over(pair).await;
+        pair.standby.cluster.to_source.cut();
+        pair.write(2).await;
+        sleep(Duration::from_secs(100)).await;
+        pair.standby.cluster.to_source.heal();
+        stage(&pair.standby, 5, 0).await;
+        let expected = pair.source.records(0).await;
+        timeout(QUIET, await_staged(&pair.standby, &expected)).await.unwrap();
+    });
 }
 
 #[test]

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::IMAGE_WAIT;
 use crate::api::mirrors::describe::leader_report;
+use crate::partition::mirror::removal::MirrorLog;
 use crate::partition::staging::available_bytes;
 use crate::request::broker::Broker;
 use crate::runtime::runtimes::run_blocking;
@@ -82,6 +83,11 @@ async fn inspect_replica(broker: &Broker, query: LogQuery, sync: bool) -> Inspec
         let unknown = if divergence < live.log_end() { 0 } else { i32::MAX };
         let first = live.epoch_at(divergence).filter(|_| divergence < live.log_end());
         log.first_discarded_epoch = first.map_or(unknown, |epoch| epoch.0);
+        if sync {
+            let live = MirrorLog::new(&broker.host, live);
+            let first = run_blocking(move || live.first_to_keep().ok()).await;
+            log.retained_from = first.ok().flatten().map_or(0, |offset| offset.0);
+        }
     }
     // The state is read before the log. A truncation that begins later raises the leader epoch.
     let id = partition_of(query.staging_id, &query);
