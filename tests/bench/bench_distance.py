@@ -12,9 +12,9 @@ import time
 import harness
 from bench_mirroring import LAG_METER_FLAGS
 from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
-from harness.clients import transactions
+from harness.clients import confluent, load, transactions
 from harness.hosts.distance import DistantKafka
-from harness.mirroring.backfill import RoundTrip, ends
+from harness.mirroring.backfill import RoundTrip, assert_ends, ends, output
 from measure import RECORD_BYTES, create, perf
 
 ROUND_TRIP_MS = 80
@@ -27,6 +27,9 @@ FIXED_SIZES = {"mirror.fetch.max.bytes": 1 << 20, "mirror.fetch.response.max.byt
 LAG_MB_PER_S = 50
 LAG_SECONDS = 24
 FAILBACK_TRANSACTIONS = 1000
+OUTAGES_MB = (20, 200)
+OUTAGE_PARTITIONS = 4
+LINK_MB_PER_S = 4
 TUNED = {**TUNING, "from.consumer.max.partition.fetch.bytes": 50 << 20}
 
 
@@ -99,7 +102,7 @@ def measure(report):
         measure_lag(report, source)
 
 
-def measure_failback(report):
+def measure_backfill(report):
     """The time is that of the whole backfill, including its start and its checks."""
     with DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby:
         trip = RoundTrip(kafka, standby, "failback", standby.directory)
@@ -117,3 +120,41 @@ def measure_failback(report):
         trip.assert_equal()
     report.line(f"failback at {ROUND_TRIP_MS} ms with equal offsets", rate, "transactions/s",
                 target=40)
+
+
+def failback_pause(megabytes):
+    """Seconds from the applications' stop until they may start again, with default options. A
+    producer runs until the command asks to stop it, and a group has read half of the records."""
+    def wait_for(text):
+        harness.eventually(lambda: text in output(run) or not run.alive(), 600, text)
+        assert text in output(run), run.tail()
+
+    with (DistantKafka(ROUND_TRIP_MS / 1000) as kafka, harness.Heliograph(nodes=1) as standby,
+          contextlib.closing(RoundTrip(kafka, standby, "pause", standby.directory)) as trip):
+        kafka.relay.bandwidth = LINK_MB_PER_S * 1e6
+        trip.connect(kafka.far)
+        trip.fail_over(OUTAGE_PARTITIONS,
+                       settings={"bootstrap.servers": kafka.far, "mirror.writes": "forward"})
+        # Kafka usually has records of its own after a crash, so offsets must be translated.
+        trip.write(kafka, 5)
+        for _ in range(megabytes // OUTAGE_PARTITIONS):
+            trip.write(standby, 1000, size=1000)
+        halfway = [end // 2 for end in ends(standby, trip.topic, OUTAGE_PARTITIONS)]
+        confluent.commit(standby, "readers", trip.topic, halfway)
+        with load.Load(standby.bootstrap, trip.topic, rate=100) as application:
+            run = trip.spawn_failback()
+            wait_for("Stop your applications")
+            application.stop()
+        stopped = time.monotonic()
+        wait_for("Start your applications")
+        pause = time.monotonic() - stopped
+        assert_ends(run, 0)
+        trip.assert_equal()
+    return pause
+
+
+def measure_failback(report):
+    measure_backfill(report)
+    for megabytes in OUTAGES_MB:
+        report.line(f"pause of a failback of {megabytes} MB at {LINK_MB_PER_S} MB/s",
+                    failback_pause(megabytes), "s", target=10, at_most=True)

@@ -14,11 +14,21 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, NewPartitions, ResourceType
 from harness.clients import confluent, load
-from harness.clusters import segments
 from harness.clusters.topics import alter, delete_records
 from harness.hosts.relay import OFFSET_COMMIT, PRODUCE, WRITE_TXN_MARKERS, Relay
 from harness.mirroring.mirrors import assert_refuses_writes, wait_equal
-from harness.mirroring.backfill import READ_ONLY, REFUSED, RoundTrip, codes, exported
+from harness.mirroring.backfill import (
+    READ_ONLY,
+    REFUSED,
+    RoundTrip,
+    assert_ends,
+    codes,
+    exported,
+    lost_in_a_power_cut,
+    notes,
+    total,
+    wait_output,
+)
 from harness.security.certificates import Issuer
 from harness.security.secured_kafka import PERMISSIONS, SECRET, SecuredKafka, login
 
@@ -64,31 +74,6 @@ def rough(secured, standby, unique, tmp_path):
     secured.restart()
     with contextlib.closing(RoundTrip(secured, standby, unique("back"), tmp_path)) as trip:
         yield trip
-
-
-def total(report, field):
-    return sum(row[field] for row in report["partitions"])
-
-
-def assert_ends(run, code, text=""):
-    assert run.child.wait(120) == code, run.tail()
-    assert text in " ".join(run.tail().split())
-
-
-def wait_output(run, text):
-    harness.eventually(lambda: text in " ".join(run.tail().split()) or not run.alive(), 60, text)
-    assert run.alive(), run.tail()
-
-
-@contextlib.contextmanager
-def lost_in_a_power_cut(trip):
-    """Kafka dies after the block, without the records that it got during it."""
-    (directory,) = segments.directories(trip.kafka.data(), trip.topic, 0)
-    (segment,) = directory.glob("*.log")
-    flushed = segment.read_bytes()
-    yield
-    trip.kafka.kill()
-    segment.write_bytes(flushed)
 
 
 def assert_cannot_become_standby(trip):
@@ -326,6 +311,23 @@ def test_records_deleted_during_the_outage_do_not_prevent_the_way_back(trip, sta
 
 
 @pytest.mark.long
+def test_deleted_records_that_have_expired_on_the_standby_too_need_no_consent(trip, standby):
+    trip.mirror(history=0)
+    client = confluent.producer(trip.kafka)
+    for timestamp in (1_000, 2_000):
+        client.produce(trip.topic, b"expired", partition=0, timestamp=timestamp)
+    client.produce(trip.topic, b"recent", partition=0)
+    assert client.flush(30) == 0
+    trip.wait_copied()
+    trip.stop()
+    trip.write(standby, 5)
+    delete_records(trip.kafka, trip.topic, 2)
+    assert len(trip.read(standby)) == 8
+    assert "discard" not in trip.fail_back().stdout
+    trip.assert_mirroring()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("side", ["standby", "kafka"])
 def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby, side):
     trip.fail_over()
@@ -342,6 +344,8 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
         assert group in str(report["notes"]) and trip.position(group).offset < 0
         run = trip.spawn(*READ_ONLY)
         wait_output(run, group)
+        if side == "standby":
+            wait_output(run, "session.timeout.ms")
         trip.write(standby, 1)
     assert_ends(run, 0)
     trip.assert_equal()
@@ -597,6 +601,18 @@ def test_markers_need_no_permission_if_offsets_shift_anyway(rough, issuer):
 
 
 @pytest.mark.long
+def test_transaction_that_the_user_may_not_describe_is_not_taken_for_hanging(rough, issuer):
+    log_in(rough, issuer, (AclOperation.WRITE, ResourceType.TOPIC),
+           (AclOperation.READ, ResourceType.GROUP))
+    rough.fail_over()
+    client = rough.begin(rough.kafka)
+    rough.write(rough.standby, 5)
+    found = notes(rough.push("--dry-run"))
+    assert "cannot-find-hanging-transactions" in found and "hanging-transactions" not in found
+    client.commit_transaction(30)
+
+
+@pytest.mark.long
 def test_dry_run_finds_that_the_user_may_not_write(rough, issuer, standby):
     log_in(rough, issuer)
     rough.fail_over()
@@ -708,7 +724,11 @@ def test_backfilled_records_that_kafka_lost_and_overwrote_are_not_discarded_loca
     rough.kafka.restart()
     rough.write(rough.kafka, 20)
     assert_cannot_become_standby(rough)
-    assert "has lost records" in str(rough.push("--export", rough.file, code=1)["errors"])
+    own = rough.read(rough.kafka)[10:]
+    rough.push(*READ_ONLY, "--export", rough.file)
+    assert exported(rough.file, rough.topic) == own
+    rough.assert_shifted(own)
+    rough.assert_standby_again()
 
 
 @pytest.mark.long

@@ -346,12 +346,8 @@ def test_written_topic_is_still_found_after_a_restart_and_a_second_stop(trip, st
     table = create_topic(standby, unique("table"), 1)
     write_with_old_timestamp(standby, table)
     # Unlike our tool, this request starts the topic although it has local records.
-    topic = bytes(16) + compact_string(trip.topic) + struct.pack(">i", -1) + TAGS
-    # No redirect, no start position, KeepLocalRecords, no consent to discard, and two empty lists.
-    options = b"\0\0\1\0" + EMPTY * 2
     with wire.Connection(standby.bootstrap) as connection:
-        connection.call(wire.START_MIRRORING, 0, compact_string(trip.topic)
-                        + compact_array([topic]) + EMPTY * 2 + options + TAGS)
+        wire.start_keeping_records(connection, trip.topic, trip.topic)
     trip.cli.wait_state(trip.topic, trip.topic, "FAILED")
     trip.must("--stop", "--wait")
     standby.kill()

@@ -58,13 +58,3 @@ def transactions_tool(cluster, *arguments):
     header, *rows = [[cell.strip() for cell in line.split("\t")]
                      for line in text.splitlines() if "\t" in line] or [[]]
     return [dict(zip(header, row)) for row in rows]
-
-
-def abort_hanging(kafka):
-    """Does what the troubleshooting guide says. Kafka 4.4 skips the markers of partitions that
-    have no leader, which can happen while it restarts after a crash."""
-    search = ["find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"]
-    for row in transactions_tool(kafka, *search):
-        print(f"aborting a hanging transaction in {row['Topic']}-{row['Partition']}")
-        transactions_tool(kafka, "abort", "--topic", row["Topic"], "--partition", row["Partition"],
-                          "--start-offset", row["StartOffset"])

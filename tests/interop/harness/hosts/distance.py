@@ -1,4 +1,4 @@
-"""Distance between clusters: a relay that delays every byte and limits no bandwidth.
+"""Distance between clusters: a relay that delays every byte, and can limit the bandwidth.
 
 Both of its connections are local, so it leaves out TCP's own window, its slow start and loss.
 """
@@ -13,14 +13,32 @@ import time
 import harness
 
 CHUNK_BYTES = 1 << 18
+# How much a connection sends over a limited link before the next one has its turn.
+TURN_BYTES = 1 << 15
+
+
+class _Direction:
+    """One direction of a link, which connections use in turn."""
+
+    def __init__(self):
+        self.lock, self.free_at = threading.Lock(), 0
+
+    def occupy(self, seconds):
+        """Returns when the turn begins, so that the link is not idle while the caller reads."""
+        with self.lock:
+            now = time.monotonic()
+            begins = max(self.free_at, now)
+            self.free_at = begins + seconds
+        time.sleep(begins - now)
 
 
 class DelayRelay(socketserver.ThreadingTCPServer):
     """Passes connections to the local port `target`. Connecting takes a round trip, as with TCP.
 
     `round_trip` is in seconds. `window` imitates a socket buffer: each connection then carries
-    that many bytes in a round trip. Both may change at any time. `largest_response` is the most
-    bytes that the target has sent on a connection between two requests.
+    that many bytes in a round trip. `bandwidth` is the bytes per second that all connections share
+    in each direction. All three may change at any time. `largest_response` is the most bytes that
+    the target has sent on a connection between two requests.
     """
 
     daemon_threads = True
@@ -30,7 +48,8 @@ class DelayRelay(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.target, self.round_trip, self.window = target, round_trip, window
-        self.largest_response = 0
+        self.bandwidth, self.largest_response = None, 0
+        self.outward, self.homeward = _Direction(), _Direction()
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def finish_request(self, client, _address):
@@ -40,6 +59,8 @@ class DelayRelay(socketserver.ThreadingTCPServer):
             nonlocal response
             response = 0 if sender is client else response + size
             self.largest_response = max(self.largest_response, response)
+            if bandwidth := self.bandwidth:
+                (self.outward if sender is client else self.homeward).occupy(size / bandwidth)
 
         time.sleep(self.round_trip)
         with (contextlib.suppress(OSError),
@@ -59,7 +80,7 @@ class DelayRelay(socketserver.ThreadingTCPServer):
         while size != 0:
             buffer, size = spare.pop() if spare else bytearray(CHUNK_BYTES), 0
             with contextlib.suppress(OSError):
-                size = sender.recv_into(buffer)
+                size = sender.recv_into(buffer, TURN_BYTES if self.bandwidth else CHUNK_BYTES)
             count(sender, size)
             sent_at = max(sent_at, time.monotonic())
             if window := self.window:

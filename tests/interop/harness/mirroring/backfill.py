@@ -12,6 +12,7 @@ from confluent_kafka import KafkaError, TopicPartition
 
 import harness
 from harness.clients import confluent, transactions
+from harness.clusters import segments
 from harness.protocol import wire
 
 Record = namedtuple("Record", "partition offset key value headers timestamp")
@@ -71,6 +72,41 @@ def ending_early(options):
 
 def codes(report):
     return [error["code"] for error in report["errors"]]
+
+
+def notes(report):
+    return {note["code"]: note["text"] for note in report["notes"]}
+
+
+def total(report, field):
+    return sum(row[field] for row in report["partitions"])
+
+
+def output(run):
+    """All that a run has printed, without its line breaks."""
+    return " ".join(run.log.read_text().split())
+
+
+def assert_ends(run, code, text=""):
+    assert run.child.wait(120) == code, run.tail()
+    assert text in output(run)
+
+
+def wait_output(run, text):
+    harness.eventually(lambda: text in output(run) or not run.alive(), 60, text)
+    assert run.alive(), run.tail()
+
+
+@contextlib.contextmanager
+def lost_in_a_power_cut(trip, topic=None):
+    """Kafka dies after the block, without the records that the topic got during it."""
+    files = segments.find(trip.kafka.data(), f"{topic or trip.topic}-*/*.log")
+    flushed = {file: file.read_bytes() for file in files}
+    assert flushed
+    yield
+    trip.kafka.kill()
+    for file, content in flushed.items():
+        file.write_bytes(content)
 
 
 class RoundTrip:
@@ -176,12 +212,15 @@ class RoundTrip:
         return report
 
     def spawn(self, *options):
+        """Starts a failback that ends before the standby mirrors again."""
+        return self.spawn_failback(*ending_early(options))
+
+    def spawn_failback(self, *options):
         """Starts the tool with nothing of an earlier run, as on another machine."""
         home = self.directory / f"run-{len(self.runs)}"
         home.mkdir()
         failback = self.cli.standby_command("failback", self.topic, "--yes", "--from", self.config)
-        command = ["env", "-C", home, f"HOME={home}", f"TMPDIR={home}", *failback,
-                   *ending_early(options)]
+        command = ["env", "-C", home, f"HOME={home}", f"TMPDIR={home}", *failback, *options]
         self.runs.append(harness.Process(list(map(str, command)), home / "output"))
         return self.runs[-1]
 
@@ -237,6 +276,9 @@ class RoundTrip:
 
     def assert_standby_again(self, *options):
         self.must("--start", "--wait", *options)
+        self.assert_mirroring()
+
+    def assert_mirroring(self):
         self.write(self.kafka, 2)
         self.wait_copied()
         harness.eventually(lambda: self.assert_equal() is None, what="equal records")

@@ -4,7 +4,6 @@ import json
 import os
 
 import harness
-from harness.clients.transactions import abort_hanging
 
 TIMEOUT_S = 180
 FEW_PARTITIONS = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
@@ -56,11 +55,9 @@ class ForwardingStandby(harness.Heliograph):
             return True
         harness.eventually(is_armed, TIMEOUT_S, "an armed failover", interval=1)
 
-    def fail_back(self, kafka, stop_applications):
+    def fail_back(self, stop_applications):
         """Stops the applications only when the command asks for that. Returns its output."""
         def asks_to_stop(process):
-            if "Still waiting for a transaction" in process.tail(1):
-                abort_hanging(kafka)
             return "Stop your applications" in process.log.read_text() or not process.alive()
 
         def obey(process):

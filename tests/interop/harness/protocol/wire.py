@@ -14,6 +14,7 @@ START_MIRROR_TOPICS, DESCRIBE_MIRRORS = 95, 99
 READ_MIRROR_STATES, WRITE_MIRROR_STATES, BUMP_LEADER_EPOCHS = 100, 101, 105
 MIRROR_EXTENSIONS = range(2000, 2100)
 START_MIRRORING, LEASE_MIRROR_DRAIN, UPDATE_BACKFILL, COPY_MIRROR_OFFSETS = 2004, 2008, 2009, 2010
+STAGE_MIRROR_TOPICS = 2012
 AWAIT_TOPICS = 1011
 
 
@@ -232,8 +233,8 @@ def start_keeping_records(connection, mirror, topic):
     """StartMirroring without a preview. A partition that has local records becomes FAILED."""
     entry = bytes(16) + compact_string(topic) + struct.pack(">i", -1) + TAGS
     empty = compact_array([])
-    # No redirect, no start position, KeepLocalRecords, no consent to discard, and two empty lists.
-    options = b"\0\0\1\0" + empty * 2
+    # No redirect, no start position, KeepLocalRecords, no consent to discard, and no CopyStarts.
+    options = b"\0\0\1\0" + empty
     body = compact_string(mirror) + compact_array([entry]) + empty * 2 + options + TAGS
     connection.call(START_MIRRORING, 0, body)
 
