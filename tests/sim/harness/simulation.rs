@@ -50,12 +50,16 @@ pub struct Snapshot {
 impl Snapshot {
     /// Takes the internal topics, and the partitions that it lacks, from a newer snapshot. That is
     /// what a crash leaves if only the applications' logs lose their tails.
-    pub fn with_coordinators_of(mut self, newer: Snapshot) -> Snapshot {
-        let is_internal = |path: &Path| path.to_string_lossy().contains("/__");
-        self.files.retain(|path, _| !is_internal(path));
+    pub fn with_coordinators_of(self, newer: Snapshot) -> Snapshot {
+        self.with_logs_of(newer, "__")
+    }
+
+    /// Takes the topics with this prefix, and the partitions that it lacks, from another snapshot.
+    pub fn with_logs_of(mut self, other: Snapshot, prefix: &str) -> Snapshot {
+        self.files.retain(|path, _| !path.to_string_lossy().contains(&format!("/{prefix}")));
         let directory = |path: &Path| path.parent().map(Path::to_owned);
         let kept = BTreeSet::from_iter(self.files.keys().map(|path| directory(path)));
-        let others = newer.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
+        let others = other.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
         self.files.extend(others);
         self
     }

@@ -222,6 +222,14 @@ impl Proxy {
         let mut client = BufReader::new(client);
         let mut calls = VecDeque::new();
         loop {
+            if calls.is_empty() {
+                // An idle client must see that the server has closed the connection.
+                tokio::select! {
+                    biased;
+                    _ = client.fill_buf() => {}
+                    _ = server.read_u8() => return None,
+                }
+            }
             while calls.is_empty() || has_input(&mut client) {
                 let mut call = Call::new(read_frame(&mut client).await?);
                 if self.poses_as_kafka {

@@ -88,7 +88,7 @@ fn batch_that_overtook_a_refused_one_fails_the_backfill() {
         story.pair.source.write(&partition, batch, &[0]).await.unwrap();
 
         let cause = Box::pin(story.command.failure_in_partition()).await;
-        assert!(matches!(cause, Error::SourceLostRecords), "{cause:?}");
+        assert!(matches!(cause, Error::RecordsOutOfOrder), "{cause:?}");
     });
 }
 

@@ -60,6 +60,9 @@ fn failback_that_is_repeated_with_an_earlier_goal_drops_the_staging_logs() {
         story.attempt(Incident::Until("--until read-only"), "--shift-offsets").await;
         story.check_disks().await;
         story.check_standby().await;
+        // The applications return to Kafka before the standby follows it.
+        story.start_applications();
+        story.applications.work(8).await;
         complete(story, "").await;
     });
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared, select_all};
+use protocol::api::ApiKey;
 use protocol::ids::{NodeId, TopicId};
 use raft::MetadataImage;
 use serde_json::Value;
@@ -15,7 +16,7 @@ use tokio::{join, select};
 
 use super::plan::{Incident, PowerCut, Trigger};
 use super::story::{KAFKA_NODE, Story};
-use crate::harness::faults::kill_plan::KillPlan;
+use crate::harness::faults::kill_plan::{KillPlan, Moment};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
 use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
 
@@ -40,6 +41,7 @@ impl Story {
         Box::pin(self.check_kafka()).await;
         Box::pin(self.check_standby()).await;
         Box::pin(self.wait_for_copy()).await;
+        self.has_kafka_lost_records = false;
         result
     }
 
@@ -106,7 +108,12 @@ impl Story {
     /// Returns a run that stands still at the trigger until it is awaited, or else one that has
     /// succeeded. The standby's link to Kafka can be cut at that very moment.
     async fn run_until(&mut self, at: Trigger, options: &str, cuts_link: bool) -> (Run, bool) {
-        let (run, trigger) = (self.begin_failback(options), self.arm(at));
+        let run = self.begin_failback(options);
+        self.continue_until(run, at, cuts_link).await
+    }
+
+    async fn continue_until(&mut self, run: Run, at: Trigger, cuts_link: bool) -> (Run, bool) {
+        let trigger = self.arm(at);
         let route = Arc::clone(&self.pair.standby.cluster.to_source);
         let running = async {
             let result = select! {
@@ -124,7 +131,7 @@ impl Story {
         if let Some(result) = &result {
             assert!(result["result"] == "done", "the failback has failed: {}", result["message"]);
         }
-        self.note("the incident begins");
+        self.note(&format!("the run has come to {at:?}, or has ended"));
         (run, result.is_none())
     }
 
@@ -178,8 +185,15 @@ impl Story {
     }
 
     async fn lose_tail(&mut self, at: Trigger, options: &str) -> bool {
+        // After `--until read-only`, new records on Kafka would be those of the applications.
+        let has_stray_writer = !self.is_paused && self.pair.below(3) == 0;
+        let mut run = self.begin_failback(options);
+        if self.pair.below(2) == 0 {
+            let first_write = Trigger::at(Moment::After, ApiKey::Produce);
+            (run, _) = Box::pin(self.continue_until(run, first_write, false)).await;
+        }
         let logs = self.pair.source.cluster.snapshot(KAFKA_NODE);
-        let (run, is_reached) = Box::pin(self.run_until(at, options, false)).await;
+        let (run, is_reached) = Box::pin(self.continue_until(run, at, false)).await;
         let topic = self.pair.standby.topic_id().unwrap();
         let image = self.pair.standby.brokers()[0].host.image();
         let is_too_late = image.is_sealed(topic) || is_swapped(&image, topic);
@@ -188,6 +202,10 @@ impl Story {
             // The swap needs no Kafka, so this is a new disaster rather than a part of the copy.
             let _ = timeout(Duration::from_secs(3), run).await;
             Box::pin(self.stay_on_standby("--force")).await;
+        } else if has_stray_writer {
+            drop(run);
+            self.write_only_to_kafka(&self.applications.any_input()).await;
+            self.applications.restart_on(&self.standby);
         } else {
             run.await;
         }

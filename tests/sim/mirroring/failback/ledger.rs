@@ -34,6 +34,9 @@ pub struct Ledger {
     pub deleted: BTreeSet<u64>,
     /// Deleted on Kafka. The standby may give them up only after they were saved to a file.
     pub expired: BTreeSet<u64>,
+    /// Groups whose next records the standby has deleted. A later failback may take them back to
+    /// those records on Kafka, with a warning.
+    pub held_back: BTreeSet<(TopicPartition, &'static str)>,
     progress: BTreeMap<(TopicPartition, &'static str), Progress>,
 }
 
@@ -115,9 +118,9 @@ impl Ledger {
                 return Err(format!("{group} skips {value}: it is at {position}"));
             }
         }
-        // To get a retried record that Kafka has stored earlier, a group must go back to it.
-        let mut has_gone_back = false;
+        let mut has_gone_back = self.held_back.contains(&(id.clone(), group));
         for (_, value) in log.range(position..) {
+            // To get a retried record that Kafka has stored earlier, a group must go back to it.
             has_gone_back |= self.retried.contains(value) && !progress.read.contains(value);
             if progress.settled.remove(value) && !has_gone_back {
                 return Err(format!("{group} reads {value} again: it is at {position}"));

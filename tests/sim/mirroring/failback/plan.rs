@@ -58,7 +58,7 @@ pub enum Incident {
     ToolIsKilled(Trigger),
     /// The operator ends the tool, and stays on the standby although Kafka works.
     Cancelled(Trigger),
-    /// Kafka restarts without the records that this run has copied.
+    /// Kafka restarts without some or all of the records that this run has copied.
     KafkaLosesTail(Trigger),
     RetentionOnKafka(Trigger),
     PowerCut(PowerCut),

@@ -26,7 +26,8 @@ impl Story {
     pub async fn check_kafka(&mut self) {
         let expired = self.applications.ledger.expired.clone();
         let values = self.check("Kafka", &self.kafka.clone(), &expired).await;
-        let unsaved = &(&values & &self.applications.ledger.only_on_kafka) - &self.exported();
+        let ledger = &self.applications.ledger;
+        let unsaved = &(&values & &ledger.only_on_kafka) - &(&self.exported() | &ledger.deleted);
         assert!(unsaved.is_empty(), "these records of Kafka are in no export file: {unsaved:?}");
     }
 

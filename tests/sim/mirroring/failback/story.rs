@@ -9,11 +9,14 @@ use raft::consensus::MemoryStore;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::applications::{Applications, COMPACTED, Clients, FORGOTTEN, IDLE, OUTPUT, SHARE};
+use super::applications::{
+    ACTIVE, Applications, COMPACTED, Clients, FORGOTTEN, IDLE, LAGGING, OUTPUT, SHARE,
+};
 use super::plan::{Disaster, Outage, Setup};
 use crate::harness::clients::client::Client;
 use crate::harness::clients::transactional_producer::Coordinator;
 use crate::harness::faults::proxy::{Proxy, RequestFaults};
+use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
@@ -41,6 +44,8 @@ pub struct Story {
     pub applications: Applications,
     /// Whether a failback has told the operator to stop the applications.
     pub is_paused: bool,
+    /// Whether Kafka has lost records since the last complete failback.
+    pub has_kafka_lost_records: bool,
 }
 
 /// Starts Kafka and its standby, and then continues with `rest`.
@@ -84,6 +89,7 @@ impl Story {
             applications: Applications::new(kafka.clone(), pair.random.clone()),
             kafka,
             is_paused: false,
+            has_kafka_lost_records: false,
             pair,
         }
     }
@@ -182,8 +188,7 @@ impl Story {
             self.pair.standby.cluster.chaos().execute(compaction).await.unwrap();
         }
         if outage.deletes_on_standby {
-            let values = self.delete_some(&self.pair.standby).await;
-            self.applications.ledger.deleted.extend(values);
+            Box::pin(self.delete_on_standby()).await;
         }
         if outage.deletes_on_kafka {
             Box::pin(self.expire_on_kafka()).await;
@@ -212,11 +217,8 @@ impl Story {
                 self.pair.below(2) == 0
             }
         };
-        self.applications.restart_on(&self.kafka);
-        for _ in 0..u64::from(has_own_records) * (1 + self.pair.below(3)) {
-            let batch = self.applications.next_batch(&input).await;
-            self.kafka.send(&batch).await;
-            self.applications.ledger.only_on_kafka.extend(batch.values);
+        if has_own_records {
+            self.write_only_to_kafka(&input).await;
         }
         if disaster == Disaster::UncopiedTail {
             Box::pin(self.applications.consume(&input, FORGOTTEN)).await;
@@ -228,6 +230,16 @@ impl Story {
             }
             self.applications.deliver(&batch).await;
             self.applications.ledger.retried.extend(batch.values);
+        }
+    }
+
+    /// A forgotten producer writes a few batches. It leaves the applications on Kafka.
+    pub async fn write_only_to_kafka(&mut self, id: &TopicPartition) {
+        self.applications.restart_on(&self.kafka);
+        for _ in 0..=self.pair.below(3) {
+            let batch = self.applications.next_batch(id).await;
+            self.kafka.send(&batch).await;
+            self.applications.ledger.only_on_kafka.extend(batch.values);
         }
     }
 
@@ -266,6 +278,7 @@ impl Story {
 
     /// Restarts Kafka with older logs. Its coordinators go back only together with its metadata.
     pub async fn restore_kafka(&mut self, logs: Snapshot, metadata: Option<MemoryStore>) {
+        self.has_kafka_lost_records = true;
         let kafka = &mut self.pair.source.cluster;
         kafka.crash(&[KAFKA_NODE], Crash::Kill).await;
         if let Some(metadata) = metadata {
@@ -277,19 +290,42 @@ impl Story {
         kafka.heal().await;
     }
 
+    /// Deletes only what the processor has read, as Kafka Streams does. Other groups may lag.
+    async fn delete_on_standby(&mut self) {
+        let id = TopicPartition::new(TOPIC, 0);
+        Box::pin(self.applications.process()).await;
+        let limit = self.standby.position(&id, GROUP).await;
+        let values = self.delete_some(&self.pair.standby, &self.pair.source, limit).await;
+        let start = self.standby.connection.log(&id).await.log_start().0;
+        let ledger = &mut self.applications.ledger;
+        ledger.deleted.extend(values);
+        for group in [ACTIVE, LAGGING, IDLE] {
+            if self.standby.position(&id, group).await < start {
+                ledger.held_back.insert((id.clone(), group));
+            }
+        }
+    }
+
     pub async fn expire_on_kafka(&mut self) {
-        let values = self.delete_some(&self.pair.source).await;
+        let values = self.delete_some(&self.pair.source, &self.pair.standby, i64::MAX).await;
         self.applications.ledger.expired.extend(values);
     }
 
     /// Deletes the beginning of the first partition, and returns the deleted values.
-    async fn delete_some(&self, site: &Site) -> Vec<u64> {
+    async fn delete_some(&self, site: &Site, other: &Site, limit: i64) -> Vec<u64> {
         // The markers of the last transaction arrive.
         sleep(Duration::from_millis(20)).await;
         let (_, log) = site.leader(0).await;
         let kept = self.pair.below(2) * self.pair.below(10);
-        let start = (log.last_stable_offset().0 - kept.cast_signed()).max(log.log_start().0);
-        let values = Vec::from_iter(site.records(0).await.range(..start).map(|(_, value)| *value));
+        let start =
+            (log.last_stable_offset().0 - kept.cast_signed()).min(limit).max(log.log_start().0);
+        let mut logs = vec![site.records(0).await];
+        if self.has_kafka_lost_records {
+            // Nobody can find out any more whether the other log has other records there.
+            logs.push(other.records(0).await);
+        }
+        let deleted = logs.iter().flat_map(|log| log.range(..start));
+        let values = Vec::from_iter(deleted.map(|(_, value)| *value));
         self.note(&format!("{values:?} are deleted, up to offset {start}"));
         site.delete_records(0, start).await;
         values
