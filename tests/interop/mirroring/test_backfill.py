@@ -311,6 +311,20 @@ def test_records_deleted_during_the_outage_do_not_prevent_the_way_back(trip, sta
 
 
 @pytest.mark.long
+def test_topic_that_only_kafka_compacts_is_refused_in_the_plan_and_before_the_swap(trip, standby):
+    trip.fail_over()
+    trip.write(standby, 20, key="same")
+    producer = trip.begin(standby)
+    run = trip.spawn_failback("--quiet-period", "200ms")
+    wait_output(run, "Stop your applications")
+    alter(trip.kafka, trip.topic, cleanup_policy="compact")
+    producer.abort_transaction(30)
+    assert_ends(run, 1, "compaction would remove")
+    assert codes(trip.push(code=REFUSED)) == ["source-compacts-more"]
+    assert len(trip.read(standby)) == 30
+
+
+@pytest.mark.long
 def test_deleted_records_that_have_expired_on_the_standby_too_need_no_consent(trip, standby):
     trip.mirror(history=0)
     client = confluent.producer(trip.kafka)

@@ -7,10 +7,12 @@ import contextlib
 import json
 import shutil
 import subprocess
+import time
 
 import harness
 import pytest
 from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 from harness.clients import confluent, transactions
 from harness.clusters import segments
 from harness.clusters.topics import alter
@@ -213,6 +215,39 @@ def undone_by_a_restore(trip):
     kafka.restart()
 
 
+@pytest.mark.long
+def test_transaction_that_kafka_has_lost_below_its_log_start_blocks_nothing(trip):
+    trip.mirror()
+    with undone_by_a_restore(trip):
+        trip.begin(trip.kafka).commit_transaction(30)
+        trip.wait_stable(trip.kafka)
+        trip.stop()
+    trip.write(trip.standby, 5)
+    written = contents(trip.read(trip.standby)[-5:])
+    # The logs seem equal up to offset 13, where only the standby has the transaction's marker.
+    trip.write(trip.kafka, 3)
+    admin = AdminClient({"bootstrap.servers": trip.kafka.bootstrap})
+    for deletion in admin.delete_records([TopicPartition(trip.topic, 0, 13)]).values():
+        deletion.result()
+    run = trip.spawn_failback(*PROMPTLY)
+    assert run.child.wait(200) == 0, output(run)
+    assert contents(trip.read(trip.standby)[-5:]) == written
+
+
+@pytest.mark.long
+def test_old_timestamps_of_backfilled_records_raise_no_alarm_about_tombstones(trip):
+    trip.mirror(**{"cleanup.policy": "compact", "delete.retention.ms": 60_000})
+    trip.stop()
+    trip.write(trip.standby, 5)
+    time.sleep(62)  # The outage must last longer than delete.retention.ms.
+    trip.push()
+    run = trip.spawn_failback(*PROMPTLY)
+    assert run.child.wait(200) == 0, output(run)
+    command = trip.cli.standby_command("status", trip.topic)
+    status = " ".join(subprocess.run(command, capture_output=True, text=True).stdout.split())
+    assert "READY" in status and "deleted keys" not in status, status
+
+
 def last_epoch_on_kafka(trip):
     return segments.replicas(trip.kafka.data(), trip.topic, 0)[0][-1].leader_epoch
 
@@ -267,6 +302,23 @@ def test_records_that_kafka_loses_between_two_runs_are_copied_again(trip, own):
     trip.kafka.restart()
     trip.write(trip.kafka, own)
     assert_fails_back(trip, trip.read(trip.kafka)[16:])
+
+
+@pytest.mark.long
+def test_java_consumer_on_the_standby_does_not_seek_back_after_a_failback(trip):
+    """It validates the leader epoch of its commit, and Kafka's restart has begun a new epoch."""
+    trip.fail_over(settings={"mirror.writes": "forward"})
+    trip.kafka.stop_node(1)
+    trip.kafka.restart()
+    trip.write(trip.standby, 10)
+    trip.place_groups([16])
+    ((group, keys),) = unread(trip, trip.standby).items()
+    fail_back(trip)
+    printed = harness.tool(
+        "consumer.ConsoleConsumer", "--bootstrap-server", trip.standby.bootstrap,
+        "--topic", trip.topic, "--group", group, "--max-messages", len(keys),
+        "--formatter-property", "print.key=true", "--formatter-property", "print.value=false")
+    assert printed.encode().split()[-len(keys):] == keys
 
 
 @pytest.mark.long
@@ -412,3 +464,24 @@ def test_many_partitions_with_large_batches_fail_back_over_a_slow_link(standby, 
         assert fail_back(trip)["recordsCopied"] == 200
         assert trip.ends() == [4] * 100
         trip.assert_equal()
+
+
+@pytest.mark.long
+def test_offset_topic_is_not_ahead_of_its_records_after_applications_have_run_on_kafka(trip):
+    offsets = f"{trip.topic}-offsets"
+    harness.create_topic(trip.kafka, offsets, 1)
+    trip.mirror(settings={"mirror.offset.topics": offsets,
+                          "mirror.groups.sync.after.records": "true", **OFTEN})
+    for action in "--start", "--stop":
+        trip.cli.must("--mirror", trip.topic, "--topics", offsets, action, "--wait")
+    trip.must("--stop", "--wait")
+    alter(trip.standby, trip.topic, mirror_replication_throttled_replicas="*")
+    fail_back(trip, "--until", "read-only")
+    trip.write(trip.kafka, 800, size=10_000)
+    connector = confluent.producer(trip.kafka)
+    connector.produce(offsets, b"800")
+    assert connector.flush(30) == 0
+    fail_back_until(trip, "resuming")
+    cut_link(trip)
+    fail_over_again(trip)
+    assert len(trip.read(trip.standby)) == 810

@@ -233,8 +233,8 @@ def start_keeping_records(connection, mirror, topic):
     """StartMirroring without a preview. A partition that has local records becomes FAILED."""
     entry = bytes(16) + compact_string(topic) + struct.pack(">i", -1) + TAGS
     empty = compact_array([])
-    # No redirect, no start position, KeepLocalRecords, no consent to discard, and no CopyStarts.
-    options = b"\0\0\1\0" + empty
+    # No redirect, no start position, KeepLocalRecords, no consent to discard, and two empty lists.
+    options = b"\0\0\1\0" + empty * 2
     body = compact_string(mirror) + compact_array([entry]) + empty * 2 + options + TAGS
     connection.call(START_MIRRORING, 0, body)
 
