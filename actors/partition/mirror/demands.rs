@@ -55,7 +55,10 @@ impl Demands {
 
 fn origin_of(host: &Host, log: &ReadView) -> CopyOrigin {
     let (image, id) = (host.image(), log.id());
-    let Some(topic) = image.topics.by_id(id.topic_id) else { return CopyOrigin::Start };
+    // A view has no topic id at first if a power cut has damaged the log's `partition.metadata`.
+    let Some(topic) = image.topics.by_name_with_staging(id.topic.as_str()) else {
+        return CopyOrigin::Start;
+    };
     if topic.is_staging() {
         CopyOrigin::Staging
     } else if topic.partitions.get(&id.partition).is_some_and(|it| it.history.is_swapped) {

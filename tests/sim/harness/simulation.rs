@@ -48,18 +48,18 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Takes the internal topics, and the partitions that it lacks, from a newer snapshot. That is
-    /// what a crash leaves if only the applications' logs lose their tails.
-    pub fn with_coordinators_of(self, newer: Snapshot) -> Snapshot {
-        self.with_logs_of(newer, "__")
+    /// Leaves out the topics whose names begin with `prefix`.
+    pub fn without_topics(mut self, prefix: &str) -> Snapshot {
+        self.files.retain(|path, _| !path.to_string_lossy().contains(&format!("/{prefix}")));
+        self
     }
 
-    /// Takes the topics with this prefix, and the partitions that it lacks, from another snapshot.
-    pub fn with_logs_of(mut self, other: Snapshot, prefix: &str) -> Snapshot {
-        self.files.retain(|path, _| !path.to_string_lossy().contains(&format!("/{prefix}")));
+    /// Takes the partitions that it lacks from a newer snapshot. That is what a crash leaves if
+    /// only some logs lose their tails.
+    pub fn completed_from(mut self, newer: Snapshot) -> Snapshot {
         let directory = |path: &Path| path.parent().map(Path::to_owned);
         let kept = BTreeSet::from_iter(self.files.keys().map(|path| directory(path)));
-        let others = other.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
+        let others = newer.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
         self.files.extend(others);
         self
     }

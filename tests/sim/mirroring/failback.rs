@@ -13,10 +13,12 @@ mod ledger;
 mod plan;
 mod preparation;
 mod promises;
+mod records;
 mod story;
 
 use std::time::Duration;
 
+use self::applications::ACTIVE;
 use self::plan::{Disaster, Incident, Outage, Plan, PowerCut, Setup, Trigger};
 use self::story::Story;
 use crate::harness::faults::kill_plan::Kills;
@@ -46,7 +48,11 @@ fn run(seed: u64) -> Trace {
 async fn complete(story: &mut Story, options: &str) {
     Box::pin(story.fail_back(options)).await;
     Box::pin(story.work_while_mirrored()).await;
+    for id in story.applications.partitions() {
+        Box::pin(story.applications.consume(&id, ACTIVE)).await;
+    }
     Box::pin(story.wait_for_copy()).await;
+    Box::pin(story.check_standby()).await;
     Box::pin(story.check_disks()).await;
 }
 

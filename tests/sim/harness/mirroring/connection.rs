@@ -44,6 +44,7 @@ pub type Producer = TransactionalProducer<Connection>;
 #[derive(Clone)]
 pub struct Connection {
     pub name: String,
+    pub transaction_timeout: Duration,
     client: Client,
     running: Running,
     trace: Trace,
@@ -57,7 +58,13 @@ impl Connection {
         route.pass_through(Proxy { poses_as_kafka: false, faults });
         let options = ClientOptions { connector: route, ..site.client.options().clone() };
         let trace = site.cluster.trace.clone();
-        Connection { name: name.to_owned(), client: Client::new(options), running, trace }
+        Connection {
+            name: name.to_owned(),
+            transaction_timeout: TRANSACTION_TIMEOUT,
+            client: Client::new(options),
+            running,
+            trace,
+        }
     }
 
     pub fn note(&self, text: &str) {
@@ -265,7 +272,7 @@ impl Transport for Connection {
         ProducerSettings {
             transactional_id: self.name.clone(),
             group: GROUP.to_owned(),
-            transaction_timeout: TRANSACTION_TIMEOUT,
+            transaction_timeout: self.transaction_timeout,
             has_own_epochs: true,
         }
     }

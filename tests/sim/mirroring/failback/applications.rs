@@ -5,19 +5,26 @@ use std::collections::BTreeMap;
 
 use actors::runtime::entropy::Entropy;
 use bytes::Bytes;
+use client::admin::group::Group;
 use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::{Admin, TIMEOUT};
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use protocol::messages::{ProduceRequest, ProduceResponse, ShareFetchRequest, ShareFetchResponse};
+use protocol::messages::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse,
+    ShareFetchRequest, ShareFetchResponse,
+};
 
 use super::ledger::{Entry, Ledger};
 use crate::harness::clients::transactional_producer::Output;
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::connection::{Connection, Producer};
-use crate::harness::mirroring::site::{Records, Site, TOPIC};
+use crate::harness::mirroring::site::{Records, Site, TOPIC, batches};
 
 /// The processor writes `OUTPUT_BASE + value` to this topic for each value in [`TOPIC`].
 pub const OUTPUT: &str = "output";
@@ -54,18 +61,46 @@ impl Clients {
     }
 
     /// Where a group resumes; 0 if it has no offset.
-    pub async fn position(&self, id: &TopicPartition, group: &str) -> i64 {
-        if group != SHARE {
-            return Box::pin(self.connection.stable_offset(group, id)).await;
+    pub async fn position(&self, id: &TopicPartition, name: &str) -> i64 {
+        let commits = Box::pin(self.group(name).committed(true)).await.unwrap();
+        match commits.get(id) {
+            Some(commit) if commit.leader_epoch >= 0 => self.validate(id, name, *commit).await,
+            commit => commit.map_or(0, |commit| commit.offset),
         }
-        let group = self.admin.group(group).of_type("share");
-        Box::pin(group.committed(true)).await.unwrap().get(id).map_or(0, |commit| commit.offset)
     }
 
+    /// Goes back to the end of the commit's leader epoch, as Java's consumer does (KIP-320).
+    async fn validate(&self, id: &TopicPartition, group: &str, commit: Commit) -> i64 {
+        let partitions = vec![OffsetForLeaderPartition {
+            partition: id.partition.0,
+            current_leader_epoch: -1,
+            leader_epoch: commit.leader_epoch,
+        }];
+        let topics = vec![OffsetForLeaderTopic { topic: id.topic.to_string(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let code_of = |it: &OffsetForLeaderEpochResponse| it.topics[0].partitions[0].error_code;
+        let response = Box::pin(self.connection.call(id, request.into(), code_of)).await.unwrap();
+        let end = response.topics[0].partitions[0].end_offset;
+        assert!(end >= 0, "{id} does not know the epoch of {group}'s {commit:?}");
+        if end < commit.offset {
+            self.connection
+                .note(&format!("{group} is sent back from {commit:?} to {end} in {id}"));
+        }
+        end.min(commit.offset)
+    }
+
+    fn group(&self, name: &str) -> Group {
+        self.admin.group(name).of_type(if name == SHARE { "share" } else { "classic" })
+    }
+
+    /// Commits an offset with the leader epoch of the record before it.
     pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) {
-        let kind = if group == SHARE { "share" } else { "classic" };
-        let group = self.admin.group(group).of_type(kind);
-        let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
+        let group = self.group(group);
+        let log = batches(&*self.connection.log(id).await);
+        let last = log.iter().map(|batch| batch.header).rfind(|it| it.base_offset.0 < offset);
+        let last = last.filter(|header| header.next_offset().0 >= offset);
+        let leader_epoch = last.map_or(-1, |header| header.leader_epoch.0);
+        let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch })]);
         Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
     }
 

@@ -1,4 +1,4 @@
-//! Failbacks that are given up, and the number of bytes that a failback moves.
+//! Failbacks that are given up or followed by a crash, and the bytes that a failback moves.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use protocol::api::{ApiKey, Request, Response};
 use protocol::ids::TopicPartition;
+use storage::disk::Disk;
 use tokio::time::sleep;
 
 use super::applications::{ACTIVE, COMPACTED, LAGGING, OUTPUT};
@@ -16,6 +17,7 @@ use super::{after_outage, complete};
 use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::Moment;
 use crate::harness::mirroring::site::TOPIC;
+use crate::harness::simulation::{Crash, log_directory};
 
 /// Longer than the controller keeps the staging topics of a run that has fallen silent.
 const AFTER_THE_LEASE: Duration = Duration::from_secs(11 * 60);
@@ -78,6 +80,32 @@ fn failback_that_is_repeated_with_fewer_topics_releases_the_others() {
         story.check_standby().await;
         story.applications.write(&TopicPartition::new(COMPACTED, 0)).await;
         complete(story, "").await;
+    });
+}
+
+/// A start would ask for consent again, because the log still has a record that Kafka has deleted.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn swapped_log_keeps_mirroring_after_losing_its_topic_id_and_its_state() {
+    after_outage(Setup::default(), async |story| {
+        let (offset, value) = story.pair.source.records(0).await.pop_first().unwrap();
+        story.pair.source.delete_records(0, offset + 1).await;
+        story.applications.ledger.expired.insert(value);
+        let node = story.pair.standby.cluster.nodes()[0];
+        let older = story.pair.standby.cluster.snapshot(node);
+        story.fail_back("").await;
+        story.check_disks().await;
+
+        let cluster = &mut story.pair.standby.cluster;
+        cluster.crash(&[node], Crash::Kill).await;
+        // Only the swapped logs have reached the disk.
+        let older = older.without_topics(&format!("{TOPIC}-")).without_topics(OUTPUT);
+        cluster.restore(&older.completed_from(cluster.snapshot(node)));
+        let file = log_directory(node).join(format!("{TOPIC}-0/partition.metadata"));
+        Disk::Memory(cluster.disk(node).clone()).write_atomically(&file, &[0; 8]).unwrap();
+        cluster.heal().await;
+        story.work_while_mirrored().await;
+        story.wait_for_copy().await;
     });
 }
 

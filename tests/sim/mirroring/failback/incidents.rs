@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tokio::{join, select};
 
 use super::plan::{Incident, PowerCut, Trigger};
-use super::story::{KAFKA_NODE, Story};
+use super::story::{KAFKA_NODE, LAST_RESPONSES, Story};
 use crate::harness::faults::kill_plan::{KillPlan, Moment};
 use crate::harness::mirroring::tool::{FAULTS_MAX, QUIET_PERIOD};
 use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
@@ -164,16 +164,19 @@ impl Story {
     async fn lose_kafka(&mut self, survivor: Option<Run>) {
         self.pair.source.cluster.crash(&[KAFKA_NODE], Crash::Kill).await;
         self.pair.standby.cluster.to_source.heal();
-        let Some(run) = survivor else { return self.stay_on_standby("").await };
-        let head_start = Duration::from_millis(self.pair.below(2_000) >> self.pair.below(8));
+        let delay = Duration::from_millis(self.pair.below(2_000) >> self.pair.below(12));
         let operator = async {
-            sleep(head_start).await;
-            Box::pin(self.stay_on_standby("")).await;
+            sleep(delay).await;
+            let options = if delay < LAST_RESPONSES { "--force" } else { "" };
+            Box::pin(self.stay_on_standby(options)).await;
         };
+        let Some(run) = survivor else { return operator.await };
         let _ = join!(timeout(Duration::from_secs(8), run), operator);
         // The tool must not have undone the failover.
         self.applications.work(1).await;
         Box::pin(self.check_standby()).await;
+        // If it had stored nothing before the failover, it may have staged topics since.
+        self.succeed("failover").await;
     }
 
     /// Fails over, and shows that the applications can go on.
@@ -197,7 +200,9 @@ impl Story {
         let topic = self.pair.standby.topic_id().unwrap();
         let image = self.pair.standby.brokers()[0].host.image();
         let is_too_late = image.is_sealed(topic) || is_swapped(&image, topic);
-        self.restore_kafka(logs, None).await;
+        let keeps_commits = self.pair.below(2) == 0;
+        let logs = if keeps_commits { logs.without_topics("__") } else { logs };
+        self.restore_logs_of_kafka(logs).await;
         if is_too_late {
             // The swap needs no Kafka, so this is a new disaster rather than a part of the copy.
             let _ = timeout(Duration::from_secs(3), run).await;

@@ -197,7 +197,7 @@ impl Dice {
             2 => Trigger::AfterSeal(soon),
             3 | 4 => Trigger::AfterSwap(soon),
             5 => Trigger::at(moment, self.pick(&[ApiKey::OffsetCommit, ApiKey::SwapMirrorTopics])),
-            _ => Trigger::Request(Kills::AfterPoints(self.below(60).try_into().unwrap())),
+            _ => Trigger::Request(Kills::AfterPoints(self.below(76).try_into().unwrap())),
         }
     }
 }

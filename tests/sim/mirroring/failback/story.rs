@@ -28,6 +28,9 @@ use crate::harness::trace::Trace;
 /// Kafka's only node.
 pub const KAFKA_NODE: NodeId = NodeId(1);
 
+/// For this long, responses of a lost Kafka still arrive, and a failover may need `--force`.
+pub const LAST_RESPONSES: Duration = Duration::from_millis(50);
+
 /// A command that takes longer counts as stuck.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
 
@@ -209,6 +212,9 @@ impl Story {
         }
         if let Some((logs, metadata)) = backup {
             self.restore_kafka(logs, metadata).await;
+        } else if self.pair.below(2) == 0 {
+            // The copied records then get another leader epoch than the common ones.
+            pair::restart(&mut self.pair.source, Crash::Kill).await;
         }
         let has_own_records = match disaster {
             Disaster::EqualLogs => false,
@@ -223,6 +229,7 @@ impl Story {
         if disaster == Disaster::UncopiedTail {
             Box::pin(self.applications.consume(&input, FORGOTTEN)).await;
         }
+        sleep(LAST_RESPONSES).await;
         Box::pin(self.fail_over("")).await;
         if let Some(batch) = retried {
             if self.pair.below(2) == 0 {
@@ -278,15 +285,23 @@ impl Story {
 
     /// Restarts Kafka with older logs. Its coordinators go back only together with its metadata.
     pub async fn restore_kafka(&mut self, logs: Snapshot, metadata: Option<MemoryStore>) {
+        let kafka = &mut self.pair.source.cluster;
+        let Some(metadata) = metadata else {
+            return self.restore_logs_of_kafka(logs.without_topics("__")).await;
+        };
+        self.has_kafka_lost_records = true;
+        kafka.crash(&[KAFKA_NODE], Crash::Kill).await;
+        kafka.store(KAFKA_NODE).restore(&metadata);
+        kafka.restore(&logs);
+        kafka.heal().await;
+    }
+
+    /// Restarts Kafka with the older logs that the snapshot has, and keeps all others.
+    pub async fn restore_logs_of_kafka(&mut self, logs: Snapshot) {
         self.has_kafka_lost_records = true;
         let kafka = &mut self.pair.source.cluster;
         kafka.crash(&[KAFKA_NODE], Crash::Kill).await;
-        if let Some(metadata) = metadata {
-            kafka.store(KAFKA_NODE).restore(&metadata);
-            kafka.restore(&logs);
-        } else {
-            kafka.restore(&logs.with_coordinators_of(kafka.snapshot(KAFKA_NODE)));
-        }
+        kafka.restore(&logs.completed_from(kafka.snapshot(KAFKA_NODE)));
         kafka.heal().await;
     }
 
@@ -295,12 +310,16 @@ impl Story {
         let id = TopicPartition::new(TOPIC, 0);
         Box::pin(self.applications.process()).await;
         let limit = self.standby.position(&id, GROUP).await;
+        let mut positions = Vec::new();
+        for group in [ACTIVE, LAGGING, IDLE] {
+            positions.push((group, self.standby.position(&id, group).await));
+        }
         let values = self.delete_some(&self.pair.standby, &self.pair.source, limit).await;
         let start = self.standby.connection.log(&id).await.log_start().0;
         let ledger = &mut self.applications.ledger;
         ledger.deleted.extend(values);
-        for group in [ACTIVE, LAGGING, IDLE] {
-            if self.standby.position(&id, group).await < start {
+        for (group, position) in positions {
+            if position < start {
                 ledger.held_back.insert((id.clone(), group));
             }
         }
