@@ -258,7 +258,7 @@ fn decide_request(
         }
         Decidable::StageMirrorTopics(request) => {
             let (ids, seed) = (&inputs.topic_ids, inputs.seed);
-            to_response(whole, image.decide_stage_mirror_topics(request, ids, seed))
+            to_response(whole, image.decide_stage_mirror_topics(request, ids, seed, inputs.now))
         }
         Decidable::SwapMirrorTopics(request) => {
             to_response(whole, image.decide_swap_mirror_topics(request, inputs.now))

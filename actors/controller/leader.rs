@@ -253,7 +253,7 @@ impl ControllerLeaderState {
             }
         };
         self.record_heartbeat(incoming.request());
-        self.staging_leases.on_request(incoming.request());
+        self.staging_leases.on_request(self.working.image(), incoming.request());
         if let Request::BrokerRegistration(registration) = incoming.request()
             && self.is_back_from_power_cut(registration)
         {

@@ -8,30 +8,42 @@ use protocol::api::Request;
 use raft::{MetadataImage, MetadataRecord, MirrorName};
 use tokio::time::Instant;
 
-/// For each mirror with staging topics, the first check since a run last renewed them.
+/// For each mirror with staging topics, the first check since a lease was last renewed.
 #[derive(Debug, Default)]
-pub(super) struct StagingLeases(BTreeMap<MirrorName, Instant>);
+pub(super) struct StagingLeases {
+    topics: BTreeMap<MirrorName, Instant>,
+    seals: BTreeMap<MirrorName, Instant>,
+}
 
 impl StagingLeases {
-    /// Any run renews the lease, because a new one makes its plan before it takes the topics over.
-    pub(super) fn on_request(&mut self, request: &Request) {
-        if let Request::StageMirrorTopics(request) = request {
-            self.0.remove(request.mirror_name.as_str());
+    /// Any run keeps the topics, because a new one makes its plan before it takes them over. Only
+    /// the run that has them keeps their seal.
+    pub(super) fn on_request(&mut self, image: &MetadataImage, request: &Request) {
+        let Request::StageMirrorTopics(request) = request else { return };
+        let mirror = request.mirror_name.as_str();
+        self.topics.remove(mirror);
+        if image.staging_topics_of(mirror).any(|(_, staging)| staging.run_id == request.run_id) {
+            self.seals.remove(mirror);
         }
     }
 
-    /// The records that unseal or drop what has not been renewed in time.
+    /// The records that unseal or drop what has not been renewed in time, or has filled a disk.
     pub(super) fn expire(&mut self, image: &MetadataImage, now: Instant) -> Vec<MetadataRecord> {
         let members = image.topics.staging_topics().filter_map(|topic| topic.mirror.as_ref());
         let mirrors = BTreeSet::from_iter(members.map(|member| &member.mirror));
-        self.0.retain(|mirror, _| mirrors.contains(mirror));
+        self.topics.retain(|mirror, _| mirrors.contains(mirror));
+        self.seals.retain(|mirror, _| mirrors.contains(mirror));
         let mut records = Vec::new();
         for mirror in mirrors {
-            let silence = now - *self.0.entry(mirror.clone()).or_insert(now);
-            if silence >= STAGING_LEASE {
+            let [topics_age, seal_age] = [&mut self.topics, &mut self.seals]
+                .map(|leases| now - *leases.entry(mirror.clone()).or_insert(now));
+            if topics_age >= STAGING_LEASE {
                 tracing::warn!(%mirror, "a failback was abandoned: dropping its staging topics");
                 records.extend(image.releasing_records(mirror));
-            } else if silence >= SEAL_LEASE {
+            } else if image.is_staging_on_full_disk(mirror) {
+                tracing::warn!(%mirror, "a disk is full: dropping a failback's staging topics");
+                records.extend(image.releasing_records(mirror));
+            } else if seal_age >= SEAL_LEASE {
                 records.extend(image.unsealing_records(mirror));
             }
         }

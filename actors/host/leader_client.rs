@@ -39,6 +39,6 @@ pub async fn call(
 
 /// Whether a broker leads a partition of one of the topics.
 pub fn leads_any(image: &MetadataImage, broker: NodeId, topics: &[String]) -> bool {
-    let mut topics = topics.iter().filter_map(|name| image.topics.by_name(name));
+    let mut topics = topics.iter().filter_map(|name| image.topics.by_name_with_staging(name));
     topics.any(|topic| topic.led_by(broker).next().is_some())
 }

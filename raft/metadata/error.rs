@@ -189,6 +189,9 @@ pub enum Error {
     /// A request about staging topics that our tool never sends.
     #[error("A failback's request has an unknown action, a repeated topic or impossible offsets.")]
     MalformedStaging,
+    /// A swap would not fit into one log entry.
+    #[error("These topics have too many partitions for one failback. Select fewer of them.")]
+    SwapTooLarge,
     /// All producer ids have been allocated.
     #[error("no producer ids are left after {last}")]
     ProducerIdsExhausted { last: i64 },
@@ -225,7 +228,7 @@ impl Error {
             Self::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor.code(),
             Self::InvalidReplicaAssignment { .. } => ErrorCode::InvalidReplicaAssignment.code(),
             Self::InvalidConfig { .. } => ErrorCode::InvalidConfig.code(),
-            Self::InvalidRequest { .. } | Self::MalformedStaging => {
+            Self::InvalidRequest { .. } | Self::MalformedStaging | Self::SwapTooLarge => {
                 ErrorCode::InvalidRequest.code()
             }
             Self::MirrorTopic { .. }

@@ -49,6 +49,10 @@ impl Script {
         self.delta.merge(before.replay_batch(&records).expect("a decided batch replays"));
         self.log.extend(records);
         self.image.check_invariants();
+        // Staging topics are gone by the end of a script.
+        if self.image.topics.staging_topics().next().is_some() {
+            assert_eq!(MetadataImage::try_from(self.image.to_records()).as_ref(), Ok(&self.image));
+        }
         lines
     }
 

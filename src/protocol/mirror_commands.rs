@@ -57,6 +57,7 @@ impl PreviewMirrorStartRequest {
             keep_local_records: false,
             discard_local_records: false,
             copy_starts: self.copy_starts.clone(),
+            running_topics: Vec::new(),
         }
     }
 }

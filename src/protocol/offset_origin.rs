@@ -2,9 +2,9 @@
 //! source. It is stored with committed offsets and with the start offsets of share groups.
 //!
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
-//! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes) and the transaction's
-//! offset (8 bytes). All offsets in ordinary topics have the default origin, which is encoded as
-//! an empty field.
+//! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes), the transaction's offset
+//! (8 bytes), and two flags (1 byte each). All offsets in ordinary topics have the default origin,
+//! which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -39,6 +39,10 @@ pub struct OffsetOrigin {
     /// The last offset that a transaction committed here while writes were forwarded, after
     /// `stopped_at`; -1 if there is none, or if a client has rewound the group since.
     pub transaction_offset: i64,
+    /// Whether `copied_offset` may be above the source's, because the log here began later.
+    pub may_be_raised: bool,
+    /// Whether `copied_offset` comes from the swap of a failback, and not from a sync.
+    pub is_swapped: bool,
 }
 
 impl Default for OffsetOrigin {
@@ -49,6 +53,8 @@ impl Default for OffsetOrigin {
             stopped_at: TimestampMs::NONE,
             missing_ms: 0,
             transaction_offset: -1,
+            may_be_raised: false,
+            is_swapped: false,
         }
     }
 }
@@ -92,6 +98,8 @@ impl OffsetOrigin {
             bytes.put_i64(self.stopped_at.0);
             bytes.put_i64(self.missing_ms);
             bytes.put_i64(self.transaction_offset);
+            bytes.put_u8(self.may_be_raised.into());
+            bytes.put_u8(self.is_swapped.into());
         }
         bytes.freeze()
     }
@@ -111,6 +119,8 @@ impl OffsetOrigin {
             stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
             missing_ms: bytes.try_get_i64().ok()?,
             transaction_offset: bytes.try_get_i64().ok()?,
+            may_be_raised: bytes.try_get_u8().ok()? != 0,
+            is_swapped: bytes.try_get_u8().ok()? != 0,
         })
     }
 }

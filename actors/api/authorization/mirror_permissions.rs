@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use config::schema::{Key, split_list};
 use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE, TRANSACTIONAL_IDS};
-use mirror::patterns::PatternSet;
+use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::positions::Translation;
 use protocol::api::Request;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::incremental_alter_configs_request::{
@@ -149,7 +150,31 @@ pub(crate) fn describe_staged(
 pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Divided {
     let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
     let checked = check_swap(access, &request.mirror_name, &topics);
+    let checked = checked.and_then(|()| check_named_groups(access, &request));
     all_or_nothing(request.into(), checked)
+}
+
+/// Setting a group's offset needs READ on the group, unless the source sets that offset anyway.
+fn check_named_groups(
+    access: &Access<'_>,
+    request: &SwapMirrorTopicsRequest,
+) -> Result<(), CommandRefusal> {
+    if access.allows_on_cluster(Operation::Alter) {
+        return Ok(());
+    }
+    let config = access.image().mirror_config(&request.mirror_name).ok();
+    let copied =
+        config.and_then(|it| TopicPatterns::new(&it.groups_include, &it.groups_exclude).ok());
+    let is_copied = |group: &str| copied.as_ref().is_some_and(|copied| copied.matches(group));
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    for translation in partitions.filter_map(|it| Translation::decode(&it.translation)) {
+        for group in translation.named_groups().filter(|group| !is_copied(group)) {
+            access.check(Operation::Read, ResourceType::Group, group).map_err(|denial| {
+                CommandRefusal { code: denial.code().code(), message: denial.to_string() }
+            })?;
+        }
+    }
+    Ok(())
 }
 
 fn check_swap(access: &Access<'_>, mirror: &str, topics: &[&str]) -> Result<(), CommandRefusal> {

@@ -42,7 +42,7 @@ pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>, di
     let image = broker.host.image();
     let leaders: BTreeSet<NodeId> = topics
         .iter()
-        .filter_map(|topic| image.topics.by_name(topic))
+        .filter_map(|topic| image.topics.by_name_with_staging(topic))
         .flat_map(|topic| topic.partitions.values())
         .filter_map(|partition| partition.leader)
         .collect();
@@ -69,7 +69,7 @@ pub fn here(
     let image = broker.host.image();
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     for name in names {
-        let Some(found) = image.topics.by_name(name) else {
+        let Some(found) = image.topics.by_name_with_staging(name) else {
             continue;
         };
         for (at, _) in found.led_by(me) {

@@ -26,7 +26,15 @@ pub async fn stage(
 ) -> StageMirrorTopicsResponse {
     let (host, mirror) = (&context.broker.host, request.mirror_name.clone());
     let seals = request.action == StagingAction::Seal as i8;
+    let mut reused = Vec::new();
+    if request.action == StagingAction::Stage as i8 {
+        reused.extend(host.image().staging_topics_of(&mirror).map(|(it, _)| it.name.to_string()));
+    }
     let mut response: StageMirrorTopicsResponse = admin::forward(context, request).await;
+    if response.error_code == 0 {
+        // The partitions of an earlier run may have failed, and the operator has seen to that.
+        Box::pin(super::retry::everywhere(context, reused, false)).await;
+    }
     if response.error_code != 0 || !seals {
         return response;
     }

@@ -25,12 +25,17 @@ fn applied(records: &[MetadataRecord]) -> MetadataImage {
     image
 }
 
-/// One of each record in an order a log could hold.
+/// One of each record in an order a log could hold, except those that remove or hide its subjects.
 fn log() -> Vec<MetadataRecord> {
     one_of_each()
         .into_iter()
         .filter(|record| {
-            !matches!(record, MetadataRecord::RemoveTopic(_) | MetadataRecord::UnregisterBroker(_))
+            !matches!(
+                record,
+                MetadataRecord::RemoveTopic(_)
+                    | MetadataRecord::UnregisterBroker(_)
+                    | MetadataRecord::Staging(_)
+            )
         })
         .collect()
 }

@@ -24,7 +24,7 @@ const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
 const PARTITIONS_MAX: usize = 256;
 
 impl Backfill {
-    fn parse(update: &BackfillUpdate) -> Result<Backfill, Error> {
+    fn parse(update: &BackfillUpdate, previous: Option<&Backfill>) -> Result<Backfill, Error> {
         let phase = BackfillPhase::from_code(update.phase);
         let Some(phase) = phase.filter(|_| update.checkpoint.len() <= CHECKPOINT_BYTES_MAX) else {
             let reason = "a backfill has an unknown phase, or too long a checkpoint".to_owned();
@@ -40,6 +40,8 @@ impl Backfill {
         Ok(Backfill {
             version: update.version,
             phase,
+            was_finished: phase == BackfillPhase::Finished
+                || (phase.is_read_only() && previous.is_some_and(|it| it.was_finished)),
             backfilled,
             checkpoint: update.checkpoint.clone(),
         })
@@ -58,7 +60,12 @@ impl Backfill {
     /// the new version fences any run of the tool that is still alive.
     pub(super) fn reopened(&self) -> Box<Backfill> {
         let version = self.version.saturating_add(1);
-        Box::new(Backfill { version, phase: BackfillPhase::Abandoned, ..self.clone() })
+        Box::new(Backfill {
+            version,
+            phase: BackfillPhase::Abandoned,
+            was_finished: false,
+            ..self.clone()
+        })
     }
 }
 
@@ -81,14 +88,14 @@ impl TopicImage {
         self.reopening_records_if(|_| true)
     }
 
-    /// The same, but only for backfills in the selected phases.
+    /// The same, but only for the selected backfills.
     pub(super) fn reopening_records_if(
         &self,
-        selects: fn(BackfillPhase) -> bool,
+        selects: fn(&Backfill) -> bool,
     ) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(move |(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
-            let backfill = stop.backfill.as_ref().filter(|it| selects(it.phase))?;
+            let backfill = stop.backfill.as_ref().filter(|it| selects(it))?;
             Some(backfill_record(self.id, *partition, stop, backfill.reopened()))
         })
     }
@@ -144,7 +151,7 @@ impl MetadataImage {
             };
             let version = stop.backfill.as_ref().map_or(0, |current| current.version);
             if version.checked_add(1) == Some(update.version) {
-                let updated = Box::new(Backfill::parse(update)?);
+                let updated = Box::new(Backfill::parse(update, stop.backfill.as_deref())?);
                 stored.push(updated.describe(partition));
                 // A partition that was added after the stop has no source cluster id yet.
                 let source = self.mirrors.source_cluster_id(mirror).map(str::to_owned);

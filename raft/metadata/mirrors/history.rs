@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mirror::epochs::STOP_INCREMENT;
 use mirror::positions::{TRANSLATION_BYTES_MAX, Translation};
 use protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
@@ -26,6 +27,10 @@ const TRUNCATIONS_MAX: usize = 32;
 /// The total size of the translations that are kept per partition.
 const TRANSLATIONS_BYTES_MAX: usize = 2 * TRANSLATION_BYTES_MAX;
 
+/// How long after a swap a connected consumer may still commit a position in the old log: the
+/// default of `max.poll.interval.ms`. By then, the source has also flushed the failback's commits.
+const RECENT_SWAP_MS: i64 = 300_000;
+
 impl Truncation {
     /// Adds this truncation's effect to what the earlier ones have made of a group's offset.
     fn apply(&self, group: &str, change: &mut OffsetChange) {
@@ -39,7 +44,10 @@ impl Truncation {
         }
         // A backfilled record has the source's epoch, even if it has kept its offset.
         if change.offset != before || before > self.offset.0 {
-            change.leader_epoch = Some(self.leader_epoch);
+            // With an epoch that ends below its offset, a consumer would seek back to that end.
+            let is_known = change.offset == self.offset.0;
+            change.leader_epoch =
+                Some(if is_known { self.leader_epoch } else { LeaderEpoch::NONE });
         }
     }
 
@@ -121,6 +129,12 @@ impl MirrorHistory {
         &self.truncations[self.truncations.iter().rposition(is_earlier).map_or(0, |at| at + 1)..]
     }
 
+    /// The swap of the last few minutes, unless a stop has followed it.
+    pub fn recent_swap(&self, now: TimestampMs) -> Option<&Truncation> {
+        let recent = self.truncations_since(TimestampMs(now.0 - RECENT_SWAP_MS));
+        recent.iter().find(|entry| entry.swap.is_some())
+    }
+
     /// The history after a stop that left the log with this end.
     pub(super) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
         let mut history =
@@ -135,11 +149,11 @@ impl MirrorHistory {
     pub(super) fn after_swap(&self, staged: &Self, swap: Truncation, end: Offset) -> Self {
         let mut history = Self {
             fetched_at: staged.fetched_at,
-            // The staging log may have taken its first segments from this one.
-            may_lack_tombstones: self.may_lack_tombstones || staged.may_lack_tombstones,
+            may_lack_tombstones: staged.may_lack_tombstones,
             copy_start: self.copy_start.min(staged.copy_start),
             is_swapped: true,
             verified_end: end,
+            has_truncated_swap: false,
             ..self.clone()
         };
         history.push(swap);
@@ -163,7 +177,8 @@ impl MirrorHistory {
                 self.add_truncation(event);
             }
             MirrorEventKind::CopyAgain => {
-                (self.copy_start, self.verified_end) = (Offset::ZERO, Offset::ZERO);
+                self.copy_start = Offset::ZERO;
+                self.lower_verified_end(Offset::ZERO);
             }
             MirrorEventKind::OffsetCopy => self.has_copied_offsets |= time == self.stopped_at,
             MirrorEventKind::Fetch => self.fetched_at = time,
@@ -174,8 +189,13 @@ impl MirrorHistory {
         }
     }
 
+    fn lower_verified_end(&mut self, end: Offset) {
+        self.has_truncated_swap |= end < self.verified_end;
+        self.verified_end = self.verified_end.min(end);
+    }
+
     fn add_truncation(&mut self, event: &PartitionEvent) {
-        self.verified_end = self.verified_end.min(Offset(event.offset));
+        self.lower_verified_end(Offset(event.offset));
         self.push(Truncation {
             number: self.last_truncation().saturating_add(1),
             offset: Offset(event.offset),
@@ -212,6 +232,21 @@ impl MirrorHistory {
 }
 
 impl MetadataImage {
+    /// The number of a recent swap, if only the log before it had records of this leader epoch.
+    /// The epochs of an outage lie far above the source's.
+    pub fn swap_after_epoch(
+        &self,
+        id: TopicIdPartition,
+        epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Option<i32> {
+        let partition = self.topics.partition(id)?;
+        let stop = partition.stop.last().filter(|stop| stop.was_mirrored())?;
+        let first_writable = LeaderEpoch(stop.leader_epoch.0.saturating_add(STOP_INCREMENT));
+        let swap = partition.history.recent_swap(now)?;
+        (first_writable..=swap.last_discarded_epoch).contains(&epoch).then_some(swap.number)
+    }
+
     /// Where the copy of a partition begins, if it was started late; otherwise 0.
     pub fn copy_start(&self, id: TopicIdPartition) -> Offset {
         self.topics.partition(id).map_or(Offset::ZERO, |partition| partition.history.copy_start)
@@ -327,7 +362,7 @@ mod tests {
         let stopped = history.after_stop(Offset(end), TimestampMs(1));
         let number = stopped.last_truncation() + 1;
         let stop = stopped.truncations.last().unwrap().clone();
-        let swap = Truncation { number, swap: Some(swap), ..stop };
+        let swap = Truncation { number, leader_epoch: LeaderEpoch(3), swap: Some(swap), ..stop };
         stopped.after_swap(&MirrorHistory::default(), swap, Offset(end + count + shift))
     }
 

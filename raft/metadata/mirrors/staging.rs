@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use mirror::backfill::BackfillPhase;
 use mirror::staging::StagingAction;
 use protocol::ids::{
-    MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicName,
+    MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicName,
 };
 use protocol::messages::stage_mirror_topics_request::TopicToStage;
 use protocol::messages::{StageMirrorTopicsRequest, StageMirrorTopicsResponse};
 
+use super::swap::check_swap_size;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, PartitionImage, StopState, TopicImage};
@@ -59,6 +59,7 @@ impl MetadataImage {
         request: &StageMirrorTopicsRequest,
         topic_ids: &[TopicId],
         seed: u64,
+        now: TimestampMs,
     ) -> Result<Decision<StageMirrorTopicsResponse>, Error> {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
@@ -66,7 +67,7 @@ impl MetadataImage {
         let action = StagingAction::from_code(request.action);
         let records = match action.ok_or(Error::MalformedStaging)? {
             StagingAction::Renew => self.check_staged(request).map(|_| Vec::new())?,
-            StagingAction::Stage => self.stage(&mirror, request, topic_ids)?,
+            StagingAction::Stage => self.stage(&mirror, request, topic_ids, now)?,
             StagingAction::Seal => {
                 let staged = self.check_staged(request)?;
                 response.seal_number =
@@ -93,6 +94,15 @@ impl MetadataImage {
         staged.flat_map(|(_, staging)| self.abandon_staging(staging.live_id)).collect()
     }
 
+    /// Whether a mirror's staging logs take space on a disk that refuses the records of clients.
+    /// Sealed topics do not count, because their swap is about to free that space too.
+    pub fn is_staging_on_full_disk(&self, mirror: &str) -> bool {
+        let unsealed = self.staging_topics_of(mirror).filter(|(_, staging)| !staging.is_sealed);
+        let live = unsealed.filter_map(|(_, staging)| self.topics.by_id(staging.live_id));
+        let mut partitions = live.flat_map(|topic| topic.partitions.values());
+        partitions.any(|partition| self.full_replicas(partition).next().is_some())
+    }
+
     /// The record that drops a topic's staging topic, if it has one.
     pub(crate) fn staging_removal(&self, live_id: TopicId) -> Option<MetadataRecord> {
         let topic_id = self.topics.staging_of(live_id)?.id;
@@ -104,7 +114,7 @@ impl MetadataImage {
     pub(crate) fn abandon_staging(&self, live_id: TopicId) -> Vec<MetadataRecord> {
         let Some(removal) = self.staging_removal(live_id) else { return Vec::new() };
         let live = self.topics.by_id(live_id).expect("a staging topic has a live topic");
-        let reopened = live.reopening_records_if(|phase| phase != BackfillPhase::Finished);
+        let reopened = live.reopening_records_if(|backfill| !backfill.was_finished);
         std::iter::once(removal).chain(reopened).collect()
     }
 
@@ -141,6 +151,7 @@ impl MetadataImage {
         mirror: &MirrorName,
         request: &StageMirrorTopicsRequest,
         topic_ids: &[TopicId],
+        now: TimestampMs,
     ) -> Result<Vec<MetadataRecord>, Error> {
         assert!(topic_ids.len() >= request.topics.len(), "an id for each topic");
         let (mut records, mut selected) = (Vec::new(), BTreeSet::new());
@@ -163,6 +174,7 @@ impl MetadataImage {
             } else {
                 records.extend(self.staging_removal(live.id));
                 records.extend(self.new_staging_topic(live, wanted, *id, incarnation)?);
+                records.extend(first_histories(live, requested, *id, now));
                 records.push(MetadataRecord::MirrorTopicState(active_state(
                     *id,
                     mirror,
@@ -170,6 +182,10 @@ impl MetadataImage {
                 )));
             }
         }
+        let topics = selected.iter().filter_map(|id| self.topics.by_id(*id));
+        check_swap_size(
+            topics.flat_map(|topic| topic.partitions.values()).map(|it| &*it.history),
+        )?;
         let staged = self.staging_topics_of(mirror).map(|(_, staging)| staging.live_id);
         records.extend(
             staged.filter(|id| !selected.contains(id)).flat_map(|id| self.abandon_staging(id)),
@@ -220,16 +236,12 @@ impl MetadataImage {
     ) -> Result<Vec<MetadataRecord>, Error> {
         let name = staging_name(&live.name, incarnation);
         let mut records = vec![MetadataRecord::Topic(TopicRecord { name, topic_id })];
-        for ((&partition, image), start) in live.partitions.iter().zip(&staging.partitions) {
+        for (&partition, image) in &live.partitions {
             let offline =
                 || Error::EligibleLeadersNotAvailable { topic: live.name.clone(), partition };
             let record =
                 self.new_staging_partition(topic_id, partition, image).ok_or_else(offline)?;
             records.push(MetadataRecord::Partition(record));
-            // Segments of the live log lack the tombstones that have expired since its last fetch.
-            let (copy_start, fetched_at) = (start.first_offset, image.history.fetched_at);
-            let history = MirrorHistory { copy_start, fetched_at, ..Default::default() };
-            records.push(history.into_record(topic_id, partition));
         }
         records.push(MetadataRecord::Staging(StagingRecord { topic_id, staging }));
         Ok(records)
@@ -277,6 +289,28 @@ impl PartitionImage {
         let StopState::Stopped(stop) = &self.stop else { return None };
         stop.backfill.as_deref()
     }
+}
+
+/// A staging log continues the live one, so its first fetch is judged like that after a start:
+/// whether the source's tombstones may have expired before they were copied.
+fn first_histories(
+    live: &TopicImage,
+    requested: &TopicToStage,
+    topic_id: TopicId,
+    now: TimestampMs,
+) -> Vec<MetadataRecord> {
+    let partitions = live.partitions.iter().zip(&requested.partitions);
+    let records = partitions.map(|((index, live), requested)| {
+        let history = MirrorHistory {
+            copy_start: Offset(requested.first_offset),
+            stopped_at: live.history.stopped_at,
+            fetched_at: if requested.is_caught_up { now } else { live.history.fetched_at },
+            may_lack_tombstones: live.history.may_lack_tombstones,
+            ..MirrorHistory::default()
+        };
+        history.into_record(topic_id, *index)
+    });
+    records.collect()
 }
 
 /// The membership of a topic whose logs have only records of the source.

@@ -89,7 +89,8 @@ impl MetadataImage {
     /// Starts topics in a mirror and stores the patterns of the request; one result per topic.
     ///
     /// # Errors
-    /// No such mirror (137); a pattern that cannot be stored (40).
+    /// No such mirror (137); a pattern that cannot be stored (40); a topic that has to be
+    /// running is stopped (95).
     ///
     /// # Panics
     /// If there are fewer ids than topics.
@@ -101,6 +102,7 @@ impl MetadataImage {
         assert!(args.topic_ids.len() >= request.topics.len(), "an id for each topic");
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
+        request.running_topics.iter().try_for_each(|name| self.check_not_stopped(name))?;
         patterns::check_length(&request.include_patterns)?;
         patterns::check_length(&request.exclude_patterns)?;
         let include = Patterns::new(&request.include_patterns)?;
@@ -122,6 +124,7 @@ impl MetadataImage {
             keeps_local_records: request.keep_local_records,
             replication_factor: config.replication_factor.or(args.replication_factor),
             copy_starts: request.copy_starts.iter().map(|it| (&*it.name, &*it.offsets)).collect(),
+            may_restart: request.running_topics.is_empty(),
             args,
         };
         let mut scratch = self.clone();
@@ -167,6 +170,12 @@ impl MetadataImage {
         Ok(PreviewMirrorStartResponse { topics, ..Default::default() })
     }
 
+    fn check_not_stopped(&self, name: &str) -> Result<(), Error> {
+        let member = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+        let is_stopped = member.is_some_and(|member| member.desired == MirrorDesired::Stopped);
+        if is_stopped { Err(Error::StagingFenced) } else { Ok(()) }
+    }
+
     fn start_topic(
         &self,
         start: &StartContext<'_>,
@@ -179,6 +188,9 @@ impl MetadataImage {
             let reason =
                 format!("Topic '{name}' is internal to this cluster and is not mirrored.");
             return Err(Error::InvalidRequest { reason });
+        }
+        if !start.may_restart {
+            self.check_not_stopped(&name)?;
         }
         let seed = start.args.seed.wrapping_add(step);
         match self.topics.by_name(&name) {
@@ -344,6 +356,8 @@ struct StartContext<'a> {
     replication_factor: Option<i16>,
     /// For the topics that start late, the first offset to copy of each partition.
     copy_starts: BTreeMap<&'a str, &'a [i64]>,
+    /// Whether stopped topics start again.
+    may_restart: bool,
     args: StartArgs<'a>,
 }
 

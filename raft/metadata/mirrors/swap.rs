@@ -25,6 +25,13 @@ use crate::metadata::records::{
     Staging, Swap, SwapRecord, Truncation, TruncationCause,
 };
 
+/// Three quarters of what a log entry holds. The rest is for the swap's own translations.
+const SWAP_BYTES_MAX: usize = 12 << 20;
+
+/// About what a partition and each of its earlier truncations add to the entry.
+const PARTITION_BYTES: usize = 512;
+const TRUNCATION_BYTES: usize = 64;
+
 /// A live topic with its staging topic.
 #[derive(Clone, Copy, Debug)]
 pub struct StagedTopic<'a> {
@@ -234,5 +241,30 @@ impl StagedTopic<'_> {
             swap: Some(LogSwap { translation: Arc::new(translation), leader_epoch }),
         };
         Ok(old.history.after_swap(&new.history, swap, end))
+    }
+}
+
+/// Checks that partitions with these histories can be swapped in one log entry, so that a failback
+/// does not find out only after its applications have stopped.
+pub(super) fn check_swap_size<'a>(
+    histories: impl Iterator<Item = &'a MirrorHistory>,
+) -> Result<(), Error> {
+    let sizes = histories.map(|history| {
+        let swaps = history.truncations.iter().filter_map(|truncation| truncation.swap.as_ref());
+        let translations: usize = swaps.map(|swap| swap.translation.encoded_len()).sum();
+        PARTITION_BYTES + history.truncations.len() * TRUNCATION_BYTES + translations
+    });
+    if sizes.sum::<usize>() > SWAP_BYTES_MAX { Err(Error::SwapTooLarge) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn swap_of_too_many_partitions_is_refused_in_advance() {
+        let history = MirrorHistory::default().after_stop(Offset(5), TimestampMs(1));
+        let check = |count| check_swap_size(std::iter::repeat_n(&history, count));
+        assert_eq!([check(20_000), check(30_000)], [Ok(()), Err(Error::SwapTooLarge)]);
     }
 }

@@ -235,7 +235,11 @@ impl MetadataImage {
                 .partitions
                 .iter()
                 .filter(|(index, _)| indexes.is_none_or(|indexes| indexes.contains(&index.0)))
-                .filter_map(|(index, image)| ongoing(*index, image))
+                .filter_map(|(index, image)| {
+                    // A swap would bring back the replicas that the staging partition still has.
+                    let staged = || self.topics.staging_of(topic.id)?.partitions.get(index);
+                    ongoing(*index, image).or_else(|| ongoing(*index, staged()?))
+                })
                 .collect();
             (!partitions.is_empty())
                 .then(|| OngoingTopicReassignment { name: topic.name.to_string(), partitions })

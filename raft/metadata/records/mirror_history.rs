@@ -45,6 +45,8 @@ pub struct MirrorHistory {
     /// How far the last swap found the log committed and synced; 0 without a swap. Clients were
     /// promised the records below, although they are copies. Later truncations lower it.
     pub verified_end: Offset,
+    /// Whether mirroring has since removed records that the last swap had verified.
+    pub has_truncated_swap: bool,
 }
 
 impl Default for MirrorHistory {
@@ -59,6 +61,7 @@ impl Default for MirrorHistory {
             survivor_election: None,
             is_swapped: false,
             verified_end: Offset::ZERO,
+            has_truncated_swap: false,
         }
     }
 }

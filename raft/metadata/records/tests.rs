@@ -222,6 +222,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 copy_start: Offset(10),
                 is_swapped: true,
                 verified_end: Offset(90),
+                has_truncated_swap: true,
             },
         }),
         MetadataRecord::Staging(StagingRecord {

@@ -22,12 +22,14 @@ use crate::metadata::mirrors::StartArgs;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::topics::{Authority, CreationArgs, InternalTopic, TopicDefaults};
 
-const KEYS: [&str; 33] = [
+const KEYS: [&str; 35] = [
+    "logs",
     "complete",
     "report",
     "incomplete_leader",
     "keep",
     "redirect",
+    "running",
     "version",
     "phase",
     "dir",
@@ -634,6 +636,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         include_patterns: args.texts("include"),
         exclude_patterns: args.texts("exclude"),
         redirect_clients: args.text("redirect").is_some(),
+        running_topics: args.texts("running"),
         keep_local_records: args.text("keep").is_some(),
         copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
             let mut parts = text.split(':');

@@ -23,7 +23,7 @@ fn versions(image: &MetadataImage, topic: &str, args: &Arguments<'_>) -> Vec<i32
     stored.map(|stored| args.get("version").or(stored).unwrap_or(0)).collect()
 }
 
-/// `staging ACTION MIRROR [TOPIC…] [offset=DIVERGENCE] [id=SOURCE-ID]`.
+/// `staging ACTION MIRROR [TOPIC…] [offset=DIVERGENCE] [source=END] [id=SOURCE-ID]`.
 pub(super) fn act(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let action = match args.word(0) {
         "renew" => StagingAction::Renew,
@@ -34,8 +34,12 @@ pub(super) fn act(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         other => panic!("no action '{other}'"),
     };
     let divergence = args.get("offset").unwrap_or(DIVERGENCE);
-    let partition =
-        |checkpoint_version| PartitionToStage { checkpoint_version, divergence, first_offset: 0 };
+    let partition = |checkpoint_version| PartitionToStage {
+        checkpoint_version,
+        divergence,
+        first_offset: 0,
+        is_caught_up: args.get("source") == Some(divergence),
+    };
     let topics = args.words[2..].iter().map(|name| TopicToStage {
         topic_name: (*name).to_owned(),
         source_topic_id: Uuid::from_u128(args.get("id").unwrap_or(0)),
@@ -48,7 +52,8 @@ pub(super) fn act(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         topics: topics.collect(),
     };
     let (ids, seed) = (script.fresh_ids(request.topics.len()), args.get("seed").unwrap_or(1));
-    let decision = script.image.decide_stage_mirror_topics(&request, &ids, seed);
+    let decision =
+        script.image.decide_stage_mirror_topics(&request, &ids, seed, TimestampMs(8_000));
     finish(script, decision, |_| vec!["= ok".to_owned()])
 }
 

@@ -28,6 +28,10 @@ use crate::{Error, Result};
 /// How often a run calls [`Staging::renew`].
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Enough for the election of a new leader.
+const SYNC_RETRIES: usize = 40;
+const SYNC_RETRY_PAUSE: Duration = Duration::from_millis(250);
+
 /// The staging topics of one run of a failback.
 #[derive(Clone, Copy)]
 pub struct Staging<'a> {
@@ -55,6 +59,8 @@ pub struct StagingPartition {
     pub divergence: i64,
     /// The source's offset from which an empty staging log copies.
     pub first_offset: i64,
+    /// Whether the source has nothing old above the divergence, so that no tombstone has expired.
+    pub is_caught_up: bool,
 }
 
 /// One period in which the live topics are sealed. A swap succeeds only within it.
@@ -81,10 +87,20 @@ pub struct StagedLog {
     pub start: i64,
     /// The last stable offset; -1 without a leader.
     pub stable_end: i64,
+    /// The end of the committed records, including those of open transactions.
+    pub high_watermark: i64,
+    /// The size of all replicas' logs. With a sync, only those in the ISR count.
+    pub replica_bytes: u64,
+    /// The replicas that are still taking their first records from the live log.
+    pub seeding_replicas: usize,
+    /// The brokers that have no more space for it.
+    pub full_brokers: Vec<NodeId>,
     /// The size of the leader's log.
     pub bytes: u64,
     /// What the live topic's minimum of replicas has on disk; -1 unless a sync was requested.
     pub synced_end: i64,
+    /// The first offset of the live log that its retention has to keep; 0 without a sync.
+    pub retained_from: i64,
     /// The replicas that are in sync for the live partition, but not for this one.
     pub lagging_replicas: usize,
     /// Whether the live topic's minimum of replicas is in sync.
@@ -160,8 +176,24 @@ impl<'a> Staging<'a> {
         Ok(brokers.collect())
     }
 
-    /// The staging log of each partition of the topics. With `sync`, they are written to disk.
+    /// The staging log of each partition of the topics. With `sync`, they are written to disk,
+    /// and a leader that does not respond is queried a few more times.
     pub async fn describe(
+        &self,
+        topics: &[String],
+        sync: bool,
+    ) -> Result<BTreeMap<TopicPartition, StagedLog>> {
+        let mut retries = 0..if sync { SYNC_RETRIES } else { 0 };
+        loop {
+            let logs = self.describe_once(topics, sync).await?;
+            if logs.values().all(|log| log.stable_end >= 0) || retries.next().is_none() {
+                return Ok(logs);
+            }
+            tokio::time::sleep(SYNC_RETRY_PAUSE).await;
+        }
+    }
+
+    async fn describe_once(
         &self,
         topics: &[String],
         sync: bool,
@@ -237,6 +269,7 @@ impl StagingTopic {
             checkpoint_version: partition.checkpoint_version,
             divergence: partition.divergence,
             first_offset: partition.first_offset,
+            is_caught_up: partition.is_caught_up,
         });
         TopicToStage {
             topic_name: self.name.clone(),
@@ -268,7 +301,12 @@ impl From<DescribedLog> for StagedLog {
             start: log.start_offset,
             stable_end: log.stable_end,
             bytes: u64::try_from(log.size_bytes).unwrap_or(0),
+            high_watermark: log.high_watermark,
+            replica_bytes: u64::try_from(log.replica_bytes).unwrap_or(0),
+            seeding_replicas: usize::try_from(log.seeding_replicas).unwrap_or(0),
+            full_brokers: log.full_brokers.into_iter().map(NodeId).collect(),
             synced_end: log.synced_end,
+            retained_from: log.retained_from,
             lagging_replicas: usize::try_from(log.lagging_replicas).unwrap_or(0),
             has_enough_replicas: log.has_enough_replicas,
         }

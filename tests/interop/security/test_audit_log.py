@@ -97,9 +97,9 @@ def test_no_request_turns_the_audit_log_off(cluster, new_lines):
 
 
 def test_drain_and_backfill_log_only_their_changes_of_phase(cluster, new_lines):
-    def count_lines(api, key, topic, options):
+    def count_lines(api, key, topic, options, run=b""):
         with wire.Connection(cluster.bootstrap) as connection:
-            body = compact_string("main") + compact_array([topic + TAGS]) + options + TAGS
+            body = compact_string("main") + run + compact_array([topic + TAGS]) + options + TAGS
             response, _ = connection.call(key, 0, body)
         assert (response.int32(), response.int16()) == (0, 0)
         messages = [line["message"] for line in new_lines()]
@@ -117,6 +117,12 @@ def test_drain_and_backfill_log_only_their_changes_of_phase(cluster, new_lines):
         topic = compact_string("orders") + compact_array([update])
         return count_lines("UpdateBackfill", wire.UPDATE_BACKFILL, topic, b"")
 
+    def stage(action):
+        partition = struct.pack(">iqq?", 5, 0, 0, False) + TAGS
+        topic = compact_string("orders") + bytes(16) + compact_array([partition])
+        run = struct.pack(">qb", 7, action)
+        return count_lines("StageMirrorTopics", wire.STAGE_MIRROR_TOPICS, topic, b"", run)
+
     with harness.Heliograph(1, arguments=["--topic", "orders:1"]) as source:
         mirrors = harness.Mirrors(cluster)
         mirrors.create("main", source.bootstrap)
@@ -127,6 +133,8 @@ def test_drain_and_backfill_log_only_their_changes_of_phase(cluster, new_lines):
         mirrors.must("--stop", "--mirror", "main", "--topics", "ord.*", "--wait")
         assert [line["outcome"] for line in new_lines()] == ['ok ["orders"]']
         assert [push(*it) for it in enumerate([1, 1, 1, 2, 2, 3])] == [0, 1, 0, 1, 0, 1]
+        # Staging, renewing, sealing and releasing.
+        assert [stage(action) for action in (1, 0, 2, 4)] == [1, 0, 1, 1]
 
 
 def test_wrong_tokens_are_logged_at_a_limited_rate_and_commands_always(cluster, new_lines):

@@ -487,7 +487,7 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
     ]
 }
 
-fn mirror_extensions(_: &Inputs) -> Vec<Case> {
+fn mirror_extensions(of: &Inputs) -> Vec<Case> {
     let name = || missing(MIRROR);
     let to_describe = [(ClusterMirror, Describe)];
     let to_alter = [(ClusterMirror, Alter)];
@@ -542,8 +542,16 @@ fn mirror_extensions(_: &Inputs) -> Vec<Case> {
         case(&to_stop, backfill),
         case(&to_start, stage),
         case(&to_start, describe_staged),
+        case(&[&to_start[..], &[(Group, Read)]].concat(), moving_a_group(swap.clone(), of)),
         case(&to_start, swap),
     ]
+}
+
+fn moving_a_group(mut swap: SwapMirrorTopicsRequest, of: &Inputs) -> SwapMirrorTopicsRequest {
+    let moved = (of.groups[0].as_str(), mirror::positions::Point { old: 0, new: 5 });
+    let translation = mirror::positions::Translation::new(0, [], [moved]);
+    each(&mut swap.topics[0].partitions, [translation], |it, new| it.translation = new.encode());
+    swap
 }
 
 fn nodes(_: &Inputs) -> Vec<Case> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::staging::{Staging, SwapPartition, is_fenced};
 use mirror::positions::Translation;
 use mirror::staging::{RecordDigest, SEAL_LEASE, STAGING_LEASE, SwapObstacle};
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 
 use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};
 use crate::harness::mirroring::clients::Producer;
-use crate::harness::mirroring::operator::MIRROR;
+use crate::harness::mirroring::operator::{MIRROR, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair;
 use crate::harness::mirroring::site::{Site, TOPIC, batches};
 use crate::harness::seeds::seeds;
@@ -45,6 +46,7 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
             assert_eq!((log.start, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
+            assert_eq!(log.replica_bytes, log.bytes * pair.standby.replicas(0).len() as u64);
 
             let swap = async |seal, highest_start, end, last| {
                 let required = SwapPartition {
@@ -113,6 +115,7 @@ fn client_cannot_vouch_for_the_staging_replicas() {
 }
 
 #[test]
+#[ignore = "long: simulates twelve minutes"]
 fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
     pair::run(1, async |pair| {
         fail_over(pair).await;
@@ -130,12 +133,70 @@ fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
             staging.renew().await.unwrap();
         }
         assert_eq!(is_sealed(), Some(true));
-        sleep(SEAL_LEASE + SETTLING).await;
+        sleep(SEAL_LEASE / 2).await;
+        Staging::new(&admin, MIRROR, RUN_ID + 1).renew().await.unwrap_err();
+        sleep(SEAL_LEASE / 2 + SETTLING).await;
         assert_eq!(is_sealed(), Some(false));
         sleep(STAGING_LEASE.saturating_sub(SEAL_LEASE)).await;
+        assert_eq!(is_sealed(), Some(false), "another run keeps the topics, but not the seal");
+        sleep(SEAL_LEASE / 2).await;
         assert_eq!(is_sealed(), None);
         assert!(is_fenced(&staging.describe(&[TOPIC.to_owned()], false).await.unwrap_err()));
         Producer::default().write(standby, 0, &[1_001]).await;
         assert_eq!(standby.records(0).await.len(), 7);
+    });
+}
+
+#[test]
+fn last_start_of_a_failback_does_not_undo_a_failover() {
+    pair::run(1, async |pair| {
+        let admin = MirrorAdmin::new(pair.standby.client.clone());
+        let topics = TopicSelector::names(vec![TOPIC.to_owned()]);
+        let request = TopicRequest::new(MIRROR, &topics);
+        assert_eq!(admin.start_unless_stopped(&request).await.unwrap()[0].code, 0);
+        fail_over(pair).await;
+        assert!(is_fenced(&admin.start_unless_stopped(&request).await.unwrap_err()));
+        Producer::default().write(&pair.standby, 0, &[1_001]).await;
+    });
+}
+
+#[test]
+fn staging_topic_is_dropped_once_its_disk_refuses_the_records_of_clients() {
+    pair::run(1, async |pair| {
+        fail_over(pair).await;
+        stage(&pair.standby, 5, 0).await;
+        let node = pair.standby.leader(0).await.0;
+        let admin = MirrorAdmin::new(pair.standby.client.clone());
+        let describe_with_free = async |megabytes: u64| {
+            pair.standby.cluster.disk(node).set_free_bytes(megabytes << 20);
+            sleep(SETTLING * 3).await;
+            Staging::new(&admin, MIRROR, RUN_ID).describe(&[TOPIC.to_owned()], false).await
+        };
+        let logs = describe_with_free(80).await.unwrap();
+        assert_eq!(logs[&TopicPartition::new(TOPIC, 0)].full_brokers, [node]);
+        assert!(is_fenced(&describe_with_free(50).await.unwrap_err()));
+    });
+}
+
+#[test]
+fn long_outage_alone_does_not_count_as_missed_tombstones() {
+    pair::run(1, async |pair| {
+        for (key, value) in [("cleanup.policy", "compact"), ("delete.retention.ms", "10000")] {
+            pair.source.set(TOPIC_RESOURCE, TOPIC, key, value).await;
+        }
+        sleep(SETTLING).await;
+        fail_over(pair).await;
+        sleep(SETTLING * 3).await;
+        stage(&pair.standby, 5, 0).await;
+        sleep(SETTLING).await;
+        let image = pair.standby.brokers()[0].host.image();
+        let topic = image.staged_topic(TOPIC).unwrap();
+        let [live, staged] =
+            [topic.live, topic.staged].map(|it| &it.partitions[&PartitionIndex(0)].history);
+        assert!(
+            live.fetched_at.0 > 0 && staged.fetched_at > live.stopped_at,
+            "{live:?} {staged:?}"
+        );
+        assert!(!staged.may_lack_tombstones);
     });
 }

@@ -60,7 +60,13 @@ fn unknown_log(topic: &str, partition_index: i32) -> DescribedLog {
 }
 
 fn summarize(inspection: &Inspection<'_>, replicas_min: usize) -> DescribedLog {
-    let unknown = unknown_log(&inspection.topic.live.name, inspection.query.partition_index);
+    let full = inspection.logs.keys().filter(|id| inspection.staged.has_full_disk(**id));
+    let unknown = DescribedLog {
+        replica_bytes: inspection.logs.values().map(|log| log.size_bytes).sum(),
+        seeding_replicas: inspection.logs.values().map(|log| i32::from(log.is_seeding)).sum(),
+        full_brokers: full.map(|id| id.0).collect(),
+        ..unknown_log(&inspection.topic.live.name, inspection.query.partition_index)
+    };
     let leaders = inspection.staged.leader.and_then(|leader| inspection.logs.get(&leader));
     let Some(leaders) = leaders else { return unknown };
     let logs = inspection.current_logs();
@@ -73,7 +79,9 @@ fn summarize(inspection: &Inspection<'_>, replicas_min: usize) -> DescribedLog {
         start_offset: leaders.start_offset,
         stable_end: leaders.stable_end,
         synced_end: synced_ends.into_iter().nth_back(replicas_min.saturating_sub(1)).unwrap_or(-1),
+        high_watermark: leaders.high_watermark,
         size_bytes: leaders.size_bytes,
+        retained_from: leaders.retained_from,
         lagging_replicas: i32::try_from(inspection.count_lagging(&ready)).unwrap_or(i32::MAX),
         has_enough_replicas: ready.len() >= replicas_min,
         ..unknown

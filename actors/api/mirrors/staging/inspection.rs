@@ -14,7 +14,7 @@ use crate::host::Host;
 use crate::host::peers::Plane;
 use crate::partition::min_isr::MinIsr;
 
-/// Shorter than a client waits for one attempt. A sync that takes longer goes on meanwhile.
+/// Shorter than a client waits for one attempt.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A staging partition, and what its replicas have reported.
@@ -69,11 +69,13 @@ impl<'a> Inspection<'a> {
     }
 }
 
-/// Fills in the logs of the in-sync replicas that respond.
+/// Fills in the logs of the replicas that respond. Only those in the ISR are worth a sync.
 pub(super) async fn inspect(host: &Host, inspections: &mut [Inspection<'_>], sync: bool) {
     let mut places: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (place, inspection) in inspections.iter().enumerate() {
-        for broker in &inspection.staged.isr {
+    let image = host.image();
+    for (place, Inspection { staged, .. }) in inspections.iter().enumerate() {
+        let brokers = if sync { &staged.isr } else { &staged.replicas };
+        for broker in brokers.iter().filter(|id| image.cluster.is_active(**id)) {
             places.entry(*broker).or_default().push(place);
         }
     }

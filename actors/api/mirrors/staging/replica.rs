@@ -1,6 +1,7 @@
 //! InspectStagingLogs: a broker reports its own staging replicas, as leader or follower.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use mirror::MirroringState;
@@ -12,6 +13,7 @@ use protocol::messages::inspect_staging_logs_response::InspectedLog;
 use protocol::messages::{InspectStagingLogsRequest, InspectStagingLogsResponse};
 use raft::MetadataImage;
 use storage::ReadView;
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::IMAGE_WAIT;
@@ -23,6 +25,10 @@ use crate::runtime::runtimes::run_blocking;
 
 /// The logs that are inspected at a time. Each holds its last batch in memory.
 const CONCURRENCY: usize = 16;
+
+/// How long a response waits for syncs. The rest go on meanwhile, and a later request finds them
+/// done, so that no number of logs is too large.
+const SYNC_WAIT: Duration = Duration::from_secs(4);
 
 /// Handles an InspectStagingLogs request.
 pub async fn inspect(
@@ -49,7 +55,8 @@ pub async fn inspect(
         members
             .filter_map(|member| broker.mirrors.get(&member.mirror))
             .for_each(|mirror| mirror.probe_soon());
-        let logs = stream::iter(queries).map(|query| inspect_replica(broker, query, sync));
+        let sync_until = sync.then(|| Instant::now() + SYNC_WAIT);
+        let logs = stream::iter(queries).map(|query| inspect_replica(broker, query, sync_until));
         response.logs = logs.buffered(CONCURRENCY).collect().await;
     }
     response
@@ -74,7 +81,11 @@ async fn needed_bytes(broker: &Broker, query: &LogQuery) -> Option<u64> {
     Some(unshared.min(size(query.live_id).saturating_sub(size(query.staging_id))))
 }
 
-async fn inspect_replica(broker: &Broker, query: LogQuery, sync: bool) -> InspectedLog {
+async fn inspect_replica(
+    broker: &Broker,
+    query: LogQuery,
+    sync_until: Option<Instant>,
+) -> InspectedLog {
     let mut log = InspectedLog { state: MirroringState::Unknown.as_i8(), ..Default::default() };
     if let Some(live) = view_of(broker, query.live_id, &query) {
         let divergence = Offset(query.divergence.max(0));
@@ -83,7 +94,7 @@ async fn inspect_replica(broker: &Broker, query: LogQuery, sync: bool) -> Inspec
         let unknown = if divergence < live.log_end() { 0 } else { i32::MAX };
         let first = live.epoch_at(divergence).filter(|_| divergence < live.log_end());
         log.first_discarded_epoch = first.map_or(unknown, |epoch| epoch.0);
-        if sync {
+        if sync_until.is_some() {
             let live = MirrorLog::new(&broker.host, live);
             let first = run_blocking(move || live.first_to_keep().ok()).await;
             log.retained_from = first.ok().flatten().map_or(0, |offset| offset.0);
@@ -91,8 +102,13 @@ async fn inspect_replica(broker: &Broker, query: LogQuery, sync: bool) -> Inspec
     }
     // The state is read before the log. A truncation that begins later raises the leader epoch.
     let id = partition_of(query.staging_id, &query);
-    let leader = broker.host.image().topics.partition(id).and_then(|partition| partition.leader);
-    if leader == Some(broker.host.node_id())
+    let (image, me) = (broker.host.image(), broker.host.node_id());
+    let Some(partition) = image.topics.partition(id) else { return log };
+    let view = view_of(broker, query.staging_id, &query);
+    log.is_seeding = view.is_none() && partition.fault_of(me).is_none();
+    // A follower that copies its log again makes progress before it is intact.
+    log.size_bytes = view.map_or(0, |view| view.size_in_bytes().cast_signed());
+    if partition.leader == Some(me)
         && let Some(handle) = broker.partitions.get(&id)
         && let Some(report) = leader_report(&handle).await
     {
@@ -100,21 +116,29 @@ async fn inspect_replica(broker: &Broker, query: LogQuery, sync: bool) -> Inspec
         log.is_settled = report.is_settled;
         log.problem = report.row.and_then(|row| row.reason).map(|problem| problem.encode());
     }
-    with_log_facts(broker, &query, sync, log.clone()).await.unwrap_or(log)
+    with_log_facts(broker, &query, sync_until, log.clone()).await.unwrap_or(log)
 }
 
 /// Returns `None` if the staging replica has no intact log.
 async fn with_log_facts(
     broker: &Broker,
     query: &LogQuery,
-    sync: bool,
+    sync_until: Option<Instant>,
     log: InspectedLog,
 ) -> Option<InspectedLog> {
     let handle = broker.partitions.get(&partition_of(query.staging_id, query))?;
     let view = handle.shared().view()?;
     let expected = RecordDigest { offset: Offset(query.last_offset), hash: query.last_digest };
     let end = (query.last_offset >= 0).then_some(Offset(query.last_offset.saturating_add(1)));
-    let facts = handle.shared().inspect_log(&broker.host, sync, end).await.ok()?;
+    let sync_end = if query.sync_end < 0 { view.log_end() } else { Offset(query.sync_end) };
+    let inspect = |sync_end| handle.shared().inspect_log(&broker.host, sync_end, end);
+    let facts = if let Some(deadline) = sync_until
+        && let Ok(facts) = timeout_at(deadline, inspect(Some(sync_end))).await
+    {
+        facts.ok()?
+    } else {
+        inspect(None).await.ok()?
+    };
     let found = match facts.last_batch.zip(end) {
         Some((batch, end)) => {
             run_blocking(move || RecordDigest::last_below(&batch, end)).await.ok()?
@@ -132,6 +156,7 @@ async fn with_log_facts(
         stable_end: facts.stable_end.0,
         synced_end: facts.synced_end.map_or(-1, |end| end.0),
         size_bytes: facts.bytes.cast_signed(),
+        high_watermark: view.high_watermark().0,
         has_other_records: found != Some(expected) && !is_deleted && !is_compacted,
         ..log
     })

@@ -132,7 +132,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 29] = [
+const OUR_FIELDS: [(&str, &str); 30] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -148,6 +148,7 @@ const OUR_FIELDS: [(&str, &str); 29] = [
     ("InitializeShareGroupStateRequest", "IsCopy"),
     ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
+    ("OffsetCommitRequest", "IsRaised"),
     ("OffsetCommitRequest", "MissingMs"),
     ("OffsetFetchRequest", "IncludeOrigins"),
     ("OffsetFetchResponse", "Origin"),
