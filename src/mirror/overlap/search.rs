@@ -11,12 +11,15 @@ use super::Overlap;
 const STEP: i64 = 16;
 
 /// A search among the offsets that two logs have in a leader epoch of the same number. It compares
-/// the last records first, and bisects the offsets only if those differ.
+/// the last records first, and bisects the offsets only if those differ or have been removed.
 #[derive(Clone, Debug)]
 pub struct Search {
     /// The offsets that are still in question.
     offsets: Range<Offset>,
     next_probe: Offset,
+    is_bisecting: bool,
+    /// The end of the last records that were found to be the same.
+    common_end: Option<Offset>,
     conclusion: Conclusion,
 }
 
@@ -57,32 +60,43 @@ impl Search {
     #[must_use]
     pub fn new(offsets: Range<Offset>) -> Search {
         let next_probe = Offset(offsets.end.0.saturating_sub(1));
-        Search { offsets, next_probe, conclusion: Conclusion::Same }
+        Search {
+            offsets,
+            next_probe,
+            is_bisecting: false,
+            common_end: None,
+            conclusion: Conclusion::Same,
+        }
     }
 
     /// The next probe; `None` once the conclusion is final.
     #[must_use]
     pub fn probe(&self) -> Option<Probe> {
         let from = self.next_probe;
-        let start = if self.has_found_difference() { from } else { self.offsets.start };
+        let start = if self.is_bisecting { from } else { self.offsets.start };
         (!self.offsets.is_empty()).then_some(Probe { from, offsets: start..self.offsets.end })
     }
 
     /// Takes the result of the probe; `None` if its offset is outside the other log.
     pub fn record(&mut self, sample: Option<Sample>) {
-        if self.has_found_difference() {
+        if self.is_bisecting {
             return self.bisect(sample);
         }
         let Range { start, end } = self.offsets;
-        match sample.map(|sample| sample.overlap) {
-            None => (self.conclusion, self.offsets) = (Conclusion::Deleted, end..end),
+        match sample.as_ref().map(|sample| sample.overlap) {
+            // After a step back, later records have yet to be compared.
+            None | Some(Overlap::Same) => {
+                (self.conclusion, self.is_bisecting) = (Conclusion::Deleted, true);
+                self.bisect(sample);
+            }
             Some(Overlap::Nothing) if self.next_probe > start => {
                 let distance = end.since(self.next_probe).saturating_mul(STEP);
                 self.next_probe = start.max(Offset(end.0.saturating_sub(distance)));
             }
-            Some(Overlap::Same | Overlap::Nothing) => self.offsets = end..end,
+            Some(Overlap::Nothing) => self.offsets = end..end,
             Some(Overlap::Different) => {
                 self.conclusion = Conclusion::Different { common_end: None };
+                self.is_bisecting = true;
                 // This probe settles the usual case: two epochs that only share their number.
                 self.next_probe = start;
             }
@@ -105,13 +119,19 @@ impl Search {
         let probe = self.next_probe;
         let batch = sample.as_ref().and_then(|sample| sample.first_batch.clone());
         let batch = batch.filter(|batch| batch.contains(&probe)).unwrap_or(probe..probe.next());
-        match sample.map(|sample| sample.overlap) {
+        let overlap = sample.map(|sample| sample.overlap);
+        match overlap {
             None => self.offsets.start = batch.end,
             Some(Overlap::Same) => {
                 self.offsets.start = batch.end.min(self.offsets.end);
-                self.conclusion = Conclusion::Different { common_end: Some(self.offsets.start) };
+                self.common_end = Some(self.offsets.start);
             }
             Some(Overlap::Different | Overlap::Nothing) => self.offsets.end = batch.start,
+        }
+        if self.has_found_difference() || overlap == Some(Overlap::Different) {
+            self.conclusion = Conclusion::Different { common_end: self.common_end };
+        } else if self.common_end.is_some() {
+            self.conclusion = Conclusion::Same;
         }
         self.next_probe = Offset(self.offsets.start.0.midpoint(self.offsets.end.0));
     }
@@ -148,6 +168,32 @@ mod tests {
             let common_end = (common > 0).then_some(Offset(common * 1_000));
             assert_eq!(conclusion, Conclusion::Different { common_end });
             assert!(probes <= 6, "{probes} probes for {common} common batches");
+        }
+    }
+
+    #[test]
+    fn search_agrees_with_a_linear_comparison_whatever_compaction_has_removed() {
+        for (kept, divergence) in
+            (0..1 << 10).flat_map(|kept| (0..=10).map(move |at| (kept, 4 * at)))
+        {
+            let shared = Vec::from_iter(
+                (0..10_i64).filter(|bit| kept & (1 << bit) != 0).map(|bit| 4 * bit + 3),
+            );
+            let mut search = Search::new(Offset(0)..Offset(40));
+            while let Some(Probe { from, offsets }) = search.probe() {
+                let overlap = match shared.iter().find(|at| (from.0..offsets.end.0).contains(*at))
+                {
+                    Some(at) if *at < divergence => Overlap::Same,
+                    Some(_) => Overlap::Different,
+                    None => Overlap::Nothing,
+                };
+                search.record(Some(Sample { overlap, first_batch: None }));
+            }
+            let common_end = shared.iter().rfind(|at| **at < divergence).map(|at| Offset(at + 1));
+            let differs = shared.last().is_some_and(|at| *at >= divergence);
+            let expected =
+                if differs { Conclusion::Different { common_end } } else { Conclusion::Same };
+            assert_eq!(search.conclusion(), expected, "{shared:?}, divergence {divergence}");
         }
     }
 

@@ -9,21 +9,28 @@
 pub(super) mod known_offsets;
 pub(super) mod mapping;
 pub(super) mod requests;
+pub(super) mod rewind;
 pub(super) mod store;
 
 use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 
 use protocol::batch::BatchHeader;
-use protocol::ids::Sequence;
+use protocol::ids::{ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use self::known_offsets::KnownOffsets;
+use self::rewind::{Fingerprint, HandBack};
 use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
 const FILLERS_FREE: i64 = 10_000;
 /// The number of further fillers that it allows for each backfilled record.
 const FILLERS_PER_RECORD: i64 = 4;
+/// The producer ids of backfills lie between this and its double. Kafka counts from 0, and
+/// Heliograph begins above them.
+const PRODUCER_IDS_START: i64 = 1 << 39;
 /// Sequences wrap around at this number.
 pub const SEQUENCES: i64 = 1 << 31;
 
@@ -66,13 +73,26 @@ pub struct Verified {
 /// The producer ids with which a partition is written at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIds {
+    /// Earlier records may have any id between `fillers` and this one.
     pub records: i64,
     pub fillers: i64,
 }
 
+impl ProducerIds {
+    /// Derives ids that no other producer has from one that the source has `issued`. That one
+    /// would not do, because a source that is restored from a snapshot issues it again.
+    pub fn derive(issued: ProducerId, now: TimestampMs) -> ProducerIds {
+        let mut hasher = DefaultHasher::new();
+        (issued.0, now.0).hash(&mut hasher);
+        let random = hasher.finish().cast_signed().rem_euclid(PRODUCER_IDS_START / 2);
+        let fillers = PRODUCER_IDS_START + random;
+        ProducerIds { records: fillers + 1, fillers }
+    }
+}
+
 /// The offsets of this cluster that a stored checkpoint counts as backfilled; `None` if it is
 /// invalid.
-pub fn backfilled_offsets(stored: &str) -> Option<std::ops::Range<i64>> {
+pub fn backfilled_offsets(stored: &str) -> Option<Range<i64>> {
     let checkpoint: Checkpoint = serde_json::from_str(stored).ok()?;
     Some(checkpoint.start..checkpoint.next.max(checkpoint.start))
 }
@@ -89,13 +109,26 @@ impl Unconfirmed {
 }
 
 /// Records that both clusters have stored, because their producer retried a write. They are
-/// consecutive in both logs.
+/// consecutive in both logs. They are stored as an array, because a checkpoint has a size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[i64; 3]", into = "[i64; 3]")]
 pub struct Retried {
     /// The offset of the first one here.
     pub offset: i64,
     pub source_offset: i64,
     pub count: i64,
+}
+
+impl From<[i64; 3]> for Retried {
+    fn from([offset, source_offset, count]: [i64; 3]) -> Retried {
+        Retried { offset, source_offset, count }
+    }
+}
+
+impl From<Retried> for [i64; 3] {
+    fn from(run: Retried) -> [i64; 3] {
+        [run.offset, run.source_offset, run.count]
+    }
 }
 
 /// The progress of one partition.
@@ -126,6 +159,8 @@ pub struct Checkpoint {
     pub after_last_at_destination: i64,
     /// The source's end before the first run wrote anything.
     pub origin: i64,
+    /// A wall time at which the source had nothing from `origin` on.
+    pub began_ms: i64,
     /// The offset after the last backfilled record at the source; `origin` before the first.
     pub after_last: i64,
     /// Whatever the source has below this offset was backfilled or exported, or is invisible.
@@ -138,6 +173,12 @@ pub struct Checkpoint {
     /// The source's end when records of its own were last exported; 0 if it never had any.
     pub exported_end: i64,
     pub verified: Option<Verified>,
+    /// The source's log when it was last compared or verified.
+    pub last_seen: Fingerprint,
+    /// The source's log when the backfill began, or when records of its own were last exported.
+    pub baseline: Option<Fingerprint>,
+    /// Set if the topic was finished, and has been taken up again after a loss.
+    pub hand_back: Option<HandBack>,
     pub known_offsets: KnownOffsets,
     /// The offsets of the records that may be in flight, as half-open ranges. These are pairs
     /// because the JSON of a `Range` is much longer, and a stored checkpoint has a size limit.
@@ -161,6 +202,23 @@ impl Checkpoint {
         }
     }
 
+    /// Whether it has not been stored since the two logs were compared.
+    pub fn is_new(&self) -> bool {
+        self.producer_ids.is_none()
+    }
+
+    /// Continues with a producer id for which the source remembers no sequence.
+    pub fn renew_producer_id(&mut self) {
+        if let Some(ids) = &mut self.producer_ids {
+            ids.records += 1;
+        }
+    }
+
+    /// The offsets at which the source has the retried records.
+    pub fn retried_at_source(&self) -> Vec<Range<i64>> {
+        self.retried.iter().map(|run| run.source_offset..run.source_offset + run.count).collect()
+    }
+
     /// Makes a new checkpoint begin with the stranded record at this offset.
     pub fn begin_with_stranded(&mut self, offset: i64) {
         self.first_stranded = Some(offset);
@@ -181,7 +239,9 @@ impl Checkpoint {
     /// Whether every position means the same on both clusters. That includes the log's end, where
     /// an application waits for its next record.
     pub fn has_equal_offsets(&self) -> bool {
-        self.shift.is_none() && self.next == self.source_end
+        self.shift.is_none()
+            && self.next == self.source_end
+            && self.retried.iter().all(|run| run.offset == run.source_offset)
     }
 
     /// The sequence of the record that follows the unconfirmed ones.
@@ -234,9 +294,10 @@ impl Checkpoint {
         }
     }
 
-    /// Whether a batch at the source has the producer id of the backfilled records.
+    /// Whether a batch at the source has a producer id of the backfilled records.
     pub fn is_backfilled(&self, batch: &BatchHeader) -> bool {
-        self.producer_ids.is_some_and(|ids| ids.records == batch.producer_id.0)
+        self.producer_ids
+            .is_some_and(|ids| (ids.fillers + 1..=ids.records).contains(&batch.producer_id.0))
     }
 
     /// Advances past a batch at the source if it was planned, and returns whether it was.
@@ -329,7 +390,7 @@ mod tests {
 
     fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
         let mut checkpoint = Checkpoint::new(10, origin);
-        checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 8 });
+        checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
         checkpoint.source_end = origin;
         checkpoint.plan(offsets.iter().copied());
         checkpoint
@@ -379,6 +440,20 @@ mod tests {
         assert_eq!([5, 10].map(|offset| checkpoint.translate(offset)), [Some(5), Some(12)]);
         assert!(checkpoint.confirm(&batch(12, 1, 4)));
         assert_eq!((checkpoint.next, checkpoint.stranded_records, checkpoint.records), (13, 3, 5));
+    }
+
+    #[test]
+    fn source_that_issues_a_producer_id_again_does_not_repeat_ours() {
+        let [first, second] = [1, 2].map(|ms| ProducerIds::derive(ProducerId(7), TimestampMs(ms)));
+        assert_ne!(first, second);
+        let mut checkpoint = Checkpoint { producer_ids: Some(first), ..Checkpoint::default() };
+        checkpoint.renew_producer_id();
+        let is_backfilled = |id| {
+            checkpoint
+                .is_backfilled(&BatchHeader { producer_id: ProducerId(id), ..batch(0, 0, 1) })
+        };
+        let ids = [7, first.fillers, first.records, first.records + 1];
+        assert_eq!(ids.map(is_backfilled), [false, false, true, true]);
     }
 
     #[test]

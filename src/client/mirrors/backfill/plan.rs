@@ -1,45 +1,49 @@
-//! Compares the two clusters before anything is backfilled, and changes neither of them.
+//! Compares the two clusters before anything is backfilled, and again after a loss at the source.
+//! It changes neither of them, except that a real run aborts the source's hanging transactions.
 
+mod divergence;
 pub(super) mod exports;
+pub(super) mod outcomes;
+pub(super) mod retried;
 pub(super) mod scan;
 pub(super) mod stranded;
+pub(super) mod transactions;
 pub(crate) mod unmirrored;
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use protocol::ids::TopicPartition;
-use tokio::time::Instant;
 
+use self::retried::RetrySearch;
 use self::scan::SourceScan;
 use self::stranded::SpanningTransactions;
+use self::transactions::{Settlement, SourceEnds};
 use super::Backfill;
 use super::checkpoint::Checkpoint;
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::event::{Event, Stage};
+use super::event::Stage;
+use super::losses;
 use super::topics;
-use super::topics::log_offsets::log_offsets;
 use super::topics::partition::Partition;
 use super::{Blocker, Permission};
-use crate::admin::offsets::{OffsetSpec, Offsets};
+use crate::admin::offsets::Offsets;
 use crate::admin::topics::{ALTER, WRITE};
+use crate::admin::transactions::OpenTransaction;
+use crate::mirrors::export::lost::LostRecords;
+use crate::mirrors::export::sink::{Discard, OpenSink};
 use crate::topic::Isolation;
 
-/// Polling interval while a transaction is open at the source.
-const TRANSACTION_PAUSE: Duration = Duration::from_millis(500);
-/// Interval between the events that report this wait.
-const NOTICE_PERIOD: Duration = Duration::from_secs(15);
-
 /// What a run has to export, where it then begins to backfill, and what stands in its way.
+#[derive(Default)]
 pub struct Plan {
     /// The offsets up to which the source's logs were read.
     pub source_ends: Offsets,
     pub records_to_export: u64,
     /// A partition of the source in which a transaction is still open.
     pub open_transaction: Option<TopicPartition>,
-    missing_permissions: Vec<Blocker>,
-    staying_topics: Option<Blocker>,
+    hanging: Vec<OpenTransaction>,
+    blockers: Vec<Blocker>,
     /// For each partition in order, its checkpoint once the records are exported.
     checkpoints: Vec<Checkpoint>,
 }
@@ -47,8 +51,7 @@ pub struct Plan {
 impl Plan {
     /// The reasons why the plan may not be executed.
     pub fn refusals(&self) -> Vec<Blocker> {
-        let mut refusals = self.missing_permissions.clone();
-        refusals.extend(self.staying_topics.clone());
+        let mut refusals = self.blockers.clone();
         refusals.extend(self.open_transaction.iter().map(|id| Blocker::OpenTransaction {
             topic: id.topic.to_string(),
             partition: id.partition.0,
@@ -64,86 +67,87 @@ impl Plan {
     }
 }
 
-/// Where the source's logs end.
-pub struct SourceEnds {
-    /// A partition that the source does not have yet ends at 0.
-    pub offsets: Offsets,
-    /// The last stable offsets of the partitions that the source has.
-    stable: Offsets,
-    /// A partition in which a transaction is still open.
-    pub open_transaction: Option<TopicPartition>,
-}
-
 impl Backfill<'_> {
-    /// Makes the plan, after waiting up to `timeout` for the source's transactions to end.
-    pub(crate) async fn plan(&mut self, timeout: Duration) -> Result<Plan> {
-        let (ends, missing_permissions) = tokio::join!(
-            Box::pin(self.source_ends(timeout)),
-            Box::pin(self.missing_permissions())
-        );
-        let (ends, missing_permissions) = (ends?, missing_permissions?);
-        Box::pin(self.create_checkpoints(&ends.offsets)).await?;
-        let checkpoints = Box::pin(self.scan_all(&ends)).await?;
-        let staying_topics = Box::pin(self.staying_topics()).await?;
-        Ok(Plan {
-            source_ends: ends.offsets,
-            records_to_export: self.partitions.iter().map(Partition::records_to_export).sum(),
-            open_transaction: ends.open_transaction,
-            missing_permissions,
-            staying_topics,
-            checkpoints,
-        })
+    /// Makes the plan of a real run, after waiting for the source's transactions. Only the
+    /// `confirmed` ones may hang.
+    pub(crate) async fn plan(&mut self, confirmed: &[OpenTransaction]) -> Result<Plan> {
+        let settlement = Box::pin(self.wait_for_transactions(confirmed)).await?;
+        Box::pin(self.plan_after(settlement)).await
     }
 
-    /// Queries the source's ends until no transaction is open there, or `timeout` has passed.
-    pub(crate) async fn source_ends(&self, timeout: Duration) -> Result<SourceEnds> {
-        let ids = self.ids_at_source();
-        let latest = |isolation| log_offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
-        let began = Instant::now();
-        let mut next_notice = Duration::ZERO;
-        loop {
-            let mut offsets = latest(Isolation::Uncommitted).await.map_err(Error::at_source)?;
-            let stable = latest(Isolation::Committed).await.map_err(Error::at_source)?;
-            let open_transaction = ids.iter().find(|id| stable[id] < offsets[id]);
-            let Some(awaited) = open_transaction.filter(|_| began.elapsed() < timeout) else {
-                for partition in &self.partitions {
-                    offsets.entry(partition.id.clone()).or_insert(0);
-                }
-                return Ok(SourceEnds {
-                    offsets,
-                    stable,
-                    open_transaction: open_transaction.cloned(),
-                });
-            };
-            if began.elapsed() >= next_notice {
-                self.events.send(Event::WaitingForTransaction {
-                    partition: awaited,
-                    waited: next_notice,
-                });
-                next_notice += NOTICE_PERIOD;
-            }
-            tokio::time::sleep(TRANSACTION_PAUSE).await;
+    /// Saves the plan's records, and then aborts its hanging transactions. Returns the plan that
+    /// holds afterwards.
+    pub(crate) async fn export_and_abort(
+        &mut self,
+        plan: Plan,
+        open_sink: OpenSink<'_>,
+    ) -> Result<Plan> {
+        if plan.records_to_export > 0
+            || self.export_hanging(&plan.hanging, &mut Discard).await? > 0
+        {
+            self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
+        }
+        if plan.hanging.is_empty() {
+            return Ok(plan);
+        }
+        Box::pin(self.abort_hanging(&plan.hanging)).await?;
+        let next = self.plan(&[]).await?;
+        match next.records_to_export.saturating_sub(plan.records_to_export) {
+            0 => Ok(next),
+            records => Err(Error::ForeignWriter { records }),
         }
     }
 
-    /// Gives each partition without a stored checkpoint one that starts where its logs diverge.
-    /// Also finds the transactions that span that offset.
-    pub(crate) async fn create_checkpoints(&mut self, source_ends: &Offsets) -> Result<()> {
+    /// Makes the plan of a dry run. Like every plan, it takes hanging transactions for aborted.
+    pub(crate) async fn plan_dry_run(&mut self) -> Result<Plan> {
+        let settlement = Box::pin(self.preview_transactions()).await?;
+        Box::pin(self.plan_after(settlement)).await
+    }
+
+    async fn plan_after(&mut self, settlement: Settlement) -> Result<Plan> {
+        let Settlement { ends, hanging, missing_permission } = settlement;
+        let mut blockers = Vec::from_iter(missing_permission);
+        if self.is_finished() {
+            return Ok(Plan { hanging, blockers, ..Plan::default() });
+        }
+        blockers.extend(Box::pin(self.missing_permissions()).await?);
+        let stage = self.events.begin(Stage::ReadingSource);
+        Box::pin(self.compare_logs(&ends.offsets, &hanging)).await?;
+        let scans = self.partitions.iter_mut().map(async |partition| {
+            let scanned = Box::pin(scan_partition(partition, &ends, &hanging)).await;
+            scanned.map_err(|error| error.in_partition(&partition.id))
+        });
+        let scans = concurrently(scans).await?;
+        drop(stage);
+        blockers.extend(Box::pin(self.staying_topics()).await?);
+        blockers.extend(self.overtaken_records());
+        Ok(Plan {
+            records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
+            open_transaction: ends.open_transaction(&hanging),
+            source_ends: ends.offsets,
+            hanging,
+            blockers,
+            checkpoints: scans.into_iter().map(|scan| scan.checkpoint).collect(),
+        })
+    }
+
+    /// Gives each partition a checkpoint that counts only what the source has now. Also finds the
+    /// transactions that span the divergence, and the writes that both clusters have stored.
+    pub(crate) async fn compare_logs(
+        &mut self,
+        source_ends: &Offsets,
+        hanging: &[OpenTransaction],
+    ) -> Result<()> {
         let forwards_transactions = self.forwards_transactions;
         let searches = self.partitions.iter_mut().map(async |partition| {
-            let source_end = source_ends[&partition.id];
-            let found =
-                Box::pin(find_divergence(partition, source_end, forwards_transactions)).await;
-            found.map_err(|error| error.in_partition(&partition.id))
+            let (id, source_end) = (partition.id.clone(), source_ends[&partition.id]);
+            let found = Box::pin(find_divergence(partition, source_end, forwards_transactions));
+            found.await.map_err(|error| error.in_partition(&id))?;
+            let compared = Box::pin(compare_tails(partition, hanging)).await;
+            compared.map_err(|error| error.in_partition(&id))
         });
         concurrently(searches).await?;
         Ok(())
-    }
-
-    async fn scan_all(&mut self, ends: &SourceEnds) -> Result<Vec<Checkpoint>> {
-        let _stage = self.events.begin(Stage::ReadingSource);
-        let scans = self.partitions.iter_mut().map(|partition| scan_partition(partition, ends));
-        concurrently(scans).await
     }
 
     /// Checks the permissions whose lack would otherwise show only in the middle of the run.
@@ -173,42 +177,71 @@ async fn find_divergence(
     source_end: i64,
     forwards_transactions: bool,
 ) -> Result<()> {
-    if !partition.is_stored() {
-        let start = scan::common_end(partition, source_end).await?;
-        partition.checkpoint = Checkpoint::new(start, source_end);
+    // This comes first, so that a later check notices a loss during the comparison.
+    let seen = losses::fingerprint(partition, source_end).await?;
+    if !partition.checkpoint.is_new() {
+        partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
+        if Box::pin(losses::keep_or_rewind(partition, seen)).await? {
+            partition.checkpoint.last_seen = seen;
+            return Ok(());
+        }
     }
+    let start = Box::pin(divergence::find(partition, source_end)).await?;
+    partition.checkpoint.restart(start, seen);
     partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
-    if !partition.is_stored() && partition.spanning.has_deleted_records {
+    if partition.spanning.has_deleted_records {
         // Their number is unknown.
         partition.checkpoint.expired = 1;
     }
     Ok(())
 }
 
-/// Finds a partition's stranded records, counts its records to export, and returns its checkpoint
-/// for after the export.
-async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<Checkpoint> {
-    let source_end = ends.offsets[&partition.id];
-    let scanned = scan::scan_source(partition, source_end).await;
-    let SourceScan { mut checkpoint, foreign_records, newest_foreign_ms } =
-        scanned.map_err(|error| error.in_partition(&partition.id))?;
-    // An interrupted run has not verified its last batches.
-    if partition.checkpoint.records > 0 {
-        scan::verify(partition).await.map_err(|error| error.in_partition(&partition.id))?;
+/// Compares what the source had beyond the divergence before the backfill with the log here.
+async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
+    let (topic, index) = (Rc::clone(&partition.topic), partition.index());
+    let tail = partition.checkpoint.start..partition.checkpoint.origin;
+    partition.retries = RetrySearch::new(tail.start, &topic);
+    partition.disagreements.clear();
+    if tail.is_empty() && !hanging.iter().any(|open| open.partition == partition.id) {
+        return Ok(());
     }
+    let retries = &mut partition.retries;
+    let reading =
+        LostRecords::find(&topic.source, index, tail, |batch| retries.add_original(batch));
+    let at_source = Box::pin(reading).await?;
+    partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
+    let end = topic.destination.end(index, Isolation::Uncommitted).await?;
+    Box::pin(retried::search(partition, end, &topic.destination.read_slot())).await
+}
+
+/// Finds a partition's stranded records, and counts its records to export. The result has its
+/// checkpoint for after the export.
+async fn scan_partition(
+    partition: &mut Partition,
+    ends: &SourceEnds,
+    hanging: &[OpenTransaction],
+) -> Result<SourceScan> {
+    let source_end = ends.offsets[&partition.id];
+    let mut scan = scan::scan_source(partition, source_end, hanging).await?;
+    let checkpoint = &mut scan.checkpoint;
+    let from = if checkpoint.is_new() { 0 } else { partition.checkpoint.next };
     let stable_end = ends.stable.get(&partition.id).copied().unwrap_or(0);
-    let stranded = Box::pin(stranded::find(partition, stable_end)).await;
-    let stranded = stranded.map_err(|error| error.in_partition(&partition.id))?;
-    if let Some(&first) = stranded.first().filter(|_| !partition.is_stored()) {
+    let stranded = Box::pin(stranded::find(partition, from, stable_end)).await?;
+    if let Some(&first) = stranded.first().filter(|_| checkpoint.is_new()) {
         checkpoint.begin_with_stranded(first);
     }
-    partition.totals.stranded = stranded.range(checkpoint.next..).count();
+    // A later plan of the same run does not see what has been saved or copied since.
+    let totals = &mut partition.totals;
+    totals.stranded = totals.stranded.max(stranded.range(checkpoint.next..).count());
+    totals.only_at_source = totals.only_at_source.max(scan.foreign_records);
+    totals.is_source_in_use |=
+        partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
     partition.stranded = Rc::new(stranded);
-    partition.totals.only_at_source = foreign_records;
-    partition.totals.is_source_in_use =
-        partition.failover.time_ms.is_some_and(|time_ms| newest_foreign_ms > Some(time_ms));
-    if foreign_records > 0 {
+    if scan.foreign_records > 0 {
         checkpoint.exported_end = source_end;
     }
-    Ok(checkpoint)
+    if scan.foreign_records > 0 || checkpoint.baseline.is_none() {
+        checkpoint.baseline = Some(checkpoint.last_seen);
+    }
+    Ok(scan)
 }

@@ -1,8 +1,6 @@
 //! Saves the records that only the source has. Their order is the same in every run, so that a
 //! repeated run can recognize the file of an earlier one.
 
-use std::time::Duration;
-
 use protocol::batch::BatchHeader;
 use protocol::ids::{TimestampMs, TopicPartition};
 
@@ -10,6 +8,7 @@ use super::Plan;
 use super::scan;
 use crate::admin::Admin;
 use crate::admin::offsets::Offsets;
+use crate::admin::transactions::OpenTransaction;
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::Backfill;
 use crate::mirrors::backfill::concurrency::{CONCURRENCY, concurrently};
@@ -53,12 +52,12 @@ pub async fn export_source_records(
 
 impl Backfill<'_> {
     async fn export(mut self, mut sink: Box<dyn Sink>) -> Result<Exported> {
-        let ends = Box::pin(self.source_ends(Duration::ZERO)).await?;
-        Box::pin(self.create_checkpoints(&ends.offsets)).await?;
+        let ends = Box::pin(self.source_ends()).await?;
+        Box::pin(self.compare_logs(&ends.offsets, &[])).await?;
         let mut records = self.export_since_divergence(&ends.offsets, sink.as_mut()).await?;
         records += self.export_added_partitions(sink.as_mut()).await?;
         sink.finish()?;
-        Ok(Exported { records, open_transaction: ends.open_transaction })
+        Ok(Exported { records, open_transaction: ends.open_transaction(&[]) })
     }
 
     async fn export_since_divergence(&self, ends: &Offsets, sink: &mut dyn Sink) -> Result<u64> {
@@ -66,7 +65,8 @@ impl Backfill<'_> {
         for partitions in self.partitions.chunks(CONCURRENCY) {
             let tails = partitions.iter().map(async |partition| {
                 let offsets = partition.checkpoint.start..ends[&partition.id];
-                Ok(Tail::open(&partition.topic.source, partition.index(), offsets).await?)
+                let tail = Tail::open(&partition.topic.source, partition.index(), offsets).await?;
+                Ok(tail.without(partition.checkpoint.retried_at_source()))
             });
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
                 let Partition { checkpoint, spanning, .. } = partition;
@@ -109,10 +109,37 @@ impl Backfill<'_> {
                 .iter()
                 .map(|partition| scan::source_tail(partition, plan.source_ends[&partition.id]));
             for (partition, tail) in partitions.iter().zip(concurrently(tails).await?) {
-                records += scan::scan_tail(partition, tail, sink.as_mut()).await?.foreign_records;
+                records += scan::scan_tail(partition, tail, &plan.hanging, sink.as_mut())
+                    .await?
+                    .foreign_records;
             }
         }
+        records += Box::pin(self.export_hanging(&plan.hanging, sink.as_mut())).await?;
         sink.finish()?;
+        Ok(records)
+    }
+
+    /// Saves the records of hanging transactions, because the marker that the source has lost may
+    /// have been a commit. That is not needed where this cluster knows the outcome.
+    pub(super) async fn export_hanging(
+        &self,
+        hanging: &[OpenTransaction],
+        sink: &mut dyn Sink,
+    ) -> Result<u64> {
+        let mut records = 0;
+        for partition in self.partitions.iter().chain(&self.finished) {
+            let Partition { id, topic, spanning, mirrored_end, .. } = partition;
+            let own = hanging.iter().filter(|transaction| transaction.partition == *id);
+            let Some(first) = own.map(|it| it.first_offset).min() else { continue };
+            let end = topic.source.end(partition.index(), Isolation::Uncommitted).await?;
+            let is_in_doubt = |batch: &BatchHeader| {
+                hanging.iter().any(|transaction| transaction.includes(id, batch))
+                    && !spanning.has_committed(batch)
+                    && !spanning.has_ended_below(batch, *mirrored_end)
+            };
+            let tail = Box::pin(Tail::open(&topic.source, partition.index(), first..end)).await?;
+            records += Box::pin(tail.save(|_, batch| is_in_doubt(batch), sink)).await?;
+        }
         Ok(records)
     }
 }

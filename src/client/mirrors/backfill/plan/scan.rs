@@ -1,15 +1,16 @@
-//! Finds where the two logs of a partition diverge, and what the source has beyond that point.
-//! Nothing here writes to either cluster.
+//! Finds what the source's log has beyond a checkpoint. Nothing here writes to either cluster.
 
 use protocol::batch::{BatchHeader, RecordBatch};
 
-use crate::mirrors::backfill::checkpoint::{Checkpoint, Verified};
+use crate::admin::transactions::OpenTransaction;
+use crate::mirrors::backfill::checkpoint::Checkpoint;
 use crate::mirrors::backfill::error::{Error, Result};
+use crate::mirrors::backfill::losses;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::mirrors::export::lost::LostRecords;
 use crate::mirrors::export::sink::{Discard, Sink};
 use crate::mirrors::export::tail::Tail;
-use crate::topic::{Isolation, LogMark, PartitionReader};
+use crate::topic::{Isolation, PartitionReader};
 
 /// What the source's log holds beyond a checkpoint.
 pub struct SourceScan {
@@ -21,45 +22,10 @@ pub struct SourceScan {
     pub newest_foreign_ms: Option<i64>,
 }
 
-/// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
-/// After a power cut or an unclean election, it may have lost the last of those records.
-pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
-    let topic = &partition.topic;
-    let index = partition.index();
-    let mut end = partition.mirrored_end.min(source_end);
-    let Some(mut epoch) = partition.last_mirrored_epoch else { return Ok(end) };
-    // This cluster may have lost mirrored records too, and have written others in their place.
-    if let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await? {
-        end = end.min(our_end);
-    }
-    // A broker may respond with the epoch -1 if it has no earlier one.
-    while epoch >= 0 && end > 0 {
-        let Some((their_epoch, their_end)) = topic.source.epoch_end(index, epoch).await? else {
-            // Retention deletes the epochs together with their records.
-            if topic.source.start(index).await? >= end {
-                break;
-            }
-            return Err(Error::UnknownEpoch(epoch));
-        };
-        end = end.min(their_end);
-        if their_epoch >= epoch {
-            break;
-        }
-        // The source lacks this epoch, so continue with the latest one that both may have.
-        epoch = their_epoch;
-        if let Some((our_epoch, our_end)) = topic.destination.epoch_end(index, their_epoch).await?
-        {
-            epoch = epoch.min(our_epoch);
-            end = end.min(our_end);
-        }
-    }
-    Ok(end)
-}
-
 /// Advances the checkpoint to the source's end. Fails if another writer has added records there.
 pub async fn reconcile(partition: &mut Partition) -> Result<()> {
     let end = partition.topic.source.end(partition.index(), Isolation::Uncommitted).await?;
-    let scan = Box::pin(scan_source(partition, end)).await?;
+    let scan = Box::pin(scan_source(partition, end, &[])).await?;
     if scan.foreign_records > 0 {
         return Err(Error::ForeignWriter { records: scan.foreign_records });
     }
@@ -69,25 +35,32 @@ pub async fn reconcile(partition: &mut Partition) -> Result<()> {
     Ok(())
 }
 
-/// Reads the source's log from the checkpoint to `end`.
-pub async fn scan_source(partition: &Partition, end: i64) -> Result<SourceScan> {
+/// Reads the source's log from the checkpoint to `end`. The `hanging` transactions count as
+/// aborted.
+pub async fn scan_source(
+    partition: &Partition,
+    end: i64,
+    hanging: &[OpenTransaction],
+) -> Result<SourceScan> {
     let tail = source_tail(partition, end).await?;
-    scan_tail(partition, tail, &mut Discard).await
+    scan_tail(partition, tail, hanging, &mut Discard).await
 }
 
 /// Opens the source's log from the checkpoint to `end`.
 pub async fn source_tail(partition: &Partition, end: i64) -> Result<Tail<'_>> {
-    if end < partition.checkpoint.source_end || !has_verified_records(partition).await? {
+    if end < partition.checkpoint.source_end || !losses::has_verified_epoch(partition).await? {
         return Err(Error::SourceLostRecords);
     }
     let offsets = partition.checkpoint.first_unconfirmed()..end;
-    Ok(Tail::open(&partition.topic.source, partition.index(), offsets).await?)
+    let tail = Tail::open(&partition.topic.source, partition.index(), offsets).await?;
+    Ok(tail.without(partition.checkpoint.retried_at_source()))
 }
 
 /// Reads a tail from [`source_tail`], and writes the records of other writers to `sink`.
 pub async fn scan_tail(
     partition: &Partition,
     tail: Tail<'_>,
+    hanging: &[OpenTransaction],
     sink: &mut dyn Sink,
 ) -> Result<SourceScan> {
     let mut checkpoint = partition.checkpoint.clone();
@@ -99,7 +72,9 @@ pub async fn scan_tail(
         if is_backfilled {
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
-        let is_foreign = !is_backfilled && !partition.spanning.has_committed(batch);
+        let is_foreign = !is_backfilled
+            && !partition.spanning.has_committed(batch)
+            && !hanging.iter().any(|transaction| transaction.includes(&partition.id, batch));
         if is_foreign {
             newest_foreign_ms = newest_foreign_ms.max(Some(batch.max_timestamp.0));
         }
@@ -129,32 +104,7 @@ async fn check_skipped_sequences(partition: &Partition, advanced: &Checkpoint) -
         }
     }
     if offsets_available < advanced.records - partition.checkpoint.records {
-        return Err(Error::SourceLostRecords);
+        return Err(Error::RecordsOutOfOrder);
     }
     Ok(())
-}
-
-/// Whether the source still has the records that were verified, unless retention has deleted them.
-async fn has_verified_records(partition: &Partition) -> Result<bool> {
-    let source = &partition.topic.source;
-    let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
-    let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
-    let mark = LogMark { leader_epoch: source_epoch, end: source_end };
-    Ok(source.has_kept(partition.index(), mark).await?)
-}
-
-/// Finds the last backfilled record in the source's log, and fails if another one is in its place.
-pub async fn verify(partition: &Partition) -> Result<Verified> {
-    let source = &partition.topic.source;
-    let checkpoint = &partition.checkpoint;
-    let source_end = if checkpoint.records > 0 { checkpoint.after_last } else { 0 };
-    let log_start = source.start(partition.index()).await?;
-    let last = (source_end - 1).max(log_start)..source_end;
-    let reader = PartitionReader::new(source, partition.index(), last, Isolation::Uncommitted);
-    let header = reader.with_fetch_bytes(1).next().await?.map(|batch| batch.header);
-    if header.is_some_and(|header| !checkpoint.is_backfilled(&header)) {
-        return Err(Error::SourceLostRecords);
-    }
-    let source_epoch = header.map_or(-1, |header| header.leader_epoch.0);
-    Ok(Verified { end: checkpoint.next, source_end, source_epoch })
 }

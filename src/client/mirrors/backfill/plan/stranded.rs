@@ -75,8 +75,15 @@ impl SpanningTransactions {
             }
     }
 
-    /// A range that includes all such batches that this cluster still has.
-    fn offsets(&self) -> Range<i64> {
+    /// Whether this batch was mirrored, and this cluster has its marker below `end`.
+    pub fn has_ended_below(&self, batch: &BatchHeader, end: i64) -> bool {
+        let Outcomes::Markers(tail) = &self.outcomes else { return false };
+        batch.next_offset().0 <= self.divergence
+            && tail.marker_of(batch).is_some_and(|(offset, _)| offset < end)
+    }
+
+    /// A range that includes all batches of the committed ones that this cluster still has.
+    pub fn offsets(&self) -> Range<i64> {
         match &self.outcomes {
             Outcomes::Markers(tail) => tail.range.start..self.divergence,
             Outcomes::NoneCommitted | Outcomes::CommittedExcept(_) => Range::default(),
@@ -84,11 +91,15 @@ impl SpanningTransactions {
     }
 }
 
-/// The offsets of the stranded records that no run has backfilled. `source_stable_end` is the
+/// The offsets of the stranded records from the offset `from` on. `source_stable_end` is the
 /// source's last stable offset. Only a dry run can have records beyond it, and counts them as
 /// stranded.
-pub async fn find(partition: &Partition, source_stable_end: i64) -> Result<BTreeSet<i64>> {
-    let mut stranded = Box::pin(committed_at_destination(partition)).await?;
+pub async fn find(
+    partition: &Partition,
+    from: i64,
+    source_stable_end: i64,
+) -> Result<BTreeSet<i64>> {
+    let mut stranded = Box::pin(committed_at_destination(partition, from)).await?;
     let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
         return Ok(stranded);
     };
@@ -108,12 +119,10 @@ pub async fn find(partition: &Partition, source_stable_end: i64) -> Result<BTree
     Ok(stranded)
 }
 
-async fn committed_at_destination(partition: &Partition) -> Result<BTreeSet<i64>> {
+async fn committed_at_destination(partition: &Partition, from: i64) -> Result<BTreeSet<i64>> {
     let Partition { topic, spanning, .. } = partition;
     let mut offsets = spanning.offsets();
-    if partition.is_stored() {
-        offsets.start = offsets.start.max(partition.checkpoint.next);
-    }
+    offsets.start = offsets.start.max(from);
     let mut reader = PartitionReader::new(
         &topic.destination,
         partition.index(),

@@ -1,0 +1,202 @@
+//! Takes a checkpoint back to what the source still has after a loss. No I/O.
+
+use mirror::staging::RecordDigest;
+use protocol::batch::RecordBatch;
+use protocol::ids::Offset;
+use serde::{Deserialize, Serialize};
+
+use super::{Checkpoint, Shift};
+
+/// Identifies the source's log below `end` by its last record. A log loses only its end, so if it
+/// still has that record, it has lost no earlier one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    pub end: i64,
+    /// `None` if retention or compaction has removed the record.
+    hash: Option<i64>,
+}
+
+impl Fingerprint {
+    /// `batch` is the one with the offset before `end`.
+    pub fn new(end: i64, batch: Option<&RecordBatch>) -> Fingerprint {
+        let last = batch.and_then(|batch| RecordDigest::last_below(batch, Offset(end)));
+        Fingerprint {
+            end,
+            hash: last.filter(|last| last.offset.0 + 1 == end).map(|last| last.hash),
+        }
+    }
+
+    pub fn last_record(self) -> Option<RecordDigest> {
+        self.hash.map(|hash| RecordDigest { offset: Offset(self.end - 1), hash })
+    }
+
+    /// Whether the two are known to have different records before the same end.
+    pub fn contradicts(self, other: Fingerprint) -> bool {
+        debug_assert_eq!(self.end, other.end);
+        self.hash.zip(other.hash).is_some_and(|(ours, theirs)| ours != theirs)
+    }
+}
+
+/// The first backfilled records, which the source has not lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IntactRecords {
+    pub count: i64,
+    /// The offset after the last of them at the source.
+    pub source_end: i64,
+}
+
+/// What is left of the source's log as it was when the applications were told to use it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandBack {
+    pub intact_end: i64,
+    /// False if at most markers are lost.
+    pub has_lost_records: bool,
+}
+
+impl HandBack {
+    /// Where a group resumes that is at `theirs` at the source, and whose offset here translates
+    /// to `ours`. It keeps its progress and its backlog there, unless they follow lost records.
+    pub fn position(self, ours: i64, theirs: Option<i64>) -> i64 {
+        let theirs = theirs.filter(|offset| !self.has_lost_records || *offset <= self.intact_end);
+        let ours = if self.has_lost_records { ours } else { ours.min(self.intact_end) };
+        theirs.map_or(ours, |theirs| theirs.max(ours))
+    }
+}
+
+impl Checkpoint {
+    fn shorten_hand_back(&mut self, intact_end: i64, has_lost_records: bool) {
+        if let Some(hand_back) = &mut self.hand_back {
+            hand_back.intact_end = hand_back.intact_end.min(intact_end);
+            hand_back.has_lost_records |= has_lost_records;
+        }
+    }
+
+    /// Begins at the divergence `start`, with a source that has no backfilled record.
+    pub fn restart(&mut self, start: i64, source: Fingerprint) {
+        let mut known_offsets = std::mem::take(&mut self.known_offsets);
+        if !self.is_new() {
+            known_offsets.note_loss(start, self.source_end);
+        }
+        self.shorten_hand_back(start, start < self.start);
+        let new = Checkpoint::new(start, source.end);
+        *self = Checkpoint {
+            run: self.run,
+            hand_back: self.hand_back,
+            known_offsets,
+            last_seen: source,
+            ..new
+        };
+    }
+
+    /// Forgets the records behind the `intact` ones. The first of those is at `next` here.
+    pub fn rewind_records(&mut self, intact: IntactRecords, next: i64) {
+        debug_assert!(intact.count <= self.records && next <= self.next, "a rewind skips nothing");
+        self.shorten_hand_back(intact.source_end, intact.count < self.records);
+        self.records = intact.count;
+        self.stranded_records = self.stranded_records.min(intact.count);
+        self.after_last = intact.source_end;
+        self.next = next;
+        self.after_last_at_destination = next.max(self.start);
+        self.planned.clear();
+        if intact.count <= self.equal_records {
+            self.equal_records = intact.count;
+            self.equal_end = self.equal_end.min(self.after_last_at_destination);
+            // The other reasons are found again if they still apply.
+            self.shift.take_if(|shift| !matches!(shift, Shift::Requested | Shift::Stranded));
+        }
+    }
+
+    /// Forgets what the source had behind its last backfilled record and the baseline.
+    pub fn rewind_source_end(&mut self) {
+        let intact_end = self.after_last.max(self.baseline.map_or(0, |baseline| baseline.end));
+        self.known_offsets.note_loss(intact_end, self.source_end);
+        self.shorten_hand_back(intact_end, false);
+        self.source_end = intact_end;
+        self.exported_end = self.exported_end.min(intact_end);
+        self.verified = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::ids::{Sequence, TimestampMs};
+
+    use super::super::{ProducerIds, Unconfirmed};
+    use super::*;
+
+    /// The logs diverge at offset 10. Each pair is a record's offset here and at the source.
+    fn backfilled(records: &[(i64, i64)]) -> Checkpoint {
+        let mut checkpoint = Checkpoint::new(10, 10);
+        checkpoint.producer_ids = Some(ProducerIds { records: 7, fillers: 6 });
+        if let Some(&(first @ ..10, _)) = records.first() {
+            checkpoint.begin_with_stranded(first);
+        }
+        for &(offset, source_offset) in records {
+            checkpoint.plan([offset]);
+            checkpoint.advance(1, source_offset, source_offset + 1);
+        }
+        checkpoint
+    }
+
+    #[test]
+    fn rewound_checkpoint_equals_the_one_before_the_lost_records() {
+        let shifting = [(11, 11), (12, 12), (14, 20), (15, 21)];
+        let stranded = [(4, 10), (7, 11), (12, 12), (13, 13)];
+        for (records, count) in
+            [shifting, stranded].iter().flat_map(|it| [1, 2, 3].map(|n| (it, n)))
+        {
+            let (mut checkpoint, earlier) = (backfilled(records), backfilled(&records[..count]));
+            checkpoint.plan([30]);
+            let intact = IntactRecords { count: earlier.records, source_end: earlier.after_last };
+            checkpoint.rewind_records(intact, earlier.next);
+            checkpoint.rewind_source_end();
+            assert_eq!(std::mem::take(&mut checkpoint.known_offsets).losses(), 1);
+            assert_eq!(checkpoint, earlier);
+        }
+    }
+
+    #[test]
+    fn exported_records_are_scanned_again_only_if_the_baseline_is_lost() {
+        for (baseline, end) in [(Some(Fingerprint::new(15, None)), 15), (None, 12)] {
+            let mut checkpoint = Checkpoint {
+                baseline,
+                exported_end: 15,
+                source_end: 18,
+                ..backfilled(&[(11, 11)])
+            };
+            checkpoint.rewind_source_end();
+            assert_eq!((checkpoint.source_end, checkpoint.exported_end), (end, end));
+        }
+    }
+
+    #[test]
+    fn group_keeps_its_progress_and_backlog_at_the_source_unless_they_follow_a_loss() {
+        let positions = |has_lost_records| {
+            let hand_back = HandBack { intact_end: 20, has_lost_records };
+            [(12, 18), (12, 25), (30, 20), (30, 5)]
+                .map(|(ours, theirs)| hand_back.position(ours, Some(theirs)))
+        };
+        assert_eq!(positions(false), [18, 25, 20, 20]);
+        assert_eq!(positions(true), [18, 12, 30, 30]);
+    }
+
+    #[test]
+    fn restart_numbers_the_records_anew_under_another_producer_id() {
+        let mut checkpoint = backfilled(&[(11, 11)]);
+        checkpoint.restart(5, Fingerprint::new(7, None));
+        assert!(checkpoint.is_new());
+        assert_eq!((checkpoint.next, checkpoint.known_offsets.losses()), (5, 1));
+        assert_eq!(checkpoint.sequence(Unconfirmed::NONE), Sequence(0));
+    }
+
+    #[test]
+    fn other_record_contradicts_a_fingerprint_but_a_removed_one_does_not() {
+        let [one, other] = [b"a", b"b"].map(|value| {
+            let batch = BatchBuilder::new().record(TimestampMs(0), None, Some(&value[..]));
+            Fingerprint::new(1, Some(&batch.build_batch()))
+        });
+        let found = [one, other, Fingerprint::new(1, None)].map(|now| one.contradicts(now));
+        assert_eq!(found, [false, true, false]);
+    }
+}
