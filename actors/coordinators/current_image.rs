@@ -32,6 +32,19 @@ impl MirroredPartitions for CurrentImage {
         self.0.image().topics.partition(id)?.history.change_after(number, group_id, offset)
     }
 
+    fn swap_after_epoch(
+        &self,
+        id: TopicIdPartition,
+        epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> Option<i32> {
+        self.0.image().swap_after_epoch(id, epoch, now)
+    }
+
+    fn recent_swap(&self, id: TopicIdPartition, now: TimestampMs) -> Option<i32> {
+        Some(self.0.image().topics.partition(id)?.history.recent_swap(now)?.number)
+    }
+
     fn is_sealed(&self, topic_id: TopicId) -> bool {
         self.0.image().is_sealed(topic_id)
     }

@@ -30,6 +30,7 @@ impl PartitionState {
             return;
         };
         self.configure_log(&image);
+        self.dispose_of_old_log(&image, registration);
         self.clear_reported_loss(registration);
         self.report_fault();
         let me = self.host.node_id();

@@ -3,8 +3,10 @@
 
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset};
-use raft::{MetadataImage, TopicImage};
-use storage::{Lineage, LogId, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
+use raft::{MetadataImage, PartitionImage, TopicImage};
+use storage::{
+    Lineage, LogId, OldLogFate, ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority,
+};
 use tokio::sync::oneshot;
 
 use super::reads::read_cached_first;
@@ -23,8 +25,6 @@ pub(crate) struct LogFacts {
     pub log_start: Offset,
     /// The end of the last range that the source deleted before it was copied.
     pub gap_end: Option<Offset>,
-    pub log_end: Offset,
-    pub high_watermark: Offset,
     /// The last stable offset.
     pub stable_end: Offset,
     /// Everything below is durable; `None` unless a sync was requested.
@@ -60,7 +60,7 @@ impl PartitionShared {
         Lineage::Swapped { staging, verified_end: partition.history.verified_end }
     }
 
-    /// Describes its log, after making it durable if `sync` is set. With `end`, that includes the
+    /// Describes its log, after making it durable up to `sync_end`. With `end`, that includes the
     /// last batch below this offset.
     ///
     /// # Errors
@@ -68,7 +68,7 @@ impl PartitionShared {
     pub(crate) async fn inspect_log(
         &self,
         host: &Host,
-        sync: bool,
+        sync_end: Option<Offset>,
         end: Option<Offset>,
     ) -> Result<LogFacts, Error> {
         let view = self.view().ok_or(NO_LOG)?;
@@ -76,13 +76,14 @@ impl PartitionShared {
         if serving.role == ServingRole::Offline {
             return Err(NO_LOG);
         }
-        let synced_end = if sync { Some(self.sync_log(host).await?) } else { None };
+        let synced_end = match sync_end {
+            Some(end) => Some(self.sync_log(host, end).await?),
+            None => None,
+        };
         // The bounds come first, so that the batch is read from a log that has reached them.
         let mut facts = LogFacts {
             leader_epoch: serving.leader_epoch,
             stable_end: view.last_stable_offset(),
-            high_watermark: view.high_watermark(),
-            log_end: view.log_end(),
             gap_end: view.gaps().last().map(|gap| gap.end),
             log_start: view.log_start(),
             synced_end,
@@ -100,9 +101,13 @@ impl PartitionShared {
         Ok(facts)
     }
 
-    async fn sync_log(&self, host: &Host) -> Result<Offset, Error> {
+    async fn sync_log(&self, host: &Host, end: Offset) -> Result<Offset, Error> {
         let (sender, receiver) = oneshot::channel();
-        host.log_dir()?.sync(self.log_id(), Box::new(move |synced| drop(sender.send(synced))));
+        host.log_dir()?.sync(
+            self.log_id(),
+            end,
+            Box::new(move |synced| drop(sender.send(synced))),
+        );
         Ok(receiver.await.map_err(|_| NO_LOG)??)
     }
 
@@ -117,6 +122,29 @@ impl PartitionShared {
 }
 
 impl PartitionState {
+    /// Decides about the log that a swap has replaced, in case this replica still has it. That may
+    /// be the last copy of acknowledged records, so it is removed only if the new log is known to
+    /// have them. Reaching the verified end proves nothing, because later writes can do that too.
+    pub(super) fn dispose_of_old_log(&self, image: &MetadataImage, partition: &PartitionImage) {
+        if image.topics.by_id(self.shared.topic_id).is_none_or(|topic| topic.swap.is_none()) {
+            return;
+        }
+        let (me, history) = (self.host.node_id(), &partition.history);
+        let verified_end = history.verified_end;
+        let later_stop = partition.stop.last().filter(|_| !history.is_swapped);
+        let has_lost_records = history.has_truncated_swap
+            || later_stop.is_some_and(|stop| stop.last_mirrored_offset.next() < verified_end)
+            || (partition.leader == Some(me) && self.lease.view.log_end() < verified_end);
+        let fate = match (has_lost_records, partition.is_in_sync(me)) {
+            (true, _) => OldLogFate::SetAside { now: self.host.clock.wall_time() },
+            (false, true) => OldLogFate::Remove { verified_end },
+            (false, false) => return,
+        };
+        if let Ok(log_dir) = self.host.log_dir() {
+            log_dir.dispose_of_old_log(self.shared.log_id(), fate);
+        }
+    }
+
     /// Raises the high watermark to the end that a swap has verified on this replica. After a
     /// crash the log may have an older one, and a failover must keep all those records.
     pub(super) fn commit_verified_records(&self) {

@@ -2,12 +2,13 @@
 //! leaders and retries reads while a leader moves; other errors go to the caller.
 
 mod leaders;
-mod markers;
+pub(crate) mod markers;
 mod pipeline;
 mod reader;
 mod slots;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval for leaders.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a read may take: up to 8 MiB may come from far away.
+/// How long a leader may be silent during a read. Over a slow link, the read itself takes longer.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader holds a fetch back if it has no records.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
@@ -150,6 +151,11 @@ impl Topic {
         self.leaders.borrow().keys().copied().collect()
     }
 
+    /// Whether a leader of the partition is known, or has been.
+    pub fn has_leader(&self, partition: i32) -> bool {
+        self.leaders.borrow().contains_key(&partition)
+    }
+
     /// Updates the leaders from the cluster. Partitions without a leader keep the last known one.
     pub async fn refresh(&self) {
         if let Ok(topic) = describe(&self.admin, &self.name).await {
@@ -160,7 +166,9 @@ impl Topic {
     /// Writes one batch with acks=all and returns the offset of its first record.
     pub async fn write(&self, partition: i32, batch: Bytes) -> Result<i64> {
         let request = self.produce_request(partition, batch, CALL_TIMEOUT);
-        base_offset(&self.name, self.call_leader(partition, request, CALL_TIMEOUT).await?)
+        let (leader, lane) = (self.leader(partition)?, self.lane(partition));
+        let call = self.admin.client().call_on(leader, lane, request, CALL_TIMEOUT);
+        base_offset(&self.name, Box::pin(call).await?)
     }
 
     /// The first offset of a partition.
@@ -215,6 +223,16 @@ impl Topic {
             return Err(Error::Failed(format!("{at} has nothing at offset {next}, below {end}")));
         }
         Ok(batches)
+    }
+
+    /// The first batch that has one of these offsets, even if it is aborted or a marker.
+    pub async fn first_batch(
+        &self,
+        partition: i32,
+        offsets: Range<i64>,
+    ) -> Result<Option<RecordBatch>> {
+        let reader = PartitionReader::new(self, partition, offsets, Isolation::Uncommitted);
+        Box::pin(reader.with_fetch_bytes(1).next()).await
     }
 
     fn partition(&self, index: i32) -> TopicPartition {
@@ -283,7 +301,7 @@ impl Topic {
             checked.map(|()| value).map_err(|error| reworded(&format!("{at}: "), error))
         };
         let attempt = || async {
-            let response = self.call_leader(partition, request.clone(), READ_TIMEOUT).await;
+            let response = self.call_leader(partition, request.clone()).await;
             let value = response.and_then(read);
             if value.as_ref().is_err_and(Error::is_retriable) {
                 self.refresh().await;
@@ -293,15 +311,11 @@ impl Topic {
         self.admin.retry(attempt).await
     }
 
-    /// Sends a request to the partition's leader, always on the same lane.
-    async fn call_leader(
-        &self,
-        partition: i32,
-        request: Request,
-        timeout: Duration,
-    ) -> Result<Response> {
+    /// Sends a query to the partition's leader, always on the same lane. Even a small response may
+    /// arrive behind the large ones of other partitions.
+    async fn call_leader(&self, partition: i32, request: Request) -> Result<Response> {
         let (leader, lane) = (self.leader(partition)?, self.lane(partition));
-        Ok(Box::pin(self.admin.client().call_on(leader, lane, request, timeout)).await?)
+        Ok(Box::pin(self.admin.client().call_bulk_on(leader, lane, request, READ_TIMEOUT)).await?)
     }
 
     fn leader(&self, partition: i32) -> Result<i32> {
@@ -314,7 +328,8 @@ impl Topic {
 
     fn lane(&self, partition: i32) -> u16 {
         let lane = match &self.shared {
-            Some((_, first)) => first.wrapping_add(partition.to_le_bytes()[0]) % SHARED_LANES,
+            // Lane 0 stays free for admin requests, which would time out behind large batches.
+            Some((_, first)) => 1 + first.wrapping_add(partition.to_le_bytes()[0]) % SHARED_LANES,
             None => u8::try_from(partition).unwrap_or(u8::MAX),
         };
         lane.into()

@@ -37,7 +37,12 @@ pub fn coordinator_of_mirror(mirror: &str, count: i32) -> PartitionIndex {
     coordinator_of(mirror, count)
 }
 
-fn coordinator_of(text: &str, count: i32) -> PartitionIndex {
+/// The partition that holds a key, such as a group's id, among `count` of an internal topic.
+///
+/// # Panics
+/// `count` is not positive.
+#[must_use]
+pub fn coordinator_of(text: &str, count: i32) -> PartitionIndex {
     assert!(count > 0, "an internal topic has at least one partition, not {count}");
     // Java's abs(MIN_VALUE) is negative; the protocol defines it as 0.
     PartitionIndex(java_hash(text).checked_abs().unwrap_or(0) % count)

@@ -93,6 +93,11 @@ impl Translation {
         exception.map_or_else(|| self.by_points(offset), |point| point.new)
     }
 
+    /// The groups that have an offset of their own.
+    pub fn named_groups(&self) -> impl Iterator<Item = &str> {
+        self.exceptions.keys().map(String::as_str)
+    }
+
     /// The highest offset that any group can get. The new log must reach it.
     #[must_use]
     pub fn highest_offset(&self) -> i64 {

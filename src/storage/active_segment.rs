@@ -284,7 +284,12 @@ impl ActiveSegment {
     }
 
     /// As [`Self::complete_indexes`], but a small segment gets no offset and time index yet.
-    pub(crate) fn complete_for_stop(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+    pub(crate) fn complete_for_stop(
+        &mut self,
+        files: &Files,
+        dir: &Path,
+        has_several_epochs: bool,
+    ) -> Result<(), Error> {
         let is_small = self.bytes <= UNINDEXED_BYTES_MAX
             && self.segment.change_indexes(|indexes| indexes.offsets.last().is_none());
         // The next start would trust files that are left from an earlier stop.
@@ -293,6 +298,7 @@ impl ActiveSegment {
             self.complete_transaction_index(files, dir)?;
             // A start reads all of a small segment, so most need no summary either.
             let needs_summary = self.is_summary_due
+                || has_several_epochs
                 || self.segment.summary().is_some()
                 || self.segment.with_aborted(|aborted| !aborted.entries().is_empty());
             if !needs_summary {

@@ -11,7 +11,7 @@ use crate::background::Outcome;
 use crate::cleaning::Cleaning;
 use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Lineage, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
 use crate::log_id::LogId;
 
 /// The arguments of [`Command::Lease`].
@@ -47,10 +47,12 @@ pub(crate) enum Command {
     Delete { id: LogId, reply: Reply<()> },
     /// Rename a log's directory, so that it is kept but not opened.
     SetAside { id: LogId, now: TimestampMs, reply: Reply<()> },
+    /// Remove or set aside the log that this one has replaced.
+    DisposeOfOldLog(LogId, OldLogFate),
     /// Process the outcome of a background job.
     Done(Outcome),
     /// Make a log durable up to its current end.
-    Sync { id: LogId, reply: Reply<Offset> },
+    Sync { id: LogId, end: Offset, reply: Reply<Offset> },
     /// Sync the logs with this `flush.ms`.
     SyncDue(Duration),
     /// Measure the disk's free space.
@@ -121,6 +123,7 @@ impl QueueState {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::DisposeOfOldLog(..)
             | Command::MeasureSpace
             | Command::Sync { .. }
             | Command::Clean { .. }
@@ -195,6 +198,7 @@ impl Command {
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::DisposeOfOldLog(..)
             | Command::MeasureSpace
             | Command::Sync { .. }
             | Command::Clean { .. }
@@ -220,6 +224,7 @@ impl Command {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::DisposeOfOldLog(..)
             | Command::MeasureSpace
             | Command::Sync { .. }
             | Command::Clean { .. }
@@ -260,7 +265,10 @@ impl Command {
             | Command::SetAside { reply, .. }
             | Command::Tick { reply, .. }
             | Command::Close { reply, .. } => reply(Err(error)),
-            Command::Done(_) | Command::SyncDue(_) | Command::MeasureSpace => {}
+            Command::Done(_)
+            | Command::SyncDue(_)
+            | Command::DisposeOfOldLog(..)
+            | Command::MeasureSpace => {}
         }
     }
 }

@@ -49,6 +49,21 @@ pub enum Lineage {
     },
 }
 
+/// What becomes of the log that a swapped one has replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OldLogFate {
+    /// It is removed, once the new log is committed and durable far enough.
+    Remove {
+        /// The new log has the old one's records below this offset.
+        verified_end: Offset,
+    },
+    /// It becomes a stray, because the new log may lack some of its records. This is final.
+    SetAside {
+        /// The wall time, from which the stray's age counts.
+        now: TimestampMs,
+    },
+}
+
 /// Receives the result of a command. Called on the writer's thread, so it must be quick and must
 /// not block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;

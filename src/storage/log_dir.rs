@@ -30,7 +30,7 @@ use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Lineage, Reply, Truncated};
+use crate::lease::{Append, Appended, Follows, Lease, Lineage, OldLogFate, Reply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::set_aside::registry::SetAsideFiles;
@@ -231,10 +231,10 @@ impl LogDir {
         self.push(Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));
     }
 
-    /// Makes a log durable up to its current end, in the background. Replies with the offset below
-    /// which it is durable; that is lower only if the log was truncated meanwhile.
-    pub fn sync(&self, id: LogId, reply: Reply<Offset>) {
-        self.push(Command::Sync { id, reply });
+    /// Makes a log durable at least up to `end`, in the background. Replies with the offset below
+    /// which it is durable; that is lower only if the log ends below `end`.
+    pub fn sync(&self, id: LogId, end: Offset, reply: Reply<Offset>) {
+        self.push(Command::Sync { id, end, reply });
     }
 
     /// Applies new settings, from the next append on.
@@ -295,6 +295,12 @@ impl LogDir {
     /// mirror that is not stopped, whose epochs come only from its batches.
     pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: Reply<()>) {
         self.push(Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply });
+    }
+
+    /// Decides about the log that `id` has replaced in a takeover, which stays until then. Does
+    /// nothing if there is none.
+    pub fn dispose_of_old_log(&self, id: LogId, fate: OldLogFate) {
+        self.push(Command::DisposeOfOldLog(id, fate));
     }
 
     /// Lists the logs of some topics, after the leases that were requested so far. That includes

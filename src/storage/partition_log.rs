@@ -102,6 +102,8 @@ pub(crate) struct PartitionLog {
     syncing: Vec<Arc<SealedSegment>>,
     /// The running sync that `flush.ms` or a request started, of the segment that was active then.
     timed_sync: Option<Arc<SealedSegment>>,
+    /// The number of truncations at the last background sync that has succeeded.
+    synced_truncations: Option<u64>,
     /// Renamed files to remove.
     removed: Vec<PathBuf>,
     /// Renamed files of segments that compaction has replaced.
@@ -133,6 +135,12 @@ impl PartitionLog {
     /// Everything below this offset is durable.
     pub(crate) fn recovery_point(&self) -> Offset {
         self.recovery_point
+    }
+
+    /// Whether a power cut leaves the log under its name, with everything below `end`. Seeding,
+    /// renaming and emptying a log all set its recovery point without syncing its directory.
+    pub(crate) fn is_durable_below(&self, end: Offset) -> bool {
+        self.recovery_point >= end && self.synced_truncations == Some(self.view.truncations())
     }
 
     /// Whether appends wait to be written.
@@ -382,6 +390,7 @@ impl PartitionLog {
             Ok(()) if self.closed.is_some() => {}
             Ok(()) => {
                 self.syncing.retain(|sealed| sealed.base() >= up_to);
+                self.synced_truncations = Some(truncations);
                 let durable = active_end.unwrap_or(up_to).min(self.next_offset);
                 self.recovery_point = self.recovery_point.max(durable);
             }

@@ -24,6 +24,7 @@ pub(crate) fn set_aside(
     from: &Path,
     log: &LogId,
     now: TimestampMs,
+    why: &str,
 ) -> Result<(), Error> {
     let name = |time: i64| dir.join(log.marked_directory_name(&format!(".{time}{SUFFIX}")));
     // Logs may get the same name: a long one is shortened, and a file system may ignore case.
@@ -33,7 +34,7 @@ pub(crate) fn set_aside(
     disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
     tracing::warn!(
         %log, directory = %to.display(),
-        "the cluster has no such replica here: the directory is renamed, and removed after 30 days"
+        "{why}: the directory is renamed, and removed after 30 days"
     );
     Ok(())
 }
@@ -75,7 +76,7 @@ mod tests {
             incarnation: None,
         };
         disk.create_dir(&dir.join("t-0")).unwrap();
-        set_aside(&disk, dir, &dir.join("t-0"), &log, now).unwrap();
+        set_aside(&disk, dir, &dir.join("t-0"), &log, now, "unknown").unwrap();
         assert_eq!(names(), ["t-0.1700000000000-stray"]);
         let old = |after| find_old(&disk, dir, TimestampMs(now.0 + after)).unwrap();
         assert!(old(KEPT_MS).is_empty());

@@ -16,6 +16,7 @@
 //! |---|---|
 //! | 8 | bytes of batches that it describes, from the segment's start |
 //! | 8 | the offset after these batches |
+//! | 8 | the leader epoch of the last of these batches; −1 if there is none |
 //! | 8 | checksum of their gaps; 0 if there are none |
 //! | 8 each | the position and the CRC of the last of these batches; −1 if there is none |
 //! | 8 | the last timestamp of the time index |
@@ -26,13 +27,13 @@ use std::path::Path;
 
 use bytes::Buf;
 use protocol::batch::{BatchHeader, crc32c};
-use protocol::ids::{Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::error::Error;
 use crate::scan::size_of_batch;
 use crate::segment::{Segment, SegmentFile};
 
-const FIELDS: usize = 9;
+const FIELDS: usize = 10;
 const UNKNOWN: i64 = -1;
 const NO_GAPS: Option<u32> = Some(0);
 
@@ -61,6 +62,8 @@ pub(crate) struct Extent {
     pub(crate) bytes: u64,
     /// The offset after the last batch.
     pub(crate) next_offset: Offset,
+    /// If the last batch and the epochs file disagree, this shows which of them is right.
+    pub(crate) last_epoch: LeaderEpoch,
     /// A checksum of where each gap begins and ends. `None` if computing it would take a scan of
     /// the segment, for example after a segment with gaps was truncated.
     gaps: Option<u32>,
@@ -77,7 +80,13 @@ pub(crate) struct BatchIdentity {
 impl Extent {
     /// The extent of an empty segment that starts at `base`.
     pub(crate) fn empty(base: Offset) -> Self {
-        Self { bytes: 0, next_offset: base, gaps: NO_GAPS, last_batch: None }
+        Self {
+            bytes: 0,
+            next_offset: base,
+            last_epoch: LeaderEpoch::NONE,
+            gaps: NO_GAPS,
+            last_batch: None,
+        }
     }
 
     /// The extent of a segment's first `bytes`, which end with the batch `last`. If `whole` is
@@ -87,7 +96,13 @@ impl Extent {
         let with_same_gaps = whole.filter(|whole| whole.bytes == bytes || !whole.may_have_gaps());
         let gaps = with_same_gaps.and_then(|whole| whole.gaps);
         let last_batch = BatchIdentity { position: bytes - size_of_batch(last), crc: last.crc };
-        Self { bytes, next_offset: last.next_offset(), gaps, last_batch: Some(last_batch) }
+        Self {
+            bytes,
+            next_offset: last.next_offset(),
+            last_epoch: last.leader_epoch,
+            gaps,
+            last_batch: Some(last_batch),
+        }
     }
 
     /// Adds the next batch. Returns whether it follows a gap.
@@ -102,6 +117,7 @@ impl Extent {
         self.last_batch = Some(BatchIdentity { position: self.bytes, crc: header.crc });
         self.bytes += size_of_batch(header);
         self.next_offset = header.next_offset();
+        self.last_epoch = header.leader_epoch;
         follows_gap
     }
 
@@ -137,6 +153,7 @@ impl Summary {
         let fields: [i64; FIELDS] = [
             extent.bytes.cast_signed(),
             extent.next_offset.0,
+            extent.last_epoch.0.into(),
             checksum(extent.gaps),
             extent.last_batch.map_or(UNKNOWN, |last| last.position.cast_signed()),
             checksum(extent.last_batch.map(|last| last.crc)),
@@ -163,6 +180,7 @@ impl Summary {
         let extent = Extent {
             bytes: fields.get_u64(),
             next_offset: Offset(fields.get_i64()),
+            last_epoch: LeaderEpoch(fields.get_i64().try_into().ok()?),
             gaps: read_checksum(&mut fields),
             last_batch: read_last_batch(&mut fields),
         };

@@ -17,7 +17,7 @@ use crate::command::{Command, Group};
 use crate::disk::DiskLock;
 use crate::error::Error;
 use crate::last_use;
-use crate::lease::{Lease, Reply};
+use crate::lease::{Lease, OldLogFate, Reply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
@@ -93,8 +93,8 @@ pub(crate) struct Writer {
     seeds: BTreeMap<TopicPartition, PendingSeed>,
     /// Takeovers that wait until no more leases are queued, by the name of the live log.
     takeovers: BTreeMap<TopicPartition, Takeover>,
-    /// Swapped logs that may still hold the log that they replaced, with their verified ends.
-    old_logs: BTreeMap<LogId, Offset>,
+    /// Swapped logs that may still hold the log that they replaced, with its fate.
+    old_logs: BTreeMap<LogId, OldLogFate>,
     /// Callers that wait for a running sync, by slot.
     sync_requests: BTreeMap<usize, Vec<SyncRequest>>,
     /// A close that waits for recoveries, and whether it is a clean one.
@@ -304,7 +304,8 @@ impl Writer {
                 reply(self.set_aside(&id, now));
             }
             Command::Done(outcome) => self.on_done(outcome),
-            Command::Sync { id, reply } => self.on_sync(&id, reply),
+            Command::Sync { id, end, reply } => self.on_sync(&id, end, reply),
+            Command::DisposeOfOldLog(id, fate) => self.dispose_of_old_log(id, fate),
             Command::SyncDue(delay) => self.on_sync_due(delay),
             Command::MeasureSpace => self.on_measure_space(),
             Command::Clean { cleaning, reply } => {

@@ -3,8 +3,9 @@
 pub mod errors;
 pub mod plan;
 
-use client::mirrors::backfill::Report;
+use client::mirrors::backfill::{Activity, Discards, Obstacle, Report};
 use client::standby::failback::phase::Route;
+use client::text::plural;
 
 use crate::text::some_of;
 
@@ -38,6 +39,41 @@ pub fn start_applications(route: Route, standby: &str, kafka: &str) -> String {
 pub fn state_advice(report: &Report) -> Vec<String> {
     let mapping = report.mapping();
     crate::applications::after_shift(mapping.iter().map(|(partition, _)| partition.topic.as_str()))
+}
+
+/// How to shorten a drain that waits for members of groups.
+pub fn drain_advice(activities: &[Activity]) -> Option<&'static str> {
+    let has_members = |activity: &Activity| {
+        let Activity::Groups(groups) = activity else { return false };
+        groups.obstacle == Obstacle::MembersAtDestination
+    };
+    activities.iter().any(has_members).then_some(
+        "If those applications have stopped, the failback is waiting for their sessions to \
+         expire, which takes 45 s by default. Kafka Streams, static members and killed \
+         consumers do not leave their groups. To shorten this wait next time, lower their \
+         session.timeout.ms, or close Kafka Streams with CloseOptions that leave the group.",
+    )
+}
+
+/// The records that the standby gives up, and the groups that would miss them.
+pub fn discard_lines(discards: &Discards) -> Vec<String> {
+    let records: u64 = discards.partitions.values().map(|range| range.records).sum();
+    let mut lines = vec![
+        "To follow Kafka again, the standby must discard some records:".to_owned(),
+        format!(
+            "- {} that Kafka has deleted, in {}.",
+            plural(records, "record"),
+            short_list(discards.partitions.keys())
+        ),
+    ];
+    if !discards.groups.is_empty() {
+        lines.push(format!(
+            "- These groups have not read them all, and would miss the rest: {}. To prevent that, \
+             let the groups catch up on the standby first.",
+            some_of(&discards.groups)
+        ));
+    }
+    lines
 }
 
 /// What to do with the `files` that hold the records which only Kafka has.

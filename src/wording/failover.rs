@@ -51,6 +51,12 @@ pub fn forecast(standby: &Standby, assessment: &Assessment) -> Vec<Line> {
              fail over, consumer groups go back to the offsets that they had at the failback."
                 .to_owned(),
         ));
+    } else if standby.rows.iter().any(|row| row.is_failing_back()) {
+        lines.push(Line::Plain(
+            "This cancels the unfinished failback. Its topics keep the records and the offsets \
+             that they have on the standby. A later failback copies no record twice."
+                .to_owned(),
+        ));
     }
     if let Some(error) = &preview.check_error {
         lines.push(Line::Plain(format!("It is not known what the standby lacks: {error}")));
@@ -137,7 +143,9 @@ pub fn precautions(standby: &Standby, report: &Report) -> Vec<Line> {
 fn losses(report: &Report) -> [Line; 3] {
     let rows = Vec::from_iter(&report.description.rows);
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
-    let records = if rows.iter().all(|row| row.forwarding.is_some()) {
+    // A log that is being copied again may lack writes that the standby once had.
+    let is_copied = !rows.iter().any(|row| row.destination.copy_incomplete);
+    let records = if is_copied && rows.iter().all(|row| row.forwarding.is_some()) {
         "Records: the standby has every write with acks=all from producers that were connected to \
          the standby. The standby may lack the last writes of producers that were connected to \
          Kafka instead."

@@ -353,6 +353,21 @@ fn share_group_gets_offsets_that_were_reused_after_its_reset() {
 }
 
 #[test]
+fn new_members_repeat_a_finished_topic_after_its_share_state_was_deleted() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 1, "1").await;
+        queue.write_for(1).await;
+        for _ in 0..2 {
+            queue.ledger = Arc::default();
+            queue.start_members(simulation);
+            queue.drain().await;
+            queue.call(Operation::Delete).await.unwrap();
+            queue.call(reset(0)).await.unwrap();
+        }
+    });
+}
+
+#[test]
 fn pruned_share_state_survives_a_power_cut() {
     in_virtual_time(1, Level::DEBUG, async |trace| {
         let mut simulation = Simulation::start(1, 1, &SETTINGS, trace).await;

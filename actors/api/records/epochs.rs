@@ -72,8 +72,11 @@ fn find(
             // The stop's own control records have its epoch, so a consumer may have read them.
             let stop =
                 stop.filter(|it| epoch != it.leader_epoch || only_ends_forwarded(&image, it));
-            // A retry, or a new leader, records the same truncation again.
-            let spares = |one: &&Truncation| stop.is_some_and(|it| was_skipped(it, one, epoch));
+            // A retry, or a new leader, records the same truncation again. Consumers stop before a
+            // swap, so afterwards they have read the new log's records.
+            let spares = |one: &&Truncation| {
+                one.swap.is_some() || stop.is_some_and(|it| was_skipped(it, one, epoch))
+            };
             &recent[recent.iter().take_while(spares).count()..]
         }
         Some(_) | None => &[],

@@ -60,9 +60,14 @@ impl MirrorFetcherState {
     /// The copy limit of a partition, if it has one.
     pub(super) fn copy_limit(&self, id: TopicIdPartition) -> Option<Offset> {
         let topic = &self.partitions.get(&id)?.partition.topic;
-        // No application reads a staging topic, and all of them are swapped together.
-        if !self.offset_topics.patterns.matches(topic) || self.is_staging(id) {
+        if !self.offset_topics.patterns.matches(topic) {
             return None;
+        }
+        // No application reads a staging topic. From the seal on it stays as it is, so that the
+        // failback can wait for the records to which its positions refer.
+        let image = self.host.image();
+        if let Some(staging) = image.topics.by_id(id.topic_id).and_then(|it| it.staging.as_ref()) {
+            return staging.is_sealed.then_some(Offset::ZERO);
         }
         let running = self.running.get(&id);
         Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))

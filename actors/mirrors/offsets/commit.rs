@@ -125,6 +125,11 @@ fn due_offsets(
     origins: &Origins,
 ) -> GroupOffsets {
     let image = context.host.image();
+    // Once results of the outage are truncated, groups must go back to produce them again.
+    let has_all_results = !image
+        .mirror_topics(context.mirror())
+        .flat_map(|topic| topic.partitions.values())
+        .any(|partition| partition.history.is_swapped && partition.history.has_truncated_swap);
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
         let known = known.get(group)?;
@@ -137,6 +142,11 @@ fn due_offsets(
                     true => changes.has_changed(*id, group, found.offset),
                     false => changes.may_rewind(*id, group, found.offset),
                 };
+                let floor = origins.swapped_offset(&image, group, *id);
+                if floor.is_some_and(|floor| found.offset < floor && floor <= *at_destination) {
+                    // The source's offset may have been noted long before that truncation.
+                    return !has_all_results;
+                }
                 may_rewind || changes.is_deferred(*id, group, *at_destination)
             }
             at_destination => at_destination != Some(&found.offset),
@@ -199,6 +209,7 @@ fn commit_request(
             committed_offset: at_destination.offset,
             committed_leader_epoch: at_destination.leader_epoch,
             committed_metadata: Some(found.metadata.clone()),
+            is_raised: at_destination.offset > found.offset,
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
+use mirror::patterns::TopicPatterns;
 use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicIdPartition};
@@ -103,7 +104,12 @@ async fn check(
         .map(|topic| (&*topic.name, topic.id))
         .collect();
     let mut results = Committed::default();
-    let copies = load_copies(context, &image, &visible_topics, &mut results.errors).await?;
+    let mut copies = load_copies(context, &image, &visible_topics, &mut results.errors).await?;
+    // A swap also translates the offsets of excluded groups, which the source has never had.
+    let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+    copies.retain(|group, origins| {
+        included.matches(group) || !origins.values().any(|origin| origin.is_swapped)
+    });
     if copies.is_empty() {
         return join_errors(results.errors);
     }

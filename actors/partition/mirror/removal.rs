@@ -102,7 +102,7 @@ impl MirrorLog {
 
     /// The first offset that retention has to keep. Older ones may still be here, but only because
     /// they share a segment with it, and the source's segments end elsewhere.
-    fn first_to_keep(&self) -> Result<Offset, storage::Error> {
+    pub(crate) fn first_to_keep(&self) -> Result<Offset, storage::Error> {
         let view = &self.view;
         let Some(retention) = self.retention else { return Ok(view.log_start()) };
         let start = view.start_after_retention(retention, self.now, view.log_end());

@@ -111,7 +111,7 @@ async fn replicas_continue_their_staging_logs_after_a_swap() {
         let (mut nodes, id) = staged_topic().await;
         let staging = nodes.node(1).partitions.get(&at(STAGING_ID, 0)).unwrap();
         let facts =
-            staging.shared().inspect_log(&nodes.node(1).host, true, Some(END)).await.unwrap();
+            staging.shared().inspect_log(&nodes.node(1).host, Some(END), Some(END)).await.unwrap();
         assert_eq!((facts.stable_end, facts.synced_end), (END, Some(END)));
         assert_eq!(facts.last_batch.unwrap().header.next_offset(), END);
         learn(&mut nodes, &swap(id));
@@ -143,6 +143,37 @@ async fn replica_that_has_missed_the_staging_reports_a_loss_and_keeps_its_old_lo
     .await;
     let view = nodes.node(1).partitions.get(&id).and_then(|replica| replica.shared().view());
     assert!(view.is_none_or(|view| view.serving() == storage::Serving::OFFLINE));
+    // The leader's may be the last copy. A follower can still get the records from a leader.
+    old_log_is_set_aside(&nodes, 1).await;
+    let follower = nodes.node(2);
+    eventually("the follower has its new log", || {
+        follower.partitions.get(&id).is_some_and(|it| it.shared().incarnation == INCARNATION)
+    })
+    .await;
     let old = Path::new(DATA).join("t-0/before-swap-2/00000000000000000000.log");
-    assert!(nodes.disks[&NodeId(1)].size(&old).unwrap() > 0);
+    assert!(nodes.disks[&NodeId(2)].size(&old).unwrap() > 0);
+}
+
+/// Waits until a node has its old log as a stray.
+async fn old_log_is_set_aside(nodes: &TestNodes, node: i32) {
+    let disk = &nodes.disks[&NodeId(node)];
+    eventually("the old log is a stray", || {
+        disk.list(Path::new(DATA)).unwrap().iter().any(|entry| entry.name.ends_with("-stray"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn old_logs_become_strays_if_verified_records_were_truncated() {
+    let (mut nodes, id) = staged_topic().await;
+    let mut records = swap(id);
+    for record in &mut records {
+        if let MetadataRecord::MirrorPartitionHistory(record) = record {
+            record.history.has_truncated_swap = true;
+        }
+    }
+    nodes.agree_by_snapshot(&records);
+    for node in [1, 2] {
+        old_log_is_set_aside(&nodes, node).await;
+    }
 }

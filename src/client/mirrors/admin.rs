@@ -206,6 +206,26 @@ impl MirrorAdmin {
             discard_local_records: policy == LocalRecordsPolicy::Discard && needs_consent,
             ..start_request(request)
         };
+        self.send_start(request).await
+    }
+
+    /// A start that keeps all records and undoes no failover, however late it arrives. It is
+    /// fenced if one of the named topics has been stopped.
+    pub async fn start_unless_stopped(
+        &self,
+        request: &TopicRequest<'_>,
+    ) -> Result<Vec<TopicOutcome>> {
+        let running_topics = request.topics.literals.clone();
+        let request = start_request(request);
+        self.send_start(StartMirroringRequest {
+            keep_local_records: true,
+            running_topics,
+            ..request
+        })
+        .await
+    }
+
+    async fn send_start(&self, request: StartMirroringRequest) -> Result<Vec<TopicOutcome>> {
         let topics = match request.to_standard() {
             Some(request) => self.send::<StartMirrorTopicsResponse>(request.into()).await?.topics,
             None => self.send::<StartMirroringResponse>(request.into()).await?.topics,

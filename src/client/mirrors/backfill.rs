@@ -1,6 +1,6 @@
 //! Produces to the source the records that were written to the destination since the mirror
 //! stopped, and then moves the groups to the source. A backfill is a client of both clusters, and
-//! deletes nothing in either. [`crate::standby::failback`] calls its steps, in this order:
+//! deletes nothing at the source. [`crate::standby::failback`] calls its steps, in this order:
 //!
 //! 1. [`Backfill::begin`] takes over from earlier runs (`checkpoint`), compares the clusters, and
 //!    saves the records that only the source has (`plan`).
@@ -8,6 +8,11 @@
 //!    only the destination has committed go first.
 //! 3. [`Backfill::drain`] goes on backfilling until the topics are read-only.
 //! 4. [`Backfill::hand_over`] commits the groups' translated offsets at the source (`groups`).
+//!
+//! A run that ends with mirroring also calls [`Backfill::stage`] before it copies, and
+//! [`Backfill::swap`] at its end (`staging`). Only that swap removes anything here.
+//!
+//! Whenever the source has lost records, the checkpoints go back to what it still has (`losses`).
 //!
 //! Records can be the positions of applications too, so every step fails if a changed topic would
 //! stay behind. A dry run makes the same plans, and reports them instead of executing them.
@@ -17,16 +22,17 @@ mod concurrency;
 mod error;
 mod event;
 mod groups;
+mod losses;
 mod notes;
 mod options;
 mod plan;
 mod records;
 mod report;
+mod staging;
 mod topics;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use mirror::backfill::BackfillPhase;
 pub use mirror::problem::{Blocker, FailbackPermission as Permission};
@@ -47,10 +53,14 @@ use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
 pub use self::plan::exports::{Exported, export_source_records};
+pub use self::plan::outcomes::Disagreement;
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
 pub use self::report::{Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
+use self::staging::Staged;
+pub use self::staging::discards::{DiscardedRange, Discards};
+pub(crate) use self::staging::missing_space;
 use self::topics::log_offsets::log_offsets;
 use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
@@ -60,13 +70,9 @@ use super::source::check_cluster;
 use crate::admin::configs::{MIRROR, Resource};
 use crate::admin::group::Group as GroupClient;
 use crate::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use crate::admin::transactions::OpenTransaction;
 use crate::admin::{Admin, TIMEOUT};
 use crate::standby::applications::SCHEMAS_TOPIC;
-
-/// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
-/// The same for Kafka's default `transaction.max.timeout.ms`, if a drain's timeout allows it.
-const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
 
 /// One run of a backfill. It may be dropped at any point, and a later run continues its work.
 pub struct Backfill<'a> {
@@ -74,6 +80,10 @@ pub struct Backfill<'a> {
     events: Events<'a>,
     admin: &'a MirrorAdmin,
     store: Store<'a>,
+    /// Set by [`Backfill::begin`].
+    run_id: i64,
+    opened_at: TimestampMs,
+    staged: Staged,
     /// A client of the destination cluster.
     destination: Admin,
     source: Admin,
@@ -92,6 +102,8 @@ pub struct Backfill<'a> {
     /// For each topic of the destination, whether it is in any mirror.
     is_mirrored: BTreeMap<TopicId, bool>,
     groups: Vec<Group>,
+    /// The groups whose offsets in finished topics the source has forgotten.
+    fallen_groups: Vec<Group>,
     offset_conflicts: Vec<OffsetConflict>,
     forwards_transactions: bool,
     records_exported: u64,
@@ -110,6 +122,7 @@ impl<'a> Backfill<'a> {
     ) -> Result<Backfill<'a>> {
         let opening = Backfill::open_topics(admin, source, options, now, on_event);
         let mut backfill = Box::pin(opening).await?;
+        Box::pin(backfill.reopen_topics_with_losses()).await?;
         backfill.set_finished_topics_aside();
         Box::pin(backfill.check_logs_at_destination(|_| true)).await?;
         backfill.warn_of_unmirrored_topics().await?;
@@ -145,6 +158,9 @@ impl<'a> Backfill<'a> {
             events: Events::new(on_event),
             admin,
             store,
+            run_id: 0,
+            opened_at: now,
+            staged: Staged::default(),
             destination,
             source,
             source_groups: RefCell::default(),
@@ -154,6 +170,7 @@ impl<'a> Backfill<'a> {
             unselected: unmirrored::unselected(&all_rows, &rows),
             is_mirrored: BTreeMap::new(),
             groups: Vec::new(),
+            fallen_groups: Vec::new(),
             offset_conflicts: Vec::new(),
             forwards_transactions: !config::transactional_ids(&settings).is_empty(),
             records_exported: 0,
@@ -161,7 +178,7 @@ impl<'a> Backfill<'a> {
         })
     }
 
-    /// Whether earlier runs have finished all selected topics. No step may then be taken.
+    /// Whether earlier runs have finished all selected topics. Only their swap is left then.
     pub fn is_finished(&self) -> bool {
         self.partitions.is_empty()
     }
@@ -173,8 +190,8 @@ impl<'a> Backfill<'a> {
 
     /// Reports what the steps would do, and changes nothing.
     pub async fn dry_run(mut self) -> Report {
-        let result = if self.is_finished() { Ok(()) } else { Box::pin(self.preview()).await };
-        self.into_report(result)
+        let result = Box::pin(self.preview()).await;
+        self.report(result)
     }
 
     /// Finished topics must be left alone, because their applications may run on the source again.
@@ -202,7 +219,11 @@ impl<'a> Backfill<'a> {
     }
 
     async fn preview(&mut self) -> Result<()> {
-        let mut plan = self.plan(Duration::ZERO).await?;
+        self.fallen_groups = Box::pin(self.find_fallen_groups()).await?;
+        let mut plan = self.plan_dry_run().await?;
+        if self.is_finished() && plan.refusals().is_empty() {
+            return Ok(());
+        }
         // An open transaction is only a warning here, because the real run waits for it.
         self.warnings.extend(plan.open_transaction.take().map(Warning::OpenTransaction));
         let refusals = plan.refusals();
@@ -218,19 +239,27 @@ impl<'a> Backfill<'a> {
     }
 
     /// Fences earlier runs, saves the records that only the source has, and stores the first
-    /// checkpoints. The sink is opened only if there are such records.
-    pub async fn begin(&mut self, open_sink: OpenSink<'_>) -> Result<()> {
+    /// checkpoints. The sink is opened only if there are such records. It aborts the hanging
+    /// transactions that the operator has `confirmed`.
+    pub async fn begin(
+        &mut self,
+        confirmed: &[OpenTransaction],
+        open_sink: OpenSink<'_>,
+    ) -> Result<()> {
         let producer_ids = self.new_producer_ids().await?;
-        // The source hands out each producer id once, so the id can identify this run too.
+        // No other run has this producer id, so it can identify this run too.
         let run_id = producer_ids.records;
+        self.run_id = run_id;
+        Box::pin(self.drop_staged_copies_of_deleted_writes()).await?;
         self.store.take_over(&mut self.partitions, run_id).await?;
 
-        let timeout = self.options.drain.map_or(Duration::ZERO, |drain| drain.timeout);
-        let timeout = timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX);
-        let plan = self.plan(timeout).await?;
+        let mut plan = self.plan(confirmed).await?;
+        if plan.refusals().is_empty() {
+            plan = Box::pin(self.export_and_abort(plan, open_sink)).await?;
+        }
         let refusals = plan.refusals();
-        if plan.records_to_export > 0 && refusals.is_empty() {
-            self.records_exported = Box::pin(self.export_planned(&plan, open_sink()?)).await?;
+        if self.is_finished() && refusals.is_empty() {
+            return Ok(());
         }
         plan.apply_to(&mut self.partitions);
         let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
@@ -239,7 +268,7 @@ impl<'a> Backfill<'a> {
             return Err(Error::Refused(refusals));
         }
 
-        Box::pin(self.wait_for_pending_offsets(&groups, timeout)).await?;
+        Box::pin(self.wait_for_pending_offsets(&groups, self.transaction_timeout())).await?;
         topics::grow_source(&self.source, &self.partitions).await?;
         self.save_first_checkpoints(run_id, producer_ids).await
     }
@@ -247,7 +276,7 @@ impl<'a> Backfill<'a> {
     /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
     /// registered after the plan was made.
     async fn check_schemas(&self, ends: &Offsets) -> Result<()> {
-        if self.options.allows_conflicting_schemas {
+        if self.options.is_forced {
             return Ok(());
         }
         for partition in &self.partitions {
@@ -262,21 +291,23 @@ impl<'a> Backfill<'a> {
     }
 
     async fn new_producer_ids(&self) -> Result<ProducerIds> {
-        let new_id = async || self.source.producer_id().await.map(|(id, _epoch)| id.0);
-        let (records, fillers) = tokio::try_join!(new_id(), new_id()).map_err(Error::at_source)?;
-        Ok(ProducerIds { records, fillers })
+        let (issued, _epoch) = self.source.producer_id().await.map_err(Error::at_source)?;
+        Ok(ProducerIds::derive(issued, self.opened_at))
     }
 
     /// Stores a checkpoint of this run for every partition. A partition keeps the producer ids of
     /// earlier runs if it can.
     async fn save_first_checkpoints(&mut self, run_id: i64, new_ids: ProducerIds) -> Result<()> {
         let starts = log_offsets(&self.source, &self.ids(), OffsetSpec::Earliest).await?;
-        for Partition { id, checkpoint, .. } in &mut self.partitions {
-            // The source remembers the sequences of batches that its retention has deleted.
-            let may_have_deleted_batches = starts[id] > checkpoint.after_last;
-            if checkpoint.producer_ids.is_none() || may_have_deleted_batches {
-                checkpoint.producer_ids = Some(new_ids);
+        for Partition { id, topic, checkpoint, .. } in &mut self.partitions {
+            if checkpoint.is_new() {
+                checkpoint.began_ms = topic.opened_ms;
             }
+            // The source remembers the sequences of batches that its retention has deleted.
+            if starts[id] > checkpoint.after_last {
+                checkpoint.renew_producer_id();
+            }
+            checkpoint.producer_ids.get_or_insert(new_ids);
             checkpoint.run = run_id;
         }
         self.store.save(&mut self.partitions).await
@@ -284,6 +315,14 @@ impl<'a> Backfill<'a> {
 
     /// Moves the groups once the records are backfilled, and finishes a drain.
     pub async fn hand_over(&mut self) -> Result<()> {
+        Box::pin(self.restore_fallen_groups()).await?;
+        if self.is_finished() {
+            return Ok(());
+        }
+        // A pass compares only the ends of idle partitions, and leaves their content to the swap.
+        if !self.is_staged() {
+            Box::pin(losses::check_all(&self.partitions)).await?;
+        }
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;
@@ -306,7 +345,7 @@ impl<'a> Backfill<'a> {
     }
 
     /// Sums up the run. `result` is that of its last step.
-    pub fn into_report(self, result: Result<()>) -> Report {
+    pub fn report(&self, result: Result<()>) -> Report {
         let ending = match result {
             Ok(()) if self.options.drain.is_some() || self.is_finished() => Ending::Complete,
             Ok(()) => Ending::Undrained,
@@ -322,10 +361,10 @@ impl<'a> Backfill<'a> {
             topics: topics::of(&self.partitions).map(TopicReport::new).collect(),
             partitions: self.partitions.iter().map(PartitionReport::new).collect(),
             finished: self.finished.iter().map(PartitionReport::new).collect(),
-            groups: self.groups,
-            offset_conflicts: self.offset_conflicts,
+            groups: self.groups.iter().chain(&self.fallen_groups).cloned().collect(),
+            offset_conflicts: self.offset_conflicts.clone(),
             records_exported: self.records_exported,
-            warnings: self.warnings,
+            warnings: self.warnings.clone(),
         }
     }
 

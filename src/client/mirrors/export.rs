@@ -54,19 +54,6 @@ pub struct Report {
     pub export: Option<Export>,
 }
 
-impl Report {
-    /// Whether a topic was not started, or has not discarded its saved records.
-    pub fn has_failures(&self) -> bool {
-        let is_incomplete = |export: &Export| match &export.truncation {
-            Truncation::Withheld => true,
-            Truncation::Requested { refused, still_blocked } => {
-                refused.iter().any(|topic| topic.failure.is_some()) || !still_blocked.is_empty()
-            }
-        };
-        !self.outcome.failures.is_empty() || self.export.as_ref().is_some_and(is_incomplete)
-    }
-}
-
 /// An export whose records are durable.
 #[derive(Debug)]
 pub struct Export {

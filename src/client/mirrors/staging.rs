@@ -89,7 +89,7 @@ pub struct StagedLog {
     pub stable_end: i64,
     /// The end of the committed records, including those of open transactions.
     pub high_watermark: i64,
-    /// The size of all replicas' logs. With a sync, only those in the ISR count.
+    /// The total size of the replicas outside the ISR; 0 with a sync, which does not query them.
     pub replica_bytes: u64,
     /// The replicas that are still taking their first records from the live log.
     pub seeding_replicas: usize,

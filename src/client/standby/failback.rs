@@ -17,15 +17,19 @@ pub mod scope;
 
 mod backfilling;
 mod binding;
+mod compaction;
 mod planning;
 mod resuming;
+mod swapping;
+
+use std::cell::Cell;
 
 use self::error::{Error, Failure};
 use self::new_topics::Creation;
 use self::operator::{Event, Operator};
 use self::options::Options;
 use self::phase::{Goal, Phase, PhaseOutcome};
-use self::scope::Scope;
+use self::scope::{BackfillState, Scope};
 use crate::admin::Admin;
 use crate::mirrors::admin::{MirrorAdmin, TopicPreview};
 use crate::mirrors::backfill::{self, Backfill, Report};
@@ -52,6 +56,8 @@ pub struct Plan {
     pub is_source_in_use: bool,
     /// The groups that will be moved, and still have members at the source.
     pub groups_at_source: Vec<String>,
+    /// The topics with records that the source has deleted, so that the swap needs consent.
+    pub shortened_topics: Vec<String>,
 }
 
 /// The state of one run.
@@ -65,10 +71,12 @@ struct Failback<'a, O> {
     on_progress: &'a dyn Fn(backfill::Event<'_>),
     /// Set by Planning, if there is anything to copy.
     plan: Option<Plan>,
-    /// Open from Exporting to MovingGroups.
+    /// Open from Exporting to Swapping.
     backfill: Option<Backfill<'a>>,
-    /// The topics that Resuming has started.
-    started: Vec<String>,
+    /// The run's id, while it has staging topics to renew.
+    lease: &'a Cell<Option<i64>>,
+    /// The topics whose logs this run has swapped.
+    swapped: Vec<String>,
 }
 
 /// Fails back, or continues the failback of an earlier run.
@@ -85,6 +93,9 @@ pub async fn run<O: Operator>(
     operator.show(Event::Found(scope));
     let backfill_options = &scope.backfill_options(options);
     let on_progress = &|event: backfill::Event<'_>| operator.show(Event::BackfillProgress(event));
+    // An earlier run's staging topics must last until this one has taken them over.
+    let continues = options.goal == Goal::Mirroring && scope.backfill != BackfillState::NotBegun;
+    let lease = &Cell::new((continues && !options.is_dry_run).then_some(swapping::ANY_RUN));
     let mut failback = Failback {
         admin,
         options,
@@ -94,30 +105,13 @@ pub async fn run<O: Operator>(
         on_progress,
         plan: None,
         backfill: None,
-        started: Vec::new(),
+        lease,
+        swapped: Vec::new(),
     };
-    let mut ending = Ending::Reached(options.goal);
-    let mut phase = Phase::Planning;
-    let mut are_applications_released = false;
-    loop {
-        operator.show(Event::Entered(phase));
-        let outcome = match phase {
-            Phase::Planning => Box::pin(failback.plan()).await?,
-            Phase::Binding => Box::pin(failback.bind()).await?,
-            Phase::Exporting => Box::pin(failback.export()).await?,
-            Phase::Copying => Box::pin(failback.copy()).await?,
-            Phase::Draining => Box::pin(failback.drain()).await?,
-            Phase::MovingGroups => Box::pin(failback.move_groups()).await?,
-            Phase::Resuming => Box::pin(failback.resume()).await?,
-            Phase::CatchingUp => Box::pin(failback.catch_up()).await?,
-            Phase::Done => return Ok(ending),
-        };
-        ending = outcome.ending(ending);
-        let may_start = outcome.releases_applications(phase, scope.route, options.goal);
-        if may_start && !std::mem::replace(&mut are_applications_released, true) {
-            operator.show(Event::ApplicationsMayStart);
-        }
-        phase = phase.next(outcome, options.goal).expect("the table has each phase's outcomes");
+    tokio::select! {
+        biased;
+        ending = Box::pin(failback.take_phases()) => ending,
+        never = Box::pin(swapping::renew_lease(admin, &options.mirror, lease)) => match never {},
     }
 }
 
@@ -125,6 +119,35 @@ pub async fn run<O: Operator>(
 type PhaseResult<O> = Result<PhaseOutcome, Error<<O as Operator>::Error>>;
 
 impl<O: Operator> Failback<'_, O> {
+    async fn take_phases(&mut self) -> Result<Ending, Error<O::Error>> {
+        let (operator, goal) = (self.operator, self.options.goal);
+        let mut ending = Ending::Reached(goal);
+        let mut phase = Phase::Planning;
+        let mut are_applications_released = false;
+        loop {
+            operator.show(Event::Entered(phase));
+            let outcome = match phase {
+                Phase::Planning => Box::pin(self.plan()).await?,
+                Phase::Binding => Box::pin(self.bind()).await?,
+                Phase::Exporting => Box::pin(self.export()).await?,
+                Phase::Staging => Box::pin(self.stage()).await?,
+                Phase::Copying => Box::pin(self.copy()).await?,
+                Phase::Draining => Box::pin(self.drain()).await?,
+                Phase::MovingGroups => Box::pin(self.move_groups()).await?,
+                Phase::Swapping => Box::pin(self.swap()).await?,
+                Phase::Resuming => Box::pin(self.resume()).await?,
+                Phase::CatchingUp => Box::pin(self.catch_up()).await?,
+                Phase::Done => return Ok(ending),
+            };
+            ending = outcome.ending(ending);
+            let may_start = outcome.releases_applications(phase, self.scope.route, goal);
+            if may_start && !std::mem::replace(&mut are_applications_released, true) {
+                operator.show(Event::ApplicationsMayStart);
+            }
+            phase = phase.next(outcome, goal).expect("the table has each phase's outcomes");
+        }
+    }
+
     fn confirmed_plan(&self) -> &Plan {
         self.plan.as_ref().expect("only a confirmed plan leads to Binding and Exporting")
     }

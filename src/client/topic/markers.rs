@@ -41,7 +41,7 @@ impl Topic {
     }
 }
 
-pub(super) fn check_response(response: Response) -> Result<()> {
+pub(crate) fn check_response(response: Response) -> Result<()> {
     error_codes(response.try_into()?).try_for_each(|code| check("", code, None))
 }
 

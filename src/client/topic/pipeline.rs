@@ -15,6 +15,9 @@ use protocol::api::{Request, Response};
 use super::{Topic, base_offset, markers};
 use crate::{Error, Result};
 
+/// The time for each byte of a large batch: that of 16 partitions which share a link of 1 MB/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(16);
+
 /// The offset of a batch's first record. The response to markers has no offset.
 type WriteResult = Result<Option<i64>>;
 
@@ -30,7 +33,8 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// Connects to the leader. The `timeout` applies to that, and to each write.
+    /// Connects to the leader. The `timeout` applies to that, and to each write unless batches
+    /// are so large that they need longer.
     pub async fn open(topic: &Topic, partition: i32, timeout: Duration) -> Result<Pipeline> {
         let client = topic.admin.client();
         let leader = client.reconnecting(topic.leader(partition)?, topic.lane(partition));
@@ -47,6 +51,8 @@ impl Pipeline {
 
     /// Sends a batch with acks=all.
     pub async fn send_batch(&mut self, batch: Bytes) {
+        let bytes = u32::try_from(batch.len()).unwrap_or(u32::MAX);
+        self.timeout = self.timeout.max(TIME_PER_BYTE * bytes);
         let request = self.topic.produce_request(self.partition, batch, self.timeout);
         let name = self.topic.name.clone();
         self.send(request, move |response| base_offset(&name, response).map(Some)).await;

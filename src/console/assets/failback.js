@@ -28,6 +28,8 @@ export function failbackCard(mirror) {
   return card("Failback", { note: `Step ${current + 1} of ${STEPS.length}` },
     h("div.prose",
       h("ol.steps", STEPS.map(step)),
+      failback.phase !== "finished" && h("p", "The standby keeps its records until it has " +
+        "copied them back from Kafka. If Kafka fails again, you can fail over."),
       h("p", "The command tells you when to stop and start your applications. If it was " +
         "interrupted, run it again:"),
       standbyCommand(mirror, "failback")));

@@ -15,7 +15,7 @@ use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use super::offset_store::CommittedOffset;
-use super::{GroupCommand, GroupMachine};
+use super::{GroupCommand, GroupMachine, Pending};
 
 /// What the cluster's metadata says about the mirroring of partitions.
 pub trait MirroredPartitions: Debug + Send {
@@ -32,6 +32,34 @@ pub trait MirroredPartitions: Debug + Send {
         _offset: i64,
     ) -> Option<OffsetChange> {
         None
+    }
+
+    /// The number of a recent swap, if only the log before it had records of this leader epoch.
+    fn swap_after_epoch(
+        &self,
+        _partition: TopicIdPartition,
+        _epoch: LeaderEpoch,
+        _now: TimestampMs,
+    ) -> Option<i32> {
+        None
+    }
+
+    /// The number of the swap of the last few minutes, unless a stop has followed it.
+    fn recent_swap(&self, _partition: TopicIdPartition, _now: TimestampMs) -> Option<i32> {
+        None
+    }
+
+    /// The origin of an offset that the mirror copies. Soon after a swap it is protected like the
+    /// swapped one, because a crash of the source could still lose both.
+    fn origin_of_copy(
+        &self,
+        partition: TopicIdPartition,
+        offset: i64,
+        now: TimestampMs,
+        previous: OffsetOrigin,
+    ) -> OffsetOrigin {
+        let is_swapped = previous.is_swapped && self.recent_swap(partition, now).is_some();
+        OffsetOrigin { is_swapped, ..OffsetOrigin::of_copy(offset, self.stopped_at(partition)) }
     }
 
     /// Whether a failback is about to swap the topic's logs.
@@ -69,7 +97,11 @@ pub trait MirroredPartitions: Debug + Send {
         change: &OffsetChange,
     ) -> OffsetOrigin {
         match change.swapped.filter(|swapped| swapped.offset >= 0) {
-            Some(swapped) => OffsetOrigin::of_copy(swapped.offset, self.stopped_at(partition)),
+            Some(swapped) => OffsetOrigin {
+                may_be_raised: previous.may_be_raised && previous.is_copy(),
+                is_swapped: true,
+                ..OffsetOrigin::of_copy(swapped.offset, self.stopped_at(partition))
+            },
             None => previous,
         }
     }
@@ -91,13 +123,17 @@ pub trait MirroredPartitions: Debug + Send {
 impl GroupMachine {
     /// Whether a command commits or fetches an offset in a sealed topic. Another node may already
     /// serve the new log, in which that offset would mean another record. A consumer names its
-    /// partitions, while tools and mirrors fetch all offsets of a group, and never wait.
+    /// partitions, while tools and mirrors fetch all offsets of a group. Those wait only for the
+    /// commits that were accepted before the seal, and have yet to take effect.
     pub(super) fn names_sealed_topic(&self, command: &GroupCommand) -> bool {
         let is_sealed = |topic_id| self.mirrored.is_sealed(TopicId(topic_id));
         if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
             command
         {
-            request.topics.iter().flatten().any(|topic| is_sealed(topic.topic_id))
+            match &request.topics {
+                Some(topics) => topics.iter().any(|topic| is_sealed(topic.topic_id)),
+                None => self.pending_topics(&request.group_id).into_iter().any(is_sealed),
+            }
         } else if let GroupCommand::CommitOffsets { request, .. }
         | GroupCommand::CommitInTransaction { request, .. }
         | GroupCommand::CopyOffsets(request) = command
@@ -106,6 +142,21 @@ impl GroupMachine {
         } else {
             false
         }
+    }
+
+    /// The topics of a group's offsets that are being appended, or wait for a transaction's end.
+    fn pending_topics(&self, group: &str) -> Vec<Uuid> {
+        let open = self.offsets.transactional.of(group);
+        let mut topics =
+            Vec::from_iter(open.filter_map(|(place, _)| Some(self.metadata.topic(&place.0)?.0)));
+        for pending in self.pending.values() {
+            if let Pending::Offsets { group_id, commit, .. } = pending
+                && group_id == group
+            {
+                topics.extend(commit.offsets(group).map(|(_, offset)| offset.topic_id));
+            }
+        }
+        topics
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{ProducerId, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -179,6 +179,7 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
     let mut response = accept_all(&request);
     let (stored, mut offsets) = (cx.offsets.finder(&request.group_id), Vec::new());
+    let is_outsider = matches!(sender, Sender::Client) && request.member_id.is_empty();
     let held = match sender {
         Sender::Mirror => places_in_transactions(cx, &request.group_id),
         Sender::Client | Sender::Transaction(_) => BTreeSet::new(),
@@ -196,18 +197,34 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                 if held.contains(&place) {
                     continue;
                 }
-                let previous = stored(&place)
-                    .filter(|stored| stored.belongs_to(topic.topic_id))
+                let as_stored = stored(&place).filter(|stored| stored.belongs_to(topic.topic_id));
+                let previous = as_stored
                     .map(|stored| stored.current(&request.group_id, place.1, cx.mirrored));
                 let previous = previous.as_ref();
                 let offset = partition.committed_offset;
-                let Some(origin) = next_origin(cx, sender, id, offset, previous) else { continue };
+                let Some(mut origin) = next_origin(cx, sender, id, offset, previous) else {
+                    continue;
+                };
+                let mut truncation = cx.mirrored.last_truncation(id);
+                let epoch = LeaderEpoch(partition.committed_leader_epoch);
+                if matches!(sender, Sender::Mirror) {
+                    origin.may_be_raised = partition.is_raised;
+                } else if let Some(swap) = cx.mirrored.swap_after_epoch(id, epoch, cx.now) {
+                    // The consumer has stayed connected, and its offset needs the translation.
+                    truncation = swap - 1;
+                } else if let Some(old) = as_stored.filter(|_| is_outsider)
+                    && (old.offset, old.leader_epoch) == (offset, epoch.0)
+                    && cx.mirrored.recent_swap(id, cx.now) > Some(old.truncation)
+                {
+                    // No drain sees a consumer that joins no group, and only repeats its commit.
+                    truncation = old.truncation;
+                }
                 let committed = CommittedOffset {
                     offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata,
                     commit_timestamp: cx.now.0,
-                    truncation: cx.mirrored.last_truncation(id),
+                    truncation,
                     topic_id: topic.topic_id,
                     origin,
                 };
@@ -243,15 +260,15 @@ fn next_origin(
     previous: Option<&CommittedOffset>,
 ) -> Option<OffsetOrigin> {
     let floor = previous.and_then(|stored| stored.transaction_offset(id.partition.0, cx.mirrored));
+    let previous_origin = previous.map(|stored| stored.origin).unwrap_or_default();
     let origin = if matches!(sender, Sender::Mirror) {
         let is_unchanged = previous.is_some_and(|stored| stored.offset == offset);
         if floor.is_some_and(|floor| offset < floor || (offset == floor && is_unchanged)) {
             return None;
         }
-        OffsetOrigin::of_copy(offset, cx.mirrored.stopped_at(id))
+        cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
     } else {
-        cx.mirrored
-            .origin_after_commit(id, previous.map(|stored| stored.origin).unwrap_or_default())
+        cx.mirrored.origin_after_commit(id, previous_origin)
     };
     let transaction_offset = if sender.producer().is_some() && cx.mirrored.is_forwarded(id) {
         offset

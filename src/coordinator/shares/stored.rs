@@ -208,12 +208,15 @@ fn origin_after(
     key: &ShareKey,
     stored: Option<&Stored>,
     mirrored: Option<&dyn MirroredPartitions>,
+    now: TimestampMs,
 ) -> OffsetOrigin {
     let previous = stored.map(|stored| stored.origin).unwrap_or_default();
     let Some(mirrored) = mirrored else { return previous };
     match operation {
         Operation::Copy { start_offset, .. } => {
-            OffsetOrigin::of_copy(*start_offset, mirrored.stopped_at(key.id()))
+            // The request that sets a start offset cannot say whether it was raised.
+            let copy = mirrored.origin_of_copy(key.id(), *start_offset, now, previous);
+            OffsetOrigin { may_be_raised: true, ..copy }
         }
         Operation::Initialize { start_offset: 0.., .. } | Operation::Write(_) => {
             mirrored.origin_after_commit(key.id(), previous)
@@ -252,7 +255,7 @@ pub(super) fn decide(
     if is_sealed && depends_on_log(operation) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
-    let origin = origin_after(operation, key, stored, mirrored);
+    let origin = origin_after(operation, key, stored, mirrored, now);
     let next = match (operation, stored) {
         (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
         (Operation::Delete, Some(_)) => return Ok(Some(record(SNAPSHOT, key, None))),

@@ -16,6 +16,8 @@ pub enum FailbackPermission {
     CommitOffsets,
     /// Needed to keep offsets equal. It applies to the whole cluster.
     WriteFillers,
+    /// Needed only if transactions hang. It applies to the whole cluster too.
+    AbortTransactions,
 }
 
 impl Blocker {

@@ -395,9 +395,17 @@ codes! {
         MirrorCannotRead { topics: Vec<String> } = "mirror-cannot-read",
         /// Both clusters have registered schemas, so two schemas may have the same id.
         ConflictingSchemas = "conflicting-schemas",
+        /// The source has lost records of finished topics, and has newer ones in their place.
+        LostRecordsOvertaken { topics: Vec<String> } = "lost-records-overtaken",
+        /// The same in compacted topics.
+        LostValuesOvertaken { topics: Vec<String> } = "lost-values-overtaken",
         /// These groups still have members at the source, which would process records again.
         ConsumersAtSource { groups: Vec<String> } = "consumers-at-source",
-        /// Applications have used the standby after the plan had found nothing to copy.
-        StandbyInUse = "standby-in-use",
+        /// A broker of the standby has too little space for the staging logs. Sizes are in MB.
+        StagingLacksSpace { broker: i32, needed: u64, missing: u64 } = "staging-lacks-space",
+        /// The staging logs have reached the limit of this broker's disk.
+        StagingDiskFull { broker: i32 } = "staging-disk-full",
+        /// The source's compaction removes records of these topics that the standby keeps.
+        SourceCompactsMore { topics: Vec<String> } = "source-compacts-more",
     }
 }

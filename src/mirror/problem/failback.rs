@@ -6,9 +6,9 @@ use protocol::ids::TopicPartition;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Blocker;
 use super::field::{Field, List, Place, UnknownCode, Visibility, codes, document};
 use super::sentences::{Arguments, Clusters, Show, Style, escape, quote, render};
+use super::{Blocker, Problem};
 
 codes! {
     /// Why a failback has failed. `error` is the number of the error code that a cluster returned.
@@ -19,7 +19,6 @@ codes! {
         CannotPreviewStart { error: Option<i16>, message: String } = "cannot-preview-start",
         CannotMirror { topics: Vec<String> } = "cannot-mirror",
         CannotCreateTopics { error: Option<i16>, message: String } = "cannot-create-topics",
-        DiscardFailed = "discard-failed",
         NotResumed = "not-resumed",
         PortNotTurned = "port-not-turned",
 
@@ -58,7 +57,8 @@ codes! {
         Fenced = "fenced",
 
         // Comparing the logs.
-        UnknownEpoch { epoch: i32 } = "unknown-epoch",
+        NewHangingTransactions = "new-hanging-transactions",
+        RecordsOutOfOrder = "records-out-of-order",
         SourceLostRecords = "source-lost-records",
         StandbyLostRecords = "standby-lost-records",
         ForeignWriter { records: u64 } = "foreign-writer",
@@ -77,6 +77,17 @@ codes! {
         BackfilledRecordsMissing { offset: i64 } = "backfilled-records-missing",
         CannotMoveGroup { error: Option<i16>, message: String } = "cannot-move-group",
         ClientCameBack = "client-came-back",
+
+        // Staging and swapping.
+        StagingStalled { partitions: Vec<TopicPartition>, reason: Option<Box<Problem>> }
+            = "staging-stalled",
+        TooFewStagingReplicas { partitions: Vec<TopicPartition> } = "too-few-staging-replicas",
+        StagingTransactionOpen { partition: TopicPartition, offset: i64 }
+            = "staging-transaction-open",
+        StagingNotReady { partitions: Vec<TopicPartition> } = "staging-not-ready",
+        StagingDiffers { partitions: Vec<TopicPartition> } = "staging-differs",
+        SwapFailed = "swap-failed",
+        SwapUnconfirmed { message: String } = "swap-unconfirmed",
     }
 }
 
@@ -90,7 +101,23 @@ codes! {
         SourceRecordsEnterState { partitions: Vec<TopicPartition> } = "source-records-enter-state",
         LostRecordsBackfilled { partitions: Vec<TopicPartition> } = "lost-records-backfilled",
         DeletedBeforeBackfill { partitions: Vec<TopicPartition> } = "deleted-before-backfill",
+        CopiedRecordsLost { records: i64, partitions: Vec<TopicPartition> }
+            = "copied-records-lost",
+        RetriedRecordsLeftOut { records: i64, partitions: Vec<TopicPartition> }
+            = "retried-records-left-out",
+        RetriedRecordsCopied { records: i64, partitions: Vec<TopicPartition> }
+            = "retried-records-copied",
+
+        // Transactions.
         TransactionStillOpen { topic: String, partition: i32 } = "transaction-still-open",
+        CannotFindHangingTransactions = "cannot-find-hanging-transactions",
+        HangingTransactions { transactions: List<FailbackDetail> } = "hanging-transactions",
+        HangingTransactionsAborted { transactions: List<FailbackDetail> }
+            = "hanging-transactions-aborted",
+        TransactionsCommittedOnlyOnStandby { transactions: List<FailbackDetail> }
+            = "transactions-committed-only-on-standby",
+        TransactionsCommittedOnlyAtSource { transactions: List<FailbackDetail> }
+            = "transactions-committed-only-at-source",
 
         // Topics.
         SourceSettingsApply { topics: Vec<String>, keys: List<String> } = "source-settings-apply",
@@ -105,6 +132,9 @@ codes! {
         GroupsReadExported { groups: Vec<String> } = "groups-read-exported",
         GroupsSkipExported { groups: Vec<String> } = "groups-skip-exported",
         GroupsRepeatStranded { groups: Vec<String> } = "groups-repeat-stranded",
+        GroupsRepeatAroundRetries { groups: Vec<String> } = "groups-repeat-around-retries",
+        GroupsBeyondEnd { groups: Vec<String> } = "groups-beyond-end",
+        GroupsRestored { groups: Vec<String> } = "groups-restored",
         GroupsKeepSourceOffsets { groups: Vec<String> } = "groups-keep-source-offsets",
         GroupMissesRecords { group: String, records: i64, partitions: Vec<TopicPartition> }
             = "group-misses-records",
@@ -118,6 +148,8 @@ codes! {
     /// A part of a failure or a note.
     FailbackDetail {
         OffsetInPartition { topic: String, partition: i32, offset: i64 } = "offset-in-partition",
+        TransactionInPartition { topic: String, partition: i32, producer: i64, offset: i64 }
+            = "transaction-in-partition",
 
         // What a drain waits for, and the groups that cannot be moved.
         StandbyNotQuiet { milliseconds: Duration } = "standby-not-quiet",

@@ -54,7 +54,11 @@ impl PartitionLog {
 
     fn try_complete_files(&mut self) -> Result<(), Error> {
         if self.must_complete() {
-            self.active.complete_for_stop(&self.files, &self.dir)?;
+            // An older copy of the epochs file could then contradict the last batch.
+            let has_several_epochs = self.view.with_epochs(|epochs| {
+                epochs.entries().get(1).is_some_and(|second| second.start < self.next_offset)
+            });
+            self.active.complete_for_stop(&self.files, &self.dir, has_several_epochs)?;
             self.write_snapshot(self.next_offset)?;
         }
         self.complete_epochs()

@@ -154,7 +154,8 @@ impl Writer {
         }
         let sealed = log.sealed_lock();
         let _sealed = sealed.lock();
-        strays::set_aside(&self.files.disk, &self.path, &log.directory(), id, now)?;
+        let why = "the cluster has no such replica here";
+        strays::set_aside(&self.files.disk, &self.path, &log.directory(), id, now, why)?;
         self.removed.insert(id.key());
         self.checkpoints_due = true;
         log.view.set_deleted();

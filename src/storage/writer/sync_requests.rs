@@ -19,11 +19,12 @@ pub(super) struct SyncRequest {
 }
 
 impl Writer {
-    pub(super) fn on_sync(&mut self, id: &LogId, reply: Reply<Offset>) {
+    pub(super) fn on_sync(&mut self, id: &LogId, end: Offset, reply: Reply<Offset>) {
         let Some(log) = self.log_named(id).filter(|log| log.id.is_same_log(id)) else {
             return reply(Err(Error::StaleLease { log: id.to_string(), held: 0, current: 0 }));
         };
-        let request = SyncRequest { view: Arc::clone(&log.view), end: log.view.log_end(), reply };
+        let request =
+            SyncRequest { view: Arc::clone(&log.view), end: end.min(log.view.log_end()), reply };
         self.continue_sync(self.slots[&id.key()], request);
     }
 
@@ -37,7 +38,7 @@ impl Writer {
     fn continue_sync(&mut self, slot: usize, request: SyncRequest) {
         let log = self.logs[slot].as_mut().filter(|log| Arc::ptr_eq(&log.view, &request.view));
         let Some(log) = log else { return (request.reply)(Err(request.view.stale(0))) };
-        let is_durable = log.recovery_point() >= request.end.min(log.view.log_end());
+        let is_durable = log.is_durable_below(request.end.min(log.view.log_end()));
         let job = if is_durable { None } else { log.full_sync_job(slot) };
         if is_durable || log.closed_because().is_some() {
             return (request.reply)(log.check_open().map(|()| log.recovery_point()));

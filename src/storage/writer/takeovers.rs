@@ -4,7 +4,7 @@
 //!    empty one stands in. One that ends below the verified end reports a loss.
 //! 2. The checkpoints record the staging log's offsets under both names.
 //! 3. The staging log's directory gets the live name.
-//! 4. The old log is removed once the new one is committed and durable up to the verified end.
+//! 4. The old log stays until the replica has decided its [`OldLogFate`].
 //!
 //! Each step is durable before the next begins, so no log is ever opened with the checkpoints of
 //! the other. The directories show how far a takeover has come, and every lease of a swapped log
@@ -16,8 +16,9 @@ use super::Writer;
 use crate::background::Job;
 use crate::command::{Command, LeaseRequest};
 use crate::error::Error;
-use crate::lease::{Lineage, is_damaged_id};
+use crate::lease::{Lineage, OldLogFate, is_damaged_id};
 use crate::log_id::LogId;
+use crate::strays;
 
 /// A lease that waits for the takeover of a staging log.
 pub(super) struct Takeover {
@@ -35,7 +36,7 @@ impl Writer {
                 let earlier = self.takeovers.insert(takeover.lease.id.key(), takeover);
                 assert!(earlier.is_none(), "a takeover runs before the next lease of its log");
             }
-            Ok(false) => self.grant_swapped(takeover),
+            Ok(false) => self.grant(takeover.lease),
             Err(error) => (takeover.lease.reply)(Err(error)),
         }
     }
@@ -98,7 +99,7 @@ impl Writer {
         let synced = self.sync_directory();
         for takeover in renamed {
             match synced.clone() {
-                Ok(()) => self.grant_swapped(takeover),
+                Ok(()) => self.grant(takeover.lease),
                 Err(error) => (takeover.lease.reply)(Err(error)),
             }
         }
@@ -158,27 +159,31 @@ impl Writer {
         Ok(())
     }
 
-    fn grant_swapped(&mut self, Takeover { lease, verified_end, .. }: Takeover) {
-        self.old_logs.insert(lease.id.clone(), verified_end);
-        self.grant(lease);
-    }
-
-    /// Removes the old logs that are no longer needed, and starts the syncs that others wait for.
-    pub(super) fn remove_old_logs(&mut self) {
-        for (id, end) in std::mem::take(&mut self.old_logs) {
-            let Some(log) = self.log_named(&id).filter(|log| log.id == id) else { continue };
-            let old = log.old_log_directory();
-            if !self.files.disk.exists(&old).unwrap_or(true) {
-                continue;
-            }
-            if log.is_complete_below(end) {
-                if log.recovery_point() >= end {
-                    self.start(Job::RemoveDirectory(old));
-                    continue;
-                }
-                self.on_sync(&id, Box::new(drop));
-            }
-            self.old_logs.insert(id, end);
+    /// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
+    pub(super) fn dispose_of_old_log(&mut self, id: LogId, fate: OldLogFate) {
+        let earlier = self.old_logs.remove(&id);
+        let fate = earlier.filter(|it| matches!(it, OldLogFate::SetAside { .. })).unwrap_or(fate);
+        let Some(log) = self.log_named(&id).filter(|log| log.id == id) else { return };
+        let old = log.old_log_directory();
+        if !self.files.disk.exists(&old).unwrap_or(true) {
+            return;
         }
+        match fate {
+            OldLogFate::Remove { verified_end } if log.is_complete_below(verified_end) => {
+                if log.is_durable_below(verified_end) {
+                    return self.start(Job::RemoveDirectory(old));
+                }
+                self.on_sync(&id, verified_end, Box::new(drop));
+            }
+            OldLogFate::Remove { .. } => {}
+            OldLogFate::SetAside { now } => {
+                let why = "the log from before a failback may have records that the new one lacks";
+                match strays::set_aside(&self.files.disk, &self.path, &old, &id, now, why) {
+                    Ok(()) => return,
+                    Err(error) => tracing::warn!(log = %id, %error, "cannot set an old log aside"),
+                }
+            }
+        }
+        self.old_logs.insert(id, fate);
     }
 }

@@ -72,6 +72,7 @@ impl Writer {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::DisposeOfOldLog(..)
             | Command::MeasureSpace
             | Command::Sync { .. }
             | Command::Clean { .. }

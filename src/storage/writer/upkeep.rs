@@ -59,7 +59,9 @@ impl Writer {
             self.compact();
         }
         self.remove_files(now);
-        self.remove_old_logs();
+        for (id, fate) in std::mem::take(&mut self.old_logs) {
+            self.dispose_of_old_log(id, fate);
+        }
         self.files.open.close_idle(now);
         if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
             for log in self.logs.iter().flatten() {

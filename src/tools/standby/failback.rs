@@ -38,8 +38,10 @@ Examples:
 The command has four steps, and tells you when to stop and start applications:
   1. It saves the records that only Kafka has to a file in this directory.
   2. It copies the new records to Kafka, while your applications keep running.
+     The standby copies Kafka's logs beside its own.
   3. It makes the standby read-only, and copies the groups' offsets to Kafka.
-  4. It makes the standby follow Kafka again.
+  4. It swaps the standby's logs for those copies, which follow Kafka.
+If Kafka fails again at any step, fail over: the standby still has its records.
 The command deletes nothing on Kafka. If it is interrupted, run it again on any
 machine: no record is copied twice. Topics that were created on the standby
 since the failover are created on Kafka too. If you changed users, ACLs or
@@ -47,7 +49,7 @@ settings on the standby, the command lists them, but does not copy them.
 
 Exit codes:
   0  the standby follows Kafka again; also a dry run
-  1  it failed, or was refused during steps 1 to 3; it is safe to run it again
+  1  it failed, or was refused during steps 1 to 4; it is safe to run it again
   3  it was refused at another time, or not confirmed";
 
 /// Go back to Kafka with all new records, and resume mirroring
@@ -72,10 +74,12 @@ pub struct Arguments {
     /// permissions, and is much faster with many small transactions
     #[arg(long)]
     shift_offsets: bool,
-    /// If a group has committed on both clusters, leave its offsets on Kafka as they are
+    /// If a group has committed on both clusters, or you have rewound it on Kafka, leave its
+    /// offsets on Kafka as they are
     #[arg(long)]
     keep_kafka_offsets: bool,
-    /// Continue even though schemas were registered on both clusters since the failover
+    /// Continue even though schemas were registered on both clusters since the failover, or
+    /// records that Kafka has lost would follow newer ones
     #[arg(long)]
     force: bool,
     /// End early: when the records so far are copied, while applications keep running, or when the
@@ -169,6 +173,7 @@ impl Arguments {
                 Some(Until::ReadOnly) => Goal::ReadOnly,
                 None => Goal::Mirroring,
             },
+            is_dry_run: self.dialog.dry_run,
             topics: self.topics.as_deref().map(TopicSelector::parse),
             left_behind: split_list(self.leave_behind.as_deref().unwrap_or_default()),
             taken_along: split_list(self.take_along.as_deref().unwrap_or_default()),
@@ -177,7 +182,7 @@ impl Arguments {
                 true => Cluster::Source,
                 false => Cluster::Standby,
             },
-            allows_conflicting_schemas: self.force,
+            is_forced: self.force,
             rate_mb: self.rate,
             drain: Drain {
                 quiet_period: self.quiet_period,

@@ -259,8 +259,10 @@ impl Status<'_> {
         let continue_failback = || {
             format!(
                 "A failback has begun. Do not start applications on Kafka until it tells you to. \
-                 If the failback is no longer running, continue it:\n{}",
-                command("failback")
+                 If the failback is no longer running, continue it:\n{}\nIf Kafka has failed \
+                 again, go back to the standby:\n{}",
+                command("failback"),
+                command("failover")
             )
         };
         match self.verdict() {

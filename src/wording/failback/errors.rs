@@ -49,6 +49,12 @@ fn permission_text(permission: Permission, names: &[String]) -> String {
             --shift-offsets to let those offsets differ."
             .to_owned();
     }
+    if permission == Permission::AbortTransactions {
+        return "The failback needs ClusterAction to abort the hanging transactions on Kafka. If \
+            you cannot grant ClusterAction, use find-hanging and abort of Kafka's \
+            kafka-transactions.sh."
+            .to_owned();
+    }
     let (operations, resource) = acl(permission);
     format!("The failback needs {} on these {resource}s: {}.", operations[0], some_of(names))
 }
@@ -60,7 +66,9 @@ fn acl(permission: Permission) -> (&'static [&'static str], &'static str) {
         Permission::WriteTopics => (&["Write"], "topic"),
         Permission::AddPartitions => (&["Alter"], "topic"),
         Permission::CommitOffsets => (&["Read"], "group"),
-        Permission::WriteFillers => (&["ClusterAction"], "cluster"),
+        Permission::WriteFillers | Permission::AbortTransactions => {
+            (&["ClusterAction"], "cluster")
+        }
     }
 }
 
@@ -70,7 +78,7 @@ pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
     let (operations, resource) = acl(*permission);
     let option = format!("--{resource}");
     let mut command = remedy::grant(principal, operations);
-    if *permission == Permission::WriteFillers {
+    if matches!(permission, Permission::WriteFillers | Permission::AbortTransactions) {
         command.words.push(option.clone());
     }
     let usable = names.iter().filter(|name| remedy::is_usable(name));

@@ -5,7 +5,7 @@ use client::standby::failback::Plan;
 use client::standby::failback::new_topics::Creation;
 use client::standby::failback::scope::Scope;
 use client::text::plural;
-use mirror::problem::FailbackDetail;
+use mirror::problem::{FailbackDetail, FailbackNote};
 
 use super::{short_list, state_advice};
 use crate::text::{some_of, some_phrases};
@@ -39,7 +39,41 @@ pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec
     lines.extend(transaction_lines(preview));
     lines.extend(conflict_line(preview, preferred));
     lines.extend(new_topics_line(scope, &plan.creation));
+    lines.extend(discard_line(plan));
     lines
+}
+
+/// The notes of a preview, apart from those that the plan has in other words. The operator gets
+/// them while there is still time to act.
+pub fn early_notes(preview: &Report) -> Vec<FailbackNote> {
+    let mut notes = preview.notes();
+    notes.retain(|note| {
+        !matches!(
+            note,
+            FailbackNote::StrandedRecords { .. }
+                | FailbackNote::OffsetsShift { .. }
+                | FailbackNote::SourceRecordsStay { .. }
+                | FailbackNote::TransactionStillOpen { .. }
+                | FailbackNote::UnmirroredTopicsStay { .. }
+                | FailbackNote::GroupsSkipExported { .. }
+                | FailbackNote::GroupsRepeatStranded { .. }
+                | FailbackNote::GroupsNotMoved {
+                    reason: FailbackDetail::GroupsActiveOnStandby { .. }
+                }
+        )
+    });
+    notes
+}
+
+/// Announces the question about records that Kafka has deleted.
+pub fn discard_line(plan: &Plan) -> Option<String> {
+    (!plan.shortened_topics.is_empty()).then(|| {
+        format!(
+            "- Kafka has deleted records that the standby still has, in {}. After the copy, this \
+             command asks whether to save them to a file and discard them.",
+            some_of(&plan.shortened_topics)
+        )
+    })
 }
 
 /// Names the applications that were left running, and have reconnected to Kafka.
@@ -105,9 +139,8 @@ fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {
         format!(
             "- These topics exist only on the standby, with up to {}: {}. They will be created on \
              Kafka with their settings and records, and then be mirrored. If many of their \
-             records were deleted, the remaining records get lower offsets. Groups that the \
-             mirror excludes lose their offsets in these topics. To keep a topic off Kafka, name \
-             it in --leave-behind.",
+             records were deleted, the remaining records get lower offsets. To keep a topic off \
+             Kafka, name it in --leave-behind.",
             plural(creation.records_max, "more record"),
             some_phrases(&names)
         )

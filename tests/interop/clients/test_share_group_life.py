@@ -128,9 +128,12 @@ def test_topic_is_new_again_after_a_deletion_of_offsets_or_the_group(queue, dele
 @long
 def test_new_worker_repeats_a_finished_topic_after_its_offsets_were_deleted(queue):
     configure(queue.cluster, queue.name, auto_offset_reset="earliest")
-    assert queue.work(3) == [0, 1, 2]
-    harness.eventually(lambda: queue.delete_offsets() == 0)
-    assert queue.work(3) == [0, 1, 2]
+    for _ in range(2):
+        with queue.worker(1) as worker:
+            records = harness.eventually(worker.fetch, what="records, without a new write")
+            assert [offset for _, offset, _ in records] == [0, 1, 2]
+            worker.acknowledge(records, ACCEPT)
+        assert queue.delete_offsets() == 0
 
 
 @long

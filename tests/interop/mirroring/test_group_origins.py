@@ -94,13 +94,12 @@ def test_consumer_that_returns_right_after_a_backfill_repeats_no_record(trip, st
     group.commit(standby, 14)
     trip.push("--shift-offsets", *READ_ONLY)
     unread = [it.key.decode() for it in trip.read(standby) if it.offset >= 14]
+    preview = trip.must("--start", "--dry-run", "--json")
+    assert json.loads(preview)["topics"][0]["rewoundGroups"] == []
+    trip.fail_back()
     settings = {"group.protocol": protocol}
     with contextlib.closing(confluent.consumer(standby, group.name, **settings)) as member:
         member.subscribe([trip.topic])
-        assert member.poll(2) is None
-        preview = trip.must("--start", "--dry-run", "--json")
-        assert json.loads(preview)["topics"][0]["rewoundGroups"] == []
-        trip.must("--start", "--wait")
         assert list(confluent.consume(member, len(unread), 60)) == unread
 
 

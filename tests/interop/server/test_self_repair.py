@@ -80,8 +80,9 @@ def test_damaged_header_of_the_last_batch_is_repaired_after_a_restart(cluster, e
 
 
 @pytest.mark.long
-def test_older_epochs_are_repaired_although_the_log_ends_with_an_empty_segment(cluster):
-    topic = harness.create_topic(cluster, "older-epochs", 1)
+@pytest.mark.parametrize("newer", [1, 200])
+def test_older_epochs_are_repaired_although_the_log_ends_with_an_empty_segment(cluster, newer):
+    topic = harness.create_topic(cluster, f"older-epochs-{newer}", 1)
 
     def epochs_of_leader():
         directory, = segments.directories(cluster.data(harness.leader(cluster, topic)), topic, 0)
@@ -92,20 +93,20 @@ def test_older_epochs_are_repaired_although_the_log_ends_with_an_empty_segment(c
     cluster.stop(first_leader)
     cluster.start(first_leader)
     cluster.wait_in_sync()
-    produce(cluster, topic, 200, first=RECORDS, **{"batch.num.messages": 50})
+    produce(cluster, topic, newer, first=RECORDS, **{"batch.num.messages": 50})
     epochs, leader = epochs_of_leader(), harness.leader(cluster, topic)
     assert epochs.read_bytes() != older
     # The replica that stops last leads after the start.
     cluster.stop(*(node for node in cluster.nodes if node != leader))
     cluster.stop(leader)
     epochs.write_bytes(older)
-    epochs.with_name(f"{RECORDS + 200:020}.log").touch()
+    epochs.with_name(f"{RECORDS + newer:020}.log").touch()
     cluster.start(*cluster.nodes)
 
     cluster.wait_in_sync()
-    produce(cluster, topic, 1, first=RECORDS + 200)
+    produce(cluster, topic, 1, first=RECORDS + newer)
     values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]
-    assert values == [f"{number} ".encode() + b"v" * 20 for number in range(RECORDS + 201)]
+    assert values == [f"{number} ".encode() + b"v" * 20 for number in range(RECORDS + newer + 1)]
     assert epochs.read_bytes() != older
     assert not list(epochs.parent.glob("*.damaged*"))
 

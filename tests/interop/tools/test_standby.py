@@ -256,7 +256,7 @@ def test_unattended_create_skips_an_outage_and_a_failback_but_fails_on_mistakes(
     assert operator.verdict(code=2) == "failing-back"
 
 
-def test_failover_is_refused_while_kafka_works_and_an_idle_failback_is_one_step(operator):
+def test_failover_is_refused_while_kafka_works_and_an_idle_failback_copies_nothing(operator):
     deleted = operator.add_topic("deleted")
     operator.create()
     admin = harness.admin(operator.kafka.bootstrap)
@@ -277,7 +277,8 @@ def test_failover_is_refused_while_kafka_works_and_an_idle_failback_is_one_step(
 
     operator.restore_link()
     assert deleted in operator.run("failback", "--yes", code=1)
-    assert "Nothing was written" in operator.run("failback", "--leave-behind", deleted, "--yes")
+    output = operator.run("failback", "--leave-behind", deleted, "--yes", "--quiet-period", "1ms")
+    assert "Copied 0 records" in output
     later = operator.add_topic("later")
     operator.standby.mirrors().wait_state("main", later, "MIRRORING", lag=0)
 
@@ -346,7 +347,7 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
         described = [tool(cluster, "kafka-topics", "--describe", "--topic", topic)
                      for cluster in (kafka, standby)]
         ids = {re.search(r"TopicId: (\S+)", text)[1] for text in described}
-        assert len(ids) == (2 if "--forward" in options else 1)
+        assert len(ids) == 2, "the topic keeps its id on the standby"
         assert "retention.ms=987654321" in described[0], "the standby's default is lost"
         assert all(("cleanup.policy=compact" in text) == (topic == new) for text in described)
     for cluster in kafka, standby:

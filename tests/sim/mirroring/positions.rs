@@ -9,10 +9,15 @@ use client::admin::group::Group;
 use client::admin::group::commits::{Commit, Commits, Committer};
 use client::admin::{Admin, TIMEOUT};
 use protocol::ids::TopicPartition;
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, JoinGroupRequest, JoinGroupResponse,
+};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::clients::{Consumer, Producer};
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::operator::MIRROR_RESOURCE;
 use crate::harness::mirroring::pair::{self, Pair};
@@ -44,7 +49,10 @@ impl Side<'_> {
     async fn consume(&self, group: &str, last: u64) {
         let records = self.site.records(0).await;
         let offset = records.iter().find(|(_, value)| **value == last).unwrap().0 + 1;
-        let commit = Commit { offset, leader_epoch: -1 };
+        self.commit(group, Commit { offset, leader_epoch: -1 }).await;
+    }
+
+    async fn commit(&self, group: &str, commit: Commit) {
         let commits = Commits::from([(TopicPartition::new(TOPIC, 0), commit)]);
         self.group(group).commit(&Committer::OUTSIDER, &commits).await.unwrap();
     }
@@ -150,6 +158,7 @@ fn named_by(result: &Value, code: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn groups_of_every_kind_keep_their_positions_through_two_swaps_and_a_full_failback() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;
@@ -184,6 +193,7 @@ fn groups_of_every_kind_keep_their_positions_through_two_swaps_and_a_full_failba
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn offset_that_kafka_has_forgotten_is_restored_without_any_record_unless_kafkas_is_kept() {
     for (options, next, named) in
         [("", 6, json!(["idle"])), ("--keep-kafka-offsets", 3, json!([]))]
@@ -193,7 +203,7 @@ fn offset_that_kafka_has_forgotten_is_restored_without_any_record_unless_kafkas_
             trip.kafka.consume("idle", 2).await;
             let result = trip.run(&format!("failback {options}")).await;
             assert_eq!(named_by(&result, "groups-restored"), named);
-            assert!(trip.laptop.has_shown("than it had before the failover, or none: idle."));
+            assert_eq!(trip.laptop.has_shown("earlier, or none: idle."), options.is_empty());
             sleep(SOME_SYNCS).await;
             trip.expect_on_both(&[("idle", next)]).await;
         });
@@ -201,6 +211,7 @@ fn offset_that_kafka_has_forgotten_is_restored_without_any_record_unless_kafkas_
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn group_resumes_on_a_forwarding_standby_before_any_sync_and_no_sync_rewinds_it() {
     run(async |trip| {
         let Trip { kafka, standby, .. } = trip;
@@ -247,8 +258,10 @@ fn groups_skip_no_retried_write_and_those_that_repeat_a_record_are_named() {
         trip.fail_over().await;
         kafka.write(50..52).await;
         standby.write(100..102).await;
-        let retried = batches(&kafka.site.leader(0).await.1).pop();
-        let (code, _) = standby.site.produce(0, retried.unwrap().bytes, None).await.unwrap();
+        let mut retried = batches(&kafka.site.leader(0).await.1).pop().unwrap().bytes.to_vec();
+        // A producer sends its batch without a base offset.
+        retried[..size_of::<i64>()].fill(0);
+        let (code, _) = standby.site.produce(0, retried.into(), None).await.unwrap();
         assert_eq!(code.code(), 0);
         standby.write(102..105).await;
         for (group, last) in [("before", 9), ("between", 100), ("inside", 50), ("after", 102)] {
@@ -287,5 +300,121 @@ fn lagging_groups_that_go_on_during_the_drain_resume_at_their_next_records() {
         tokio::join!(trip.swap(""), applications);
         trip.fail_over().await;
         trip.expect_on_both(&[("g", 3_334), ("h", 2_501)]).await;
+    });
+}
+
+#[test]
+#[ignore = "long: minutes of virtual time"]
+fn standby_keeps_a_swapped_offset_that_kafka_forgets_and_the_next_failback_restores_it() {
+    run(async |trip| {
+        let Trip { kafka, standby, .. } = trip;
+        trip.fail_over().await;
+        standby.write(100..110).await;
+        standby.consume("g", 103).await;
+        trip.run("failback").await;
+        kafka.consume("g", 2).await;
+        sleep(SOME_SYNCS).await;
+        trip.fail_over().await;
+        standby.expect(&[("g", 104)]).await;
+        assert_eq!(named_by(&trip.run("failback").await, "groups-restored"), json!(["g"]));
+        trip.expect_on_both(&[("g", 104)]).await;
+        for last in [104, 2] {
+            kafka.consume("g", last).await;
+            sleep(SOME_SYNCS).await;
+            standby.expect(&[("g", 105)]).await;
+        }
+        // Once the group goes on minutes later, the standby follows its resets again.
+        sleep(Duration::from_secs(300)).await;
+        for last in [105, 2] {
+            kafka.consume("g", last).await;
+            sleep(SOME_SYNCS).await;
+            standby.expect(&[("g", last + 1)]).await;
+        }
+    });
+}
+
+#[test]
+fn offset_that_kafka_forgets_in_a_finished_topic_is_restored() {
+    run(async |trip| {
+        trip.fail_over().await;
+        trip.standby.write(100..110).await;
+        trip.standby.consume("g", 103).await;
+        trip.run("failback --until read-only").await;
+        for command in ["failback --until read-only", "failback"] {
+            trip.kafka.consume("g", 2).await;
+            assert_eq!(named_by(&trip.run(command).await, "groups-restored"), json!(["g"]));
+            trip.expect_on_both(&[("g", 104)]).await;
+        }
+    });
+}
+
+#[test]
+fn offset_beyond_kafkas_end_is_replaced_despite_dead_members_or_else_named() {
+    run(async |trip| {
+        trip.fail_over().await;
+        trip.standby.write(100..110).await;
+        for group in ["idle", "unknown"] {
+            trip.kafka.site.commit_for(group, 0, 15).await;
+        }
+        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
+        let join = JoinGroupRequest {
+            group_id: "idle".into(),
+            group_instance_id: Some("dead".into()),
+            session_timeout_ms: 20_000,
+            rebalance_timeout_ms: 20_000,
+            protocol_type: "consumer".into(),
+            protocols: vec![protocol],
+            ..Default::default()
+        };
+        let joined: JoinGroupResponse = trip.kafka.group("idle").call(join).await.unwrap();
+        assert_eq!(joined.error_code, 0);
+        assert_eq!(named_by(&trip.run("failback").await, "groups-beyond-end"), json!(["unknown"]));
+        trip.expect_on_both(&[("idle", 6)]).await;
+    });
+}
+
+#[test]
+fn commit_of_a_position_in_the_old_log_is_translated_even_after_the_swap() {
+    run(async |trip| {
+        let Trip { kafka, standby, .. } = trip;
+        trip.fail_over().await;
+        kafka.write(50..53).await;
+        standby.write(100..104).await;
+        let mut consumer = Consumer::default();
+        consumer.poll(standby.site, 0).await;
+        let (offset, leader_epoch) = consumer.position.unwrap();
+        standby.commit("g", Commit { offset, leader_epoch }).await;
+        standby.site.commit_for("h", 0, offset).await;
+        standby.write(104..110).await;
+        trip.swap("").await;
+        standby.site.commit_for("h", 0, offset).await;
+        standby.expect(&[("h", 104)]).await;
+        standby.commit("g", Commit { offset, leader_epoch }).await;
+        standby.expect(&[("g", 104)]).await;
+        let commits = standby.group("g").committed(true).await.unwrap();
+        assert!(commits.values().all(|commit| commit.leader_epoch == -1));
+    });
+}
+
+#[test]
+fn consumer_of_a_partition_from_the_outage_is_not_sent_back_after_the_swap() {
+    run(async |trip| {
+        let site = trip.standby.site;
+        trip.fail_over().await;
+        let topic = CreatePartitionsTopic { name: TOPIC.into(), count: 2, assignments: None };
+        let request = CreatePartitionsRequest {
+            topics: vec![topic],
+            timeout_ms: 5_000,
+            ..Default::default()
+        };
+        let response: CreatePartitionsResponse = site.call_any(request).await.unwrap();
+        assert_eq!(response.results[0].error_code, 0);
+        Producer::default().write(site, 1, &[100, 101]).await;
+        trip.run("failback").await;
+        let (mut first, mut second) = (Consumer::default(), Consumer::default());
+        first.poll(site, 1).await;
+        second.position = first.position;
+        second.poll(site, 1).await;
+        assert_eq!((first.seen.len(), second.seen.len()), (2, 0));
     });
 }

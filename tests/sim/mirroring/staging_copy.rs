@@ -52,7 +52,12 @@ pub(super) async fn stage(standby: &Site, divergence: i64, first_offset: i64) {
     let topic = StagingTopic {
         name: TOPIC.to_owned(),
         source_id: standby.topic_id().unwrap(),
-        partitions: vec![StagingPartition { checkpoint_version: 1, divergence, first_offset }],
+        partitions: vec![StagingPartition {
+            checkpoint_version: 1,
+            divergence,
+            first_offset,
+            is_caught_up: false,
+        }],
     };
     let admin = MirrorAdmin::new(standby.client.clone());
     Staging::new(&admin, MIRROR, RUN_ID).stage(&[topic]).await.unwrap();

@@ -46,7 +46,7 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
             assert_eq!((log.start, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
-            assert_eq!(log.replica_bytes, log.bytes * pair.standby.replicas(0).len() as u64);
+            assert!(log.bytes > 0 && log.replica_bytes == 0);
 
             let swap = async |seal, highest_start, end, last| {
                 let required = SwapPartition {

@@ -61,8 +61,9 @@ fn unknown_log(topic: &str, partition_index: i32) -> DescribedLog {
 
 fn summarize(inspection: &Inspection<'_>, replicas_min: usize) -> DescribedLog {
     let full = inspection.logs.keys().filter(|id| inspection.staged.has_full_disk(**id));
+    let lagging = inspection.logs.iter().filter(|(id, _)| !inspection.staged.is_in_sync(**id));
     let unknown = DescribedLog {
-        replica_bytes: inspection.logs.values().map(|log| log.size_bytes).sum(),
+        replica_bytes: lagging.map(|(_, log)| log.size_bytes).sum(),
         seeding_replicas: inspection.logs.values().map(|log| i32::from(log.is_seeding)).sum(),
         full_brokers: full.map(|id| id.0).collect(),
         ..unknown_log(&inspection.topic.live.name, inspection.query.partition_index)

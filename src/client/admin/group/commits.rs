@@ -150,6 +150,7 @@ impl Group {
                 committed_offset: commit.offset,
                 committed_leader_epoch: commit.leader_epoch,
                 committed_metadata: Some(metadata.get(partition).cloned().unwrap_or_default()),
+                is_raised: false,
             };
             (partition, committed)
         });

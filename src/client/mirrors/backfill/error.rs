@@ -3,7 +3,7 @@
 use std::fmt;
 use std::num::TryFromIntError;
 
-use mirror::problem::{FailbackDetail, FailbackFailure, List};
+use mirror::problem::{FailbackDetail, FailbackFailure, List, Problem};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
@@ -67,7 +67,8 @@ pub enum Error {
     Fenced,
 
     // Comparing the logs.
-    UnknownEpoch(i32),
+    NewHangingTransactions,
+    RecordsOutOfOrder,
     SourceLostRecords,
     StandbyLostRecords,
     ForeignWriter {
@@ -94,6 +95,18 @@ pub enum Error {
     },
     MoveGroup(crate::Error),
     ClientCameBack,
+
+    // Staging and swapping.
+    StagingStalled {
+        partitions: Vec<TopicPartition>,
+        reason: Option<Box<Problem>>,
+    },
+    TooFewStagingReplicas(Vec<TopicPartition>),
+    StagingTransactionOpen(TopicPartition, i64),
+    StagingNotReady(Vec<TopicPartition>),
+    StagingDiffers(Vec<TopicPartition>),
+    SwapFailed,
+    SwapUnconfirmed(crate::Error),
 }
 
 /// Why the options do not select topics that can be backfilled.
@@ -160,7 +173,8 @@ impl Error {
             Error::NoProducerIds => F::NoProducerIds,
             Error::TakeoverFailed => F::TakeoverFailed,
             Error::Fenced => F::Fenced,
-            Error::UnknownEpoch(epoch) => F::UnknownEpoch { epoch: *epoch },
+            Error::NewHangingTransactions => F::NewHangingTransactions,
+            Error::RecordsOutOfOrder => F::RecordsOutOfOrder,
             Error::SourceLostRecords => F::SourceLostRecords,
             Error::StandbyLostRecords => F::StandbyLostRecords,
             Error::ForeignWriter { records } => F::ForeignWriter { records: *records },
@@ -189,6 +203,19 @@ impl Error {
                 F::CannotMoveGroup { error: cause.refusal_code(), message: cause.to_string() }
             }
             Error::ClientCameBack => F::ClientCameBack,
+            Error::StagingStalled { partitions, reason } => {
+                F::StagingStalled { partitions: partitions.clone(), reason: reason.clone() }
+            }
+            Error::TooFewStagingReplicas(ids) => {
+                F::TooFewStagingReplicas { partitions: ids.clone() }
+            }
+            Error::StagingTransactionOpen(id, offset) => {
+                F::StagingTransactionOpen { partition: id.clone(), offset: *offset }
+            }
+            Error::StagingNotReady(ids) => F::StagingNotReady { partitions: ids.clone() },
+            Error::StagingDiffers(ids) => F::StagingDiffers { partitions: ids.clone() },
+            Error::SwapFailed => F::SwapFailed,
+            Error::SwapUnconfirmed(cause) => F::SwapUnconfirmed { message: cause.to_string() },
         }
     }
 
@@ -198,6 +225,14 @@ impl Error {
 
     pub(crate) fn in_partition(self, partition: &TopicPartition) -> Error {
         Error::InPartition { partition: partition.clone(), cause: Box::new(self) }
+    }
+
+    /// Whether the source has lost something that a checkpoint counts.
+    pub(crate) fn is_loss_at_source(&self) -> bool {
+        if let Error::InPartition { cause, .. } | Error::AtSource(cause) = self {
+            return cause.is_loss_at_source();
+        }
+        matches!(self, Error::SourceLostRecords)
     }
 
     /// Whether a partition's writer should read both logs again and retry.

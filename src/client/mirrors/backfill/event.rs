@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::ids::TopicPartition;
 
 use super::error::Error;
@@ -21,6 +22,16 @@ pub enum Event<'a> {
     /// The run waits for the end of a transaction in this partition of the source. The event is
     /// repeated while the wait lasts.
     WaitingForTransaction { partition: &'a TopicPartition, waited: Duration },
+    /// The staging logs have yet to copy this much from the source.
+    StagingBacklog {
+        offsets_left: i64,
+        offsets_total: i64,
+        problem: Option<&'a Problem>,
+        /// Where a transaction begins that has to end first.
+        transaction: Option<(&'a TopicPartition, i64)>,
+    },
+    /// The run goes on although some replicas of these partitions lack the staging log.
+    ReplicasLeftOut(&'a [TopicPartition]),
     /// A round of the drain has found this activity.
     DrainWaiting(&'a [Activity]),
 }
@@ -36,6 +47,8 @@ pub enum Stage {
     Counting,
     /// A pass over the partitions. A drain makes one in every round.
     Backfilling,
+    /// The staging logs catch up with what was backfilled.
+    Staging,
     MovingGroups,
 }
 

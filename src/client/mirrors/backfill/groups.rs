@@ -1,6 +1,7 @@
 //! What a backfill knows about a group that reads the backfilled topics. No I/O.
 
 mod counts;
+mod finished;
 pub(super) mod moves;
 pub(super) mod placement;
 pub(super) mod positions;
@@ -17,7 +18,7 @@ use self::placement::Placement;
 use crate::admin::group::commits::{CommitMetadata, Commits};
 
 /// A group that reads backfilled partitions here.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Group {
     pub id: String,
     pub group_type: String,
@@ -27,6 +28,8 @@ pub struct Group {
     pub obstacle: Option<Obstacle>,
     /// The partitions in which it keeps the offset that it has at the source.
     pub left_alone: BTreeSet<TopicPartition>,
+    /// Whether such an offset lies between stranded records and their second copies.
+    pub(crate) stays_before_second_copies: bool,
     /// The offsets that the mirror has copied from the source, where the source now has a lower
     /// one or none. It has lost a commit, unless somebody has rewound the group.
     pub forgotten: BTreeMap<TopicPartition, i64>,
@@ -64,7 +67,8 @@ impl Group {
 
     /// Whether it will read records again that only this cluster had committed.
     pub fn repeats_stranded(&self) -> bool {
-        self.placements.values().any(|placement| placement.repeats_stranded)
+        self.stays_before_second_copies
+            || self.placements.values().any(|placement| placement.repeats_stranded)
     }
 
     /// Whether it reads records again, because it must resume at a write that both clusters have
@@ -76,6 +80,11 @@ impl Group {
     /// Whether its offset here replaces one that the source has forgotten.
     pub fn is_restored(&self) -> bool {
         self.forgotten.keys().any(|id| !self.left_alone.contains(id))
+    }
+
+    /// Whether its offsets here have nothing to do with any at the source.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
     }
 
     pub(crate) fn is_share_group(&self) -> bool {

@@ -6,18 +6,70 @@ use mirror::problem::{FailbackDetail as Detail, FailbackNote as Note, List};
 use protocol::ids::TopicPartition;
 
 use super::{
-    Activity, BlockedGroups, Group, Obstacle, PartitionReport, Report, Shift, TopicReport, Warning,
+    Activity, BlockedGroups, Cluster, Group, Obstacle, PartitionReport, Report, Shift,
+    TopicReport, Warning,
 };
 
 impl Report {
     /// All notes, in the order in which they are shown.
     pub fn notes(&self) -> Vec<Note> {
-        let mut notes = Vec::from_iter(self.stranded_note());
+        let mut notes = self.comparison_notes();
+        notes.extend(self.stranded_note());
         notes.extend(partition_notes(&self.partitions));
         notes.extend(topic_notes(&self.topics));
         notes.extend(group_notes(&self.groups));
-        notes.extend(self.warnings.iter().map(warning_note));
+        notes.extend(self.warnings.iter().filter_map(warning_note));
         notes
+    }
+
+    /// The notes about what the source has lost, what both clusters have stored, and the
+    /// transactions that hang or have different outcomes.
+    fn comparison_notes(&self) -> Vec<Note> {
+        let count = |records: fn(&PartitionReport) -> i64| {
+            let partitions = partitions_where(&self.partitions, |it| records(it) > 0)?;
+            Some((self.partitions.iter().map(records).sum::<i64>(), partitions))
+        };
+        let (mut hanging, mut aborted, mut is_hidden) = (Vec::new(), Vec::new(), false);
+        for warning in &self.warnings {
+            is_hidden |= matches!(warning, Warning::TransactionsHidden);
+            if let Warning::HangingTransaction(open) = warning {
+                hanging.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
+            } else if let Warning::AbortedTransaction(open) = warning {
+                aborted.push(transaction_in(&open.partition, open.producer_id, open.first_offset));
+            }
+        }
+        let notes = [
+            partitions_where(&self.partitions, |it| {
+                it.source_lost_mirrored_records && it.totals.records > 0
+            })
+            .map(|partitions| Note::LostRecordsBackfilled { partitions }),
+            count(|it| it.totals.lost_at_source)
+                .map(|(records, partitions)| Note::CopiedRecordsLost { records, partitions }),
+            count(|it| it.retries_left_out)
+                .map(|(records, partitions)| Note::RetriedRecordsLeftOut { records, partitions }),
+            count(|it| it.retries_copied)
+                .map(|(records, partitions)| Note::RetriedRecordsCopied { records, partitions }),
+            is_hidden.then_some(Note::CannotFindHangingTransactions),
+            List::complete(hanging)
+                .non_empty()
+                .map(|transactions| Note::HangingTransactions { transactions }),
+            List::complete(aborted)
+                .non_empty()
+                .map(|transactions| Note::HangingTransactionsAborted { transactions }),
+            self.committed_only_on(Cluster::Source)
+                .map(|transactions| Note::TransactionsCommittedOnlyAtSource { transactions }),
+            self.committed_only_on(Cluster::Standby)
+                .map(|transactions| Note::TransactionsCommittedOnlyOnStandby { transactions }),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+
+    fn committed_only_on(&self, cluster: Cluster) -> Option<List<Detail>> {
+        let transactions = self.partitions.iter().flat_map(|partition| {
+            let found = partition.disagreements.iter().filter(|it| it.committed_on == cluster);
+            found.map(|it| transaction_in(&partition.id, it.producer_id, it.first_offset))
+        });
+        List::complete(transactions).non_empty()
     }
 
     /// The note that records from before the failover are backfilled, if there are any.
@@ -39,8 +91,6 @@ fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
             .map(|partitions| Note::SourceRecordsStay { partitions }),
         partitions_where(all, |it| it.totals.only_at_source > 0 && it.is_compacted)
             .map(|partitions| Note::SourceRecordsEnterState { partitions }),
-        partitions_where(all, |it| it.source_lost_mirrored_records && it.totals.records > 0)
-            .map(|partitions| Note::LostRecordsBackfilled { partitions }),
         partitions_where(all, |it| it.offsets_expired > 0)
             .map(|partitions| Note::DeletedBeforeBackfill { partitions }),
     ];
@@ -79,6 +129,9 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
         groups_where(|it| it.placements.values().any(|placement| placement.skips_exported))
             .map(|groups| Note::GroupsSkipExported { groups }),
         groups_where(Group::repeats_stranded).map(|groups| Note::GroupsRepeatStranded { groups }),
+        groups_where(Group::repeats_around_retries)
+            .map(|groups| Note::GroupsRepeatAroundRetries { groups }),
+        groups_where(Group::is_restored).map(|groups| Note::GroupsRestored { groups }),
         groups_where(|it| !it.left_alone.is_empty())
             .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
     ];
@@ -110,14 +163,24 @@ fn rewound_note(group: &Group) -> Option<Note> {
     Some(Note::GroupRewound { group: group.id.clone(), offsets })
 }
 
-fn warning_note(warning: &Warning) -> Note {
-    match warning {
+fn warning_note(warning: &Warning) -> Option<Note> {
+    Some(match warning {
+        Warning::GroupsBeyondEnd(groups) => Note::GroupsBeyondEnd { groups: groups.clone() },
         Warning::UnmirroredTopics(topics) => Note::UnmirroredTopicsStay { topics: topics.clone() },
         Warning::TombstonesNotKept(topics) => Note::TombstonesNotKept { topics: topics.clone() },
         Warning::OpenTransaction(id) => {
             Note::TransactionStillOpen { topic: id.topic.to_string(), partition: id.partition.0 }
         }
-    }
+        // These are among the notes of the comparison.
+        Warning::TransactionsHidden
+        | Warning::HangingTransaction(_)
+        | Warning::AbortedTransaction(_) => return None,
+    })
+}
+
+fn transaction_in(id: &TopicPartition, producer: i64, offset: i64) -> Detail {
+    let (topic, partition) = (id.topic.to_string(), id.partition.0);
+    Detail::TransactionInPartition { topic, partition, producer, offset }
 }
 
 fn offset_in(id: &TopicPartition, offset: i64) -> Detail {

@@ -15,8 +15,9 @@ pub struct Options {
     /// Whose offsets count for groups that have committed on both clusters, or whose offset at
     /// the source lies before the one that the mirror has copied.
     pub preferred_offsets: Cluster,
-    /// Whether to copy schemas although the source has registered some of its own.
-    pub allows_conflicting_schemas: bool,
+    /// Whether to copy schemas although the source has registered some of its own, and to put
+    /// records that it has lost behind newer ones.
+    pub is_forced: bool,
     /// Topics that may stay here although they have changed since the stop.
     pub left_behind: Vec<String>,
     /// Write limit in MB/s, which must not be zero.

@@ -11,6 +11,7 @@ pub(super) mod window;
 pub(super) mod writer;
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -19,7 +20,7 @@ use protocol::compression::Compression;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use protocol::record::{Record, Records};
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::{Checkpoint, Retried};
 use super::error::{Error, Result};
 use crate::topic::{Isolation, LogMark, PartitionReader, ReadSlot, Topic};
 
@@ -78,6 +79,7 @@ pub struct Chunks {
     /// Below this offset, only the `stranded` records are wanted.
     divergence: i64,
     stranded: Rc<BTreeSet<i64>>,
+    retried: Vec<Retried>,
     batch: Option<OpenBatch>,
 }
 
@@ -97,6 +99,7 @@ impl Chunks {
             offsets,
             divergence: 0,
             stranded: Rc::default(),
+            retried: Vec::new(),
             batch: None,
         }
     }
@@ -106,8 +109,15 @@ impl Chunks {
         Chunks { divergence, stranded: Rc::clone(stranded), ..self }
     }
 
+    /// Leaves out the records that the source already has.
+    pub fn without(self, retried: &[Retried]) -> Chunks {
+        Chunks { retried: retried.to_vec(), ..self }
+    }
+
     fn is_wanted(&self, offset: i64) -> bool {
+        let ended = self.retried.partition_point(|run| run.offset + run.count <= offset);
         self.offsets.contains(&offset)
+            && self.retried.get(ended).is_none_or(|run| offset < run.offset)
             && (offset >= self.divergence || self.stranded.contains(&offset))
     }
 
@@ -195,6 +205,17 @@ pub fn next_batch<'a>(
         bytes <= bytes_max && !needs_filler
     });
     batches.next().unwrap_or_default()
+}
+
+/// A hash that a record has in common with its copy at the source. It is never stored.
+pub fn content_hash(record: &Record, has_append_time: bool) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let timestamp = (!has_append_time).then_some(record.timestamp.0);
+    (timestamp, &record.key, &record.value).hash(&mut hasher);
+    for header in &record.headers {
+        (&header.key, &header.value).hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 /// Encodes records as one batch. They are compressed if any of them was.

@@ -8,8 +8,10 @@ use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
 use super::groups::Group;
+use super::plan::outcomes::Disagreement;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
+use crate::admin::transactions::OpenTransaction;
 
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
@@ -57,6 +59,18 @@ impl Report {
         self.groups.iter().filter(|group| !group.moved.is_empty()).count()
     }
 
+    /// The hanging transactions that a dry run has found.
+    pub fn hanging_transactions(&self) -> Vec<OpenTransaction> {
+        let hanging = self.warnings.iter().filter_map(|warning| {
+            if let Warning::HangingTransaction(found) = warning {
+                Some(found.clone())
+            } else {
+                None
+            }
+        });
+        hanging.collect()
+    }
+
     /// Why the run was refused; empty if it was not.
     pub fn refusals(&self) -> &[Blocker] {
         if let Ending::Refused(refusals) = &self.ending { refusals } else { &[] }
@@ -75,14 +89,22 @@ pub enum Ending {
 }
 
 /// Something that the operator should know, although it does not prevent the run.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
+    /// These groups cannot be moved, and their offsets lie beyond the end of the source's log.
+    GroupsBeyondEnd(Vec<String>),
     /// These topics are in no mirror, and stay here.
     UnmirroredTopics(Vec<String>),
     /// These compacted topics may have lost tombstones that the source has never received.
     TombstonesNotKept(Vec<String>),
     /// A dry run has found an open transaction in this partition of the source.
     OpenTransaction(TopicPartition),
+    /// A dry run may not ask the source's coordinators whether open transactions are hanging.
+    TransactionsHidden,
+    /// A dry run has found this hanging transaction at the source.
+    HangingTransaction(OpenTransaction),
+    /// The run has aborted this hanging transaction.
+    AbortedTransaction(OpenTransaction),
 }
 
 /// How a topic differed between the clusters when the run began.
@@ -115,6 +137,13 @@ pub struct PartitionReport {
     pub id: TopicPartition,
     pub phase: BackfillPhase,
     pub totals: Totals,
+    /// The retried records that are not backfilled, because the source has them.
+    pub retries_left_out: i64,
+    /// Those that are backfilled all the same.
+    pub retries_copied: i64,
+    pub disagreements: Vec<Disagreement>,
+    /// The offset up to which both logs have the same records.
+    pub divergence: i64,
     /// The offsets that were deleted here before any run could backfill them.
     pub offsets_expired: i64,
     pub shift: Option<Shift>,
@@ -140,6 +169,10 @@ impl PartitionReport {
             id: partition.id.clone(),
             phase: partition.phase,
             totals: partition.totals,
+            retries_left_out: checkpoint.retried.iter().map(|run| run.count).sum(),
+            retries_copied: partition.retries.records_copied(),
+            disagreements: partition.disagreements.clone(),
+            divergence: checkpoint.start,
             offsets_expired: checkpoint.expired,
             shift: checkpoint.shift,
             has_equal_offsets: checkpoint.has_equal_offsets(),

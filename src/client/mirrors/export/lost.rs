@@ -34,12 +34,12 @@ pub struct LostRecords {
 
 impl LostRecords {
     /// Reads the offsets that `truncation` removes, and then reads backwards until it has seen the
-    /// beginning of their transactions. Reports each offset that it reaches to `on_offset`.
+    /// beginning of their transactions. Passes each batch that it reads to `on_batch`.
     pub async fn find(
         topic: &Topic,
         partition: i32,
         truncation: Range<i64>,
-        mut on_offset: impl FnMut(i64),
+        mut on_batch: impl FnMut(&RecordBatch),
     ) -> Result<LostRecords> {
         let (log_start, first_open) = tokio::try_join!(
             Box::pin(topic.start(partition)),
@@ -54,7 +54,7 @@ impl LostRecords {
                 PartitionReader::new(topic, partition, unread, Isolation::Uncommitted);
             while let Some(batch) = reader.next().await? {
                 lost.add(&batch)?;
-                on_offset(batch.header.next_offset().0);
+                on_batch(&batch);
             }
             lost.range.start = start;
             if start == log_start || !lost.may_begin_earlier() {
@@ -101,7 +101,7 @@ impl LostRecords {
     }
 
     /// The offset and type of the marker that ends a batch's transaction.
-    fn marker_of(&self, batch: &BatchHeader) -> Option<(i64, TransactionEnd)> {
+    pub fn marker_of(&self, batch: &BatchHeader) -> Option<(i64, TransactionEnd)> {
         let later = (batch.producer_id, batch.base_offset.0)..=(batch.producer_id, i64::MAX);
         self.markers.range(later).next().map(|((_, offset), end)| (*offset, *end))
     }

@@ -96,8 +96,11 @@ impl<'a> Saver<'a> {
             offset: from,
             end_offset: end,
         };
-        let on_offset = |offset| (self.on_event)(Event::Searching(Position { offset, ..start }));
-        let lost = LostRecords::find(&topic, partition, from..end, on_offset).await?;
+        let search = LostRecords::find(&topic, partition, from..end, |batch| {
+            let offset = batch.header.next_offset().0;
+            (self.on_event)(Event::Searching(Position { offset, ..start }));
+        });
+        let lost = search.await?;
 
         let deleted = preview.and_then(|preview| preview.deletions.get(&partition));
         let deleted = deleted.cloned().unwrap_or(0..0);

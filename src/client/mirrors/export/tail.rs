@@ -16,6 +16,7 @@ pub struct Tail<'a> {
     topic: &'a str,
     partition: i32,
     end: i64,
+    left_out: Vec<Range<i64>>,
     /// `None` if the range is empty.
     content: Option<Content>,
 }
@@ -27,7 +28,13 @@ struct Content {
 
 impl<'a> Tail<'a> {
     pub async fn open(topic: &'a Topic, partition: i32, offsets: Range<i64>) -> Result<Tail<'a>> {
-        let mut tail = Tail { topic: topic.name(), partition, end: offsets.end, content: None };
+        let mut tail = Tail {
+            topic: topic.name(),
+            partition,
+            end: offsets.end,
+            left_out: Vec::new(),
+            content: None,
+        };
         if !offsets.is_empty() {
             let lost = Box::pin(LostRecords::find(topic, partition, offsets, |_| {})).await?;
             let mut reader =
@@ -38,6 +45,11 @@ impl<'a> Tail<'a> {
             tail.content = Some(Content { lost, reader });
         }
         Ok(tail)
+    }
+
+    /// Leaves out the records at these offsets.
+    pub fn without(self, left_out: Vec<Range<i64>>) -> Tail<'a> {
+        Tail { left_out, ..self }
     }
 
     pub fn end(&self) -> i64 {
@@ -51,12 +63,14 @@ impl<'a> Tail<'a> {
         sink: &mut dyn Sink,
     ) -> Result<u64> {
         let Some(Content { lost, mut reader }) = self.content else { return Ok(0) };
+        let is_left_out = |offset| self.left_out.iter().any(|range| range.contains(&offset));
         let mut count = 0;
         while let Some(batch) = reader.next().await? {
             if let Some(first) = lost.first_in(&batch.header)
+                && !(batch.header.base_offset.0..batch.header.next_offset().0).all(is_left_out)
                 && is_wanted(&lost, &batch.header)
             {
-                let is_saved = |offset| offset >= first;
+                let is_saved = |offset| offset >= first && !is_left_out(offset);
                 count += save_batch(sink, self.topic, self.partition, &batch, is_saved)?;
             }
         }
@@ -65,7 +79,7 @@ impl<'a> Tail<'a> {
 }
 
 /// Saves the records whose offsets `is_saved` accepts, and returns their number.
-pub(super) fn save_batch(
+pub(crate) fn save_batch(
     sink: &mut dyn Sink,
     topic: &str,
     partition: i32,

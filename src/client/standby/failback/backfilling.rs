@@ -1,82 +1,108 @@
-//! The phases from Exporting to MovingGroups. Each is one step of [`Backfill`].
+//! The phases Exporting, Copying, Draining and MovingGroups. Each is one step of [`Backfill`].
 
 use super::error::Error;
 use super::operator::{Event, Operator};
-use super::phase::PhaseOutcome;
+use super::phase::{Goal, PhaseOutcome};
 use super::{Failback, PhaseResult};
 use crate::mirrors::backfill::{self, Backfill, Cluster};
 
 impl<'a, O: Operator> Failback<'a, O> {
     pub(super) async fn export(&mut self) -> PhaseResult<O> {
         let Failback { admin, operator, backfill_options, on_progress, .. } = *self;
-        let source = self.confirmed_plan().source.clone();
-        let opening = Backfill::open(admin, source, backfill_options, operator.now(), on_progress);
-        let mut backfill = Box::pin(opening).await?;
-        if backfill.is_finished() {
-            self.end_backfill(backfill, Ok(()))?;
-            return Ok(PhaseOutcome::NothingToCopy);
+        let swaps = self.options.goal == Goal::Mirroring;
+        if !swaps {
+            // The staging topics of an earlier run would only take space.
+            self.staging().stage(&[]).await?;
         }
-        let result = Box::pin(backfill.begin(&|| operator.open_sink(Cluster::Source))).await;
+        let source = self.confirmed_plan().source.clone();
+        let hanging = self.confirmed_plan().preview.hanging_transactions();
+        let opening = Backfill::open(admin, source, backfill_options, operator.now(), on_progress);
+        let backfill = self.backfill.insert(Box::pin(opening).await?);
+        let result =
+            Box::pin(backfill.begin(&hanging, &|| operator.open_sink(Cluster::Source))).await;
         let records = backfill.records_exported();
         if result.is_ok() || records > 0 {
             operator.show(Event::Exported { records });
         }
-        self.end_step(backfill, result)
+        self.checked(result)?;
+        if swaps { Ok(PhaseOutcome::Completed) } else { self.skip_drain_if_finished().await }
     }
 
     pub(super) async fn copy(&mut self) -> PhaseResult<O> {
-        let mut backfill = self.take_backfill();
-        let operator = self.operator;
-        let ask = async |backlog| operator.on_growing_backlog(backlog).await;
-        let result = Box::pin(backfill.copy(ask)).await;
-        self.end_step(backfill, result)
-    }
-
-    pub(super) async fn drain(&mut self) -> PhaseResult<O> {
-        let mut backfill = self.take_backfill();
-        let result = Box::pin(backfill.drain(self.options.drain)).await;
-        self.end_step(backfill, result)
-    }
-
-    pub(super) async fn move_groups(&mut self) -> PhaseResult<O> {
-        let mut backfill = self.take_backfill();
-        let result = Box::pin(backfill.hand_over()).await;
-        self.end_backfill(backfill, result)
-    }
-
-    fn take_backfill(&mut self) -> Backfill<'a> {
-        self.backfill.take().expect("the previous phase has left the backfill open")
-    }
-
-    /// Keeps the backfill open for the next phase, unless its step has failed.
-    fn end_step(
-        &mut self,
-        backfill: Backfill<'a>,
-        result: Result<(), backfill::Error>,
-    ) -> PhaseResult<O> {
-        if result.is_err() {
-            return self.end_backfill(backfill, result);
+        Box::pin(self.copy_backlog()).await?;
+        if self.options.goal == Goal::Mirroring {
+            Box::pin(self.check_compaction()).await?;
+            let discards = Box::pin(self.backfill().find_discards()).await;
+            if let Some(discards) = self.checked(discards)? {
+                Box::pin(self.settle_discards(discards)).await?;
+                // The applications have gone on writing meanwhile.
+                Box::pin(self.copy_backlog()).await?;
+            }
         }
-        self.backfill = Some(backfill);
+        self.skip_drain_if_finished().await
+    }
+
+    async fn skip_drain_if_finished(&mut self) -> PhaseResult<O> {
+        if self.backfill().is_finished() {
+            // This only restores the offsets that the source has forgotten since.
+            Box::pin(self.move_groups()).await?;
+            return Ok(PhaseOutcome::NothingToCopy);
+        }
         Ok(PhaseOutcome::Completed)
     }
 
-    fn end_backfill(
-        &self,
-        backfill: Backfill<'a>,
-        result: Result<(), backfill::Error>,
-    ) -> PhaseResult<O> {
-        let report = backfill.into_report(result);
+    async fn copy_backlog(&mut self) -> Result<(), Error<O::Error>> {
+        let operator = self.operator;
+        let ask = async |backlog| operator.on_growing_backlog(backlog).await;
+        let result = Box::pin(self.backfill().copy(ask)).await;
+        self.checked(result)
+    }
+
+    pub(super) async fn drain(&mut self) -> PhaseResult<O> {
+        let drain = self.options.drain;
+        let result = Box::pin(self.backfill().drain(drain)).await;
+        self.checked(result)?;
+        Ok(PhaseOutcome::Completed)
+    }
+
+    pub(super) async fn move_groups(&mut self) -> PhaseResult<O> {
+        let result = Box::pin(self.backfill().hand_over()).await;
+        self.checked(result)?;
+        Ok(self.end_backfill())
+    }
+
+    pub(super) fn backfill(&mut self) -> &mut Backfill<'a> {
+        self.backfill.as_mut().expect("Exporting has opened the backfill")
+    }
+
+    /// Passes on the result of a step. After a failure, it reports how far the backfill has come.
+    pub(super) fn checked<T>(
+        &mut self,
+        result: Result<T, backfill::Error>,
+    ) -> Result<T, Error<O::Error>> {
+        result.map_err(|error| {
+            let report = self.backfill().report(Err(error));
+            self.operator.show(Event::BackfillEnded(&report));
+            match report.ending {
+                backfill::Ending::Failed(error) => error.into(),
+                backfill::Ending::Refused(refusals) => Error::Blocked(refusals),
+                backfill::Ending::Complete | backfill::Ending::Undrained => {
+                    unreachable!("the report of an error ends with that error")
+                }
+            }
+        })
+    }
+
+    /// The report comes before the swap, because no later run could repeat its table of offsets.
+    fn end_backfill(&mut self) -> PhaseOutcome {
+        let report = self.backfill().report(Ok(()));
         self.operator.show(Event::BackfillEnded(&report));
         let is_read_only =
             report.partitions.iter().any(|partition| partition.phase.is_read_only());
-        match report.ending {
-            backfill::Ending::Undrained if is_read_only => Ok(PhaseOutcome::LeftReadOnly),
-            backfill::Ending::Complete | backfill::Ending::Undrained => {
-                Ok(PhaseOutcome::Completed)
-            }
-            backfill::Ending::Refused(refusals) => Err(Error::Blocked(refusals)),
-            backfill::Ending::Failed(error) => Err(error.into()),
+        if is_read_only && matches!(report.ending, backfill::Ending::Undrained) {
+            PhaseOutcome::LeftReadOnly
+        } else {
+            PhaseOutcome::Completed
         }
     }
 }

@@ -10,7 +10,7 @@ pub(super) fn of_plan(
     preview: &Report,
     new_topics: &NewTopics,
     creation: &Creation,
-    allows_conflicting_schemas: bool,
+    is_forced: bool,
 ) -> Vec<Blocker> {
     let missing = |permission, names| Blocker::MissingPermission { permission, names };
     let mut blockers = Vec::new();
@@ -29,7 +29,7 @@ pub(super) fn of_plan(
     if preview.lacks_filler_permission && needs_fillers {
         blockers.push(missing(Permission::WriteFillers, Vec::new()));
     }
-    if !allows_conflicting_schemas && preview.partitions.iter().any(has_conflicting_schemas) {
+    if !is_forced && preview.partitions.iter().any(has_conflicting_schemas) {
         blockers.push(Blocker::ConflictingSchemas);
     }
     blockers
@@ -58,6 +58,10 @@ mod tests {
             id: TopicPartition::new(topic, 0),
             phase: BackfillPhase::Writable,
             totals: Totals { records, only_at_source, ..Totals::default() },
+            divergence: 0,
+            retries_left_out: 0,
+            retries_copied: 0,
+            disagreements: Vec::new(),
             offsets_expired: 0,
             shift: (only_at_source > 0).then_some(Shift::Occupied),
             has_equal_offsets: only_at_source == 0,

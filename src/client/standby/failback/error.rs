@@ -5,7 +5,7 @@ use protocol::error_code::ErrorCode;
 
 use super::blocker::Blocker;
 use crate::mirrors::admin::TopicOutcome;
-use crate::mirrors::{backfill, export};
+use crate::mirrors::backfill;
 
 /// Why a run has ended early. `E` is the error of its operator.
 #[derive(Debug)]
@@ -29,10 +29,8 @@ pub enum Failure {
     /// The new topics were not all created at the source.
     TopicCreation(crate::Error),
     Backfill(backfill::Error),
-    /// The records that only the standby has were not saved, so none was discarded.
-    Discard(export::StartError),
-    /// Mirroring has not started for some topics.
-    NotResumed(export::Report),
+    /// The logs are swapped, but the start that restores the mirror's settings has failed.
+    NotResumed(Vec<TopicOutcome>),
     /// Mirroring has started, but the bootstrap port still leads to the standby.
     PortNotTurned,
 }
@@ -65,7 +63,6 @@ impl Failure {
                 F::CannotCreateTopics { error: cause.refusal_code(), message: cause.to_string() }
             }
             Failure::Backfill(cause) => F::BackfillFailed { cause: cause.problem().into() },
-            Failure::Discard(_) => F::DiscardFailed,
             Failure::NotResumed(_) => F::NotResumed,
             Failure::PortNotTurned => F::PortNotTurned,
         }

@@ -192,6 +192,11 @@ impl NewTopics {
 }
 
 impl Creation {
+    /// The name of each topic, and its number of partitions.
+    pub(super) fn topics(&self) -> impl Iterator<Item = (&str, i32)> {
+        self.missing.iter().chain(&self.created).map(|it| (it.name.as_str(), it.num_partitions))
+    }
+
     /// Creates the topics at the source, and makes them stopped topics of the mirror.
     pub(super) async fn apply(
         &self,

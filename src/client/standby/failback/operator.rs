@@ -7,10 +7,9 @@ use super::error::Failure;
 use super::phase::Phase;
 use super::scope::Scope;
 use crate::admin::Admin;
-use crate::mirrors::admin::TopicPreview;
-use crate::mirrors::backfill::{self, BacklogChoice, GrowingBacklog, Report};
-use crate::mirrors::export;
+use crate::mirrors::backfill::{self, BacklogChoice, Discards, GrowingBacklog, Report};
 use crate::mirrors::export::sink::{Sink, SinkError};
+use crate::mirrors::outcome::Outcome;
 use crate::mirrors::wait::{WaitOptions, WaitStatus};
 
 /// The caller of a failback. It can end a run, but cannot skip a phase or a check.
@@ -21,7 +20,7 @@ pub trait Operator {
     /// The wall time.
     fn now(&self) -> TimestampMs;
 
-    /// Connects to the source. It is called at most once, and only if there is anything to copy.
+    /// Connects to the source. It is called at most once, and only if a topic has failed over.
     fn connect_to_source(&self) -> impl Future<Output = Result<Admin, Self::Error>>;
 
     /// Succeeds if the operator agrees.
@@ -32,10 +31,6 @@ pub trait Operator {
 
     /// Opens the place for records that only `cluster` has.
     fn open_sink(&self, cluster: backfill::Cluster) -> Result<Box<dyn Sink>, SinkError>;
-
-    /// Begins to listen for the operator's interruption. The run calls this before it saves
-    /// records to discard, because an interrupted export has to be rolled back.
-    fn interruption(&self) -> Result<impl Future<Output = ()>, Self::Error>;
 
     /// How to show and cancel the wait for the standby to catch up.
     fn wait_options(&self) -> WaitOptions<WaitStatus>;
@@ -48,10 +43,10 @@ pub trait Operator {
 pub enum Question<'a> {
     /// Copy records and offsets to the source as planned?
     Backfill { scope: &'a Scope, plan: &'a Plan },
-    /// Start mirroring again? Nothing has to be copied first.
-    Resume(&'a Scope),
-    /// Discard the records that these previews count? Those that the source lacks are saved first.
-    Discard(&'a [TopicPreview]),
+    /// Restore the mirror's patterns and the bootstrap port? No topic is left to fail back.
+    Resume,
+    /// Give up these records, which the source has deleted? They are saved first.
+    Discard(&'a Discards),
 }
 
 /// Something that the operator may want to see.
@@ -74,15 +69,16 @@ pub enum Event<'a> {
     BackfillEnded(&'a Report),
     /// These topics are in no mirror, and stay on the standby.
     TopicsRemain(&'a [String]),
-    /// The records that only the standby has are being saved.
-    DiscardProgress(export::Event<'a>),
-    /// The standby has responded to the start of mirroring, which may have failed for some topics.
-    StartEnded(&'a export::Report),
-    /// All selected topics are mirrored again. Any failures concern new topics of the source.
-    Resumed {
-        report: &'a export::Report,
-        has_backfilled: bool,
+    /// The records that the swap will discard are saved.
+    DiscardsSaved {
+        records: u64,
     },
+    /// A log or a position has changed, so the run drains and moves the groups again.
+    SwapPostponed,
+    /// All selected topics are mirrored again.
+    Swapped,
+    /// The mirror has its patterns again. Any failures concern new topics of the source.
+    Resumed(&'a Outcome),
     /// The standby has caught up, apart from these failures to copy the groups' offsets.
     CaughtUp {
         offset_errors: &'a [mirror::problem::Problem],

@@ -9,6 +9,8 @@ use crate::mirrors::request::TopicSelector;
 pub struct Options {
     pub mirror: String,
     pub goal: Goal,
+    /// Whether the operator only wants to see the plan. Such a run leaves other runs alone.
+    pub is_dry_run: bool,
     /// The topics that fail back now; `None` for all. The others can follow in a later run.
     pub topics: Option<TopicSelector>,
     /// The applications may resume without these topics. The run that fails back the last of the
@@ -20,8 +22,9 @@ pub struct Options {
     pub shifts_offsets: bool,
     /// Whose offsets count for groups that have committed on both clusters.
     pub preferred_offsets: Cluster,
-    /// Whether to go on although both clusters have registered schemas since the failover.
-    pub allows_conflicting_schemas: bool,
+    /// Whether to go on although both clusters have registered schemas since the failover, or
+    /// records that the source has lost would follow newer ones.
+    pub is_forced: bool,
     /// Limit of the writes to the source in MB/s, which must not be zero.
     pub rate_mb: Option<u32>,
     /// How to wait for the standby's clients. The timeout also applies to the source's consumers.

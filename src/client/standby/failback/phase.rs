@@ -7,15 +7,18 @@
 //! | Planning     | NothingToCopy     | Mirroring           | Resuming     |
 //! | Planning     | NothingFailedOver | any                 | CatchingUp   |
 //! | Binding      | Completed         | any                 | Exporting    |
-//! | Exporting    | Completed         | any                 | Copying      |
+//! | Exporting    | Completed         | Copied, ReadOnly    | Copying      |
+//! | Exporting    | Completed         | Mirroring           | Staging      |
 //! | Exporting    | NothingToCopy     | Copied, ReadOnly    | Done         |
-//! | Exporting    | NothingToCopy     | Mirroring           | Resuming     |
+//! | Staging      | Completed         | any                 | Copying      |
 //! | Copying      | Completed         | Copied              | MovingGroups |
 //! | Copying      | Completed         | ReadOnly, Mirroring | Draining     |
+//! | Copying      | NothingToCopy     | Mirroring           | Swapping     |
 //! | Draining     | Completed         | any                 | MovingGroups |
 //! | MovingGroups | Completed         | Copied, ReadOnly    | Done         |
-//! | MovingGroups | Completed         | Mirroring           | Resuming     |
+//! | MovingGroups | Completed         | Mirroring           | Swapping     |
 //! | MovingGroups | LeftReadOnly      | any                 | Done         |
+//! | Swapping     | Completed         | any                 | Resuming     |
 //! | Resuming     | Completed         | any                 | CatchingUp   |
 //! | CatchingUp   | Completed         | any                 | Done         |
 //! | CatchingUp   | NotAwaited        | any                 | Done         |
@@ -37,13 +40,17 @@ pub enum Phase {
     Binding,
     /// Fences earlier runs, and saves the records that only the source has.
     Exporting,
-    /// Copies records to the source, while the applications keep writing to the standby.
+    /// Creates the hidden staging topics, into which the standby copies the source.
+    Staging,
+    /// Copies records to the source and back, while the applications keep writing to the standby.
     Copying,
     /// The applications must stop. Copies their last records, and makes the topics read-only.
     Draining,
     /// Commits the groups' translated offsets at the source.
     MovingGroups,
-    /// Starts mirroring again, and turns the bootstrap port to the source.
+    /// Replaces the topics' logs with the staging logs, and so makes them mirror again.
+    Swapping,
+    /// Restores the mirror's patterns, and turns the bootstrap port to the source.
     Resuming,
     /// Waits until the standby has the source's records and offsets.
     CatchingUp,
@@ -119,24 +126,32 @@ pub enum Route {
 impl Phase {
     /// The phase that follows, or `None` if this phase cannot have the outcome.
     pub(super) fn next(self, outcome: PhaseOutcome, goal: Goal) -> Option<Phase> {
-        let after_backfill = if goal == Goal::Mirroring { Phase::Resuming } else { Phase::Done };
+        let swaps = goal == Goal::Mirroring;
         match outcome {
             PhaseOutcome::Completed => match self {
                 Phase::Planning => Some(Phase::Binding),
                 Phase::Binding => Some(Phase::Exporting),
-                Phase::Exporting => Some(Phase::Copying),
+                Phase::Exporting if swaps => Some(Phase::Staging),
+                Phase::Exporting | Phase::Staging => Some(Phase::Copying),
                 Phase::Copying if goal == Goal::Copied => Some(Phase::MovingGroups),
                 Phase::Copying => Some(Phase::Draining),
                 Phase::Draining => Some(Phase::MovingGroups),
-                Phase::MovingGroups => Some(after_backfill),
+                Phase::MovingGroups if swaps => Some(Phase::Swapping),
+                Phase::Swapping => Some(Phase::Resuming),
                 Phase::Resuming => Some(Phase::CatchingUp),
-                Phase::CatchingUp => Some(Phase::Done),
+                Phase::MovingGroups | Phase::CatchingUp => Some(Phase::Done),
                 Phase::Done => None,
             },
             PhaseOutcome::LeftReadOnly => (self == Phase::MovingGroups).then_some(Phase::Done),
             PhaseOutcome::NotAwaited => (self == Phase::CatchingUp).then_some(Phase::Done),
+            PhaseOutcome::NothingToCopy if swaps && self == Phase::Copying => {
+                Some(Phase::Swapping)
+            }
+            PhaseOutcome::NothingToCopy if swaps => {
+                (self == Phase::Planning).then_some(Phase::Resuming)
+            }
             PhaseOutcome::NothingToCopy => {
-                matches!(self, Phase::Planning | Phase::Exporting).then_some(after_backfill)
+                matches!(self, Phase::Planning | Phase::Exporting).then_some(Phase::Done)
             }
             PhaseOutcome::NothingFailedOver => {
                 (self == Phase::Planning).then_some(Phase::CatchingUp)
@@ -147,10 +162,9 @@ impl Phase {
     /// Whether the applications may run again once this phase has ended.
     fn releases_applications(self, route: Route, goal: Goal) -> bool {
         let earliest = match route {
-            Route::Direct if goal != Goal::Copied => Phase::MovingGroups,
-            Route::Direct | Route::BootstrapPort => Phase::Resuming,
-            // These applications read from the standby, which must first copy their records again.
-            Route::Forwarded { .. } => Phase::CatchingUp,
+            Route::Direct if goal == Goal::ReadOnly => Phase::MovingGroups,
+            Route::Direct => Phase::Swapping,
+            Route::BootstrapPort | Route::Forwarded { .. } => Phase::Resuming,
         };
         self >= earliest
     }
@@ -158,7 +172,7 @@ impl Phase {
     /// Whether a run that ends in this phase may leave the source with a part of the records or
     /// offsets, so that no application may use the source.
     pub fn is_backfilling(self) -> bool {
-        (Phase::Exporting..=Phase::MovingGroups).contains(&self)
+        (Phase::Exporting..=Phase::Swapping).contains(&self)
     }
 }
 
@@ -229,9 +243,9 @@ mod tests {
     fn applications_start_only_when_their_route_leads_to_all_records() {
         let forwarded = Route::Forwarded { with_transactions: true };
         for (route, expected) in [
-            (Route::Direct, [None, Some(Phase::MovingGroups), Some(Phase::MovingGroups)]),
+            (Route::Direct, [None, Some(Phase::MovingGroups), Some(Phase::Swapping)]),
             (Route::BootstrapPort, [None, None, Some(Phase::Resuming)]),
-            (forwarded, [None, None, Some(Phase::CatchingUp)]),
+            (forwarded, [None, None, Some(Phase::Resuming)]),
         ] {
             let first_release = |goal| {
                 let mut working = longest_run(goal).filter(|phase| *phase != Phase::Done);

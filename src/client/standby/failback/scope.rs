@@ -7,7 +7,6 @@ use mirror::MirroringState;
 use mirror::backfill::BackfillPhase;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::patterns::PatternSet;
-use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -16,10 +15,8 @@ use super::new_topics::{NewTopics, is_only_attached};
 use super::options::Options;
 use super::phase::{Goal, Route};
 use crate::Result;
-use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use crate::mirrors::backfill;
-use crate::mirrors::count::Count;
 use crate::mirrors::export::is_blocked;
 use crate::mirrors::request::{TopicRequest, TopicSelector};
 use crate::mirrors::rows::PartitionRow;
@@ -51,15 +48,16 @@ pub struct Scope {
     pub postpones_port: bool,
     /// The topics that are mirrored already.
     pub(super) running_topics: Vec<String>,
-    /// What Resuming starts: the stopped topics and those whose start was interrupted, by name,
-    /// and the patterns that the failover has removed.
+    /// The stopped topics by name, and the patterns that the failover has removed.
     pub(super) topics: TopicSelector,
     /// The topics that stay on the standby: the mirror excludes them, or the operator does now.
     pub(super) left_behind: Vec<String>,
-    /// The running topics that wait for consent to discard records which the source has lost.
+    /// The running topics that wait for consent to discard records which the source lacks.
     pub(super) blocked_topics: Vec<String>,
     /// Whether Resuming turns the bootstrap port back to the source.
     pub(super) turns_port: bool,
+    /// Whether an earlier run has come far enough to seal any topic of the mirror.
+    pub(super) may_be_sealed: bool,
     /// What is wrong with the operator's choice of topics.
     pub(super) selection_error: Option<Blocker>,
     mirror: String,
@@ -201,11 +199,9 @@ impl Scope {
             standby;
         let excluded = PatternSet::new(&exclusions)?;
         let is_selected = selection(options)?;
-        let may_return = |topic: &String| is_selected(topic) && !left_behind.contains(topic);
         let blocked = topics_where(&rows, |row| {
-            is_blocked(row) && !is_restarting(row) && is_selected(&row.topic)
+            is_blocked(row) && is_selected(&row.topic) && !left_behind.contains(&row.topic)
         });
-        let restarting = topics_where(&rows, |row| is_restarting(row) && may_return(&row.topic));
         let mut staying =
             topics_where(&rows, |row| row.has_left_source() && excluded.matches(&row.topic));
         staying.extend(left_behind.iter().cloned());
@@ -232,7 +228,7 @@ impl Scope {
         Ok(Scope {
             mirror: mirror.clone(),
             topics: TopicSelector {
-                literals: Vec::from_iter(&stopped_topics | &(&restarting - &blocked)),
+                literals: stopped_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
             },
             has_other_topics_at_source: rows.iter().any(|row| !unfinished.contains(&row.topic)),
@@ -253,6 +249,10 @@ impl Scope {
             blocked_topics: Vec::from_iter(blocked),
             turns_port,
             postpones_port: !is_last && port_leads_to_standby(&rows),
+            may_be_sealed: rows
+                .iter()
+                .filter_map(|row| row.backfill)
+                .any(BackfillPhase::is_read_only),
             selection_error,
             grown_topics: topics_where(&returning, is_only_attached),
             newly_excluded: abandoned_topics.iter().map(|topic| exact_pattern(topic)).collect(),
@@ -288,13 +288,12 @@ impl Scope {
 
     /// The options of the backfill, once Binding has created the new topics.
     pub(super) fn backfill_options(&self, options: &Options) -> backfill::Options {
-        let topics = [self.stopped_topics.clone(), self.new_topics.names()].concat();
         backfill::Options {
             mirror: self.mirror.clone(),
-            topics: Some(TopicSelector::names(topics)),
+            topics: Some(TopicSelector::names(self.returning_topics())),
             shifts_offsets: options.shifts_offsets,
             preferred_offsets: options.preferred_offsets,
-            allows_conflicting_schemas: options.allows_conflicting_schemas,
+            is_forced: options.is_forced,
             left_behind: self.left_behind.clone(),
             rate_mb: options.rate_mb,
             drain: (options.goal != Goal::Copied).then_some(options.drain),
@@ -310,9 +309,9 @@ impl Scope {
         }
     }
 
-    /// The topics that have changed since the failover, and have not joined the mirror.
-    pub(super) fn unmirrored_topics(&self) -> Vec<String> {
-        [self.new_topics.names(), self.new_topics.unmatched.clone()].concat()
+    /// The topics that fail back in this run.
+    pub(super) fn returning_topics(&self) -> Vec<String> {
+        [self.stopped_topics.clone(), self.new_topics.names()].concat()
     }
 
     /// The failures that would remain after the backfill, which adds the topics and the partitions
@@ -330,61 +329,13 @@ impl Scope {
         failing.map(|preview| preview.outcome.clone()).collect()
     }
 
-    /// The topics that are no longer stopped, and so cannot be backfilled, but have records that
-    /// the source lacks. An application may have written them just before an earlier run resumed.
+    /// The topics that the mirror's patterns would start at the cost of records, and that cannot
+    /// be backfilled because they are not stopped.
     pub(super) fn uncopied_topics(&self, previews: &[TopicPreview]) -> Vec<String> {
-        let losing = previews.iter().filter(|preview| preview.records_to_truncate.minimum() > 0);
+        let returning = BTreeSet::from_iter(self.returning_topics());
+        let losing = previews.iter().filter(|preview| needs_consent(preview));
         let names = losing.map(|preview| preview.outcome.topic.clone());
-        names
-            .filter(|name| self.topics.literals.contains(name) && !self.is_stopped(name))
-            .collect()
-    }
-
-    /// Whether the standby has records or offsets of groups that the source needs, according to
-    /// the previews of [`Scope::start_request`]. What is unknown counts as needed. So does any
-    /// removal of records, which is safe only once the drain has ended all writes.
-    pub(super) async fn needs_backfill(
-        &self,
-        admin: &MirrorAdmin,
-        previews: &[TopicPreview],
-    ) -> Result<bool> {
-        if !self.new_topics.returning.is_empty() {
-            return Ok(true);
-        }
-        let has_own_data = |preview: &TopicPreview| {
-            preview.records_to_truncate != Count::Exact(0)
-                || needs_consent(preview)
-                || !preview.rewinds.as_ref().is_ok_and(Vec::is_empty)
-        };
-        let mut returning =
-            previews.iter().filter(|preview| self.is_stopped(&preview.outcome.topic));
-        match self.backfill {
-            BackfillState::Finished => Ok(false),
-            BackfillState::Begun => Ok(true),
-            BackfillState::NotBegun if returning.any(has_own_data) => Ok(true),
-            // With forwarding, the groups stay on the standby.
-            BackfillState::NotBegun if matches!(self.route, Route::Forwarded { .. }) => Ok(false),
-            BackfillState::NotBegun => Box::pin(self.has_uncopied_offsets(admin)).await,
-        }
-    }
-
-    /// Whether a group has an offset in a partition for which the mirror has never copied one. The
-    /// previews do not show such a group, because a start leaves it as it is.
-    async fn has_uncopied_offsets(&self, admin: &MirrorAdmin) -> Result<bool> {
-        let standby = Admin::new(admin.client().clone(), TIMEOUT);
-        for listing in standby.groups().await? {
-            let group = standby.group(&listing.id).of_type(&listing.group_type);
-            let origins = group.origins().await?;
-            let mut uncopied = origins.iter().filter(|(_, origin)| origin.copied_offset < 0);
-            if uncopied.any(|(id, _)| self.is_stopped(id.topic.as_str())) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn is_stopped(&self, topic: &str) -> bool {
-        self.stopped_topics.binary_search_by(|name| name.as_str().cmp(topic)).is_ok()
+        names.filter(|name| !returning.contains(name)).collect()
     }
 }
 
@@ -429,11 +380,12 @@ pub(super) fn port_leads_to_standby(rows: &[PartitionRow]) -> bool {
     ports.any(|port| port.leads_to == BootstrapTarget::Destination)
 }
 
-/// Describes the mirror, once the partitions that an earlier run has started have compared their
-/// logs with the source's. Only then is it known whether they need anything more.
+/// Describes the mirror, once the partitions that an earlier run has swapped have opened and
+/// compared their logs. Only then is it known whether they need anything more.
 async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<PartitionRow>> {
     let is_comparing = |row: &PartitionRow| {
-        row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some()
+        row.is(MirroringState::Unknown)
+            || (row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some())
     };
     let deadline = Instant::now() + COMPARISON_TIMEOUT;
     loop {
@@ -443,12 +395,6 @@ async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<Partitio
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
-}
-
-/// Whether the partition was started, and waits for consent to remove its own records. An
-/// interruption of Resuming leaves it so.
-fn is_restarting(row: &PartitionRow) -> bool {
-    is_blocked(row) && matches!(row.reason, Some(Problem::StartWouldRemoveRecords { .. }))
 }
 
 #[cfg(test)]
@@ -486,12 +432,13 @@ mod tests {
         let options = Options {
             mirror: "main".to_owned(),
             goal: Goal::Mirroring,
+            is_dry_run: false,
             topics: (!topics.is_empty()).then(|| TopicSelector::parse(topics)),
             left_behind: split_list(left_behind),
             taken_along: Vec::new(),
             shifts_offsets: false,
             preferred_offsets: backfill::Cluster::Standby,
-            allows_conflicting_schemas: false,
+            is_forced: false,
             rate_mb: None,
             drain: backfill::Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },
         };

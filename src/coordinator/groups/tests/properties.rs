@@ -353,6 +353,7 @@ fn commit(
                 committed_offset: offset,
                 committed_leader_epoch: -1,
                 committed_metadata: None,
+                is_raised: false,
             }],
         }],
         ..OffsetCommitRequest::default()

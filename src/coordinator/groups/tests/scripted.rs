@@ -412,6 +412,7 @@ fn commit(words: &Words<'_>) -> GroupCommand {
                     committed_offset: offset.parse().expect("an offset"),
                     committed_leader_epoch: words.number("epoch", -1),
                     committed_metadata: words.text("metadata"),
+                    is_raised: false,
                 })
                 .collect(),
         }],
@@ -514,7 +515,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
         other @ (GroupResponse::Refused(..)
-        | GroupResponse::TooEarly
+        | GroupResponse::Sealed
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)

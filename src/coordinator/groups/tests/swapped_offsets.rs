@@ -103,6 +103,19 @@ fn seal_refuses_only_the_commits_and_fetches_that_name_its_topic() {
 }
 
 #[test]
+fn fetch_of_all_offsets_waits_for_a_commit_that_was_accepted_before_the_seal() {
+    let (mut shard, now) = (Shard::new(&[("t", 1)]), TimestampMs(1));
+    let command = GroupCommand::CommitOffsets { request: commit_of(20), api_version: 10 };
+    let effect = shard.machine.handle(now, RequestId(2), command).pop();
+    let Some(Effect::Append { token, .. }) = effect else { panic!("no append") };
+    shard.machine.mirrored = Box::new(Failback::Sealed);
+    let fetch = GroupCommand::FetchOffsets(OffsetFetchRequestGroup::all_offsets("g"));
+    assert_eq!(shard.send(fetch), GroupResponse::Sealed);
+    drop(shard.machine.on_appended(now, token, Ok(())));
+    assert_eq!(stored(&mut shard).0, 20);
+}
+
+#[test]
 fn swapped_offset_counts_as_a_copy_and_later_commits_are_not_translated() {
     let mut shard = group_at_20(Failback::Swapped(5));
     assert_eq!(stored(&mut shard), (25, OffsetAuthor::Mirror, 25));
@@ -170,6 +183,7 @@ fn swap_moves_a_share_group_forgets_its_shifted_records_and_fences_the_old_leade
         run(&mut machine, Operation::Read { leader_epoch: 9, epoch_starts }).unwrap();
         let state = run(&mut machine, Operation::Summarize).unwrap();
         assert_eq!((state.start_offset, state.batches.len()), (20 + shift, 0));
-        assert_eq!(state.origin, OffsetOrigin::of_copy(20 + shift, TimestampMs::NONE));
+        let copy = OffsetOrigin::of_copy(20 + shift, TimestampMs::NONE);
+        assert_eq!(state.origin, OffsetOrigin { is_swapped: true, ..copy });
     }
 }

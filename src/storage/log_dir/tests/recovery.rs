@@ -199,6 +199,25 @@ fn outdated_epochs_are_rebuilt_although_the_last_segment_is_empty() {
 }
 
 #[test]
+fn outdated_epochs_are_rebuilt_although_only_the_last_batch_has_the_new_epoch() {
+    for has_empty_segment in [false, true] {
+        let (mut bench, _) = filled();
+        let path = log_path("leader-epoch-checkpoint");
+        let older = disk(&bench).read(&path).unwrap();
+        bench.append(&bench.lease(), replica(batch_at(60, 3, 7))).unwrap();
+        bench.stop_and_change(|disk| {
+            disk.write_atomically(&path, &older).unwrap();
+            if has_empty_segment {
+                disk.create(&SegmentFile::Log.path(&log_path(""), Offset(63))).unwrap();
+            }
+        });
+        let lease = bench.lease();
+        assert_eq!((read_all(&lease).len(), lease.view.last_epoch()), (21, LeaderEpoch(7)));
+        assert!(!bench.dir.lost_records());
+    }
+}
+
+#[test]
 fn an_emptied_log_still_knows_its_last_epoch() {
     for clean in [true, false] {
         let (bench, _) = filled();

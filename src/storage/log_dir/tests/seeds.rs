@@ -69,7 +69,7 @@ impl Bench {
     }
 
     pub(super) fn sync(&self, lease: &Lease) -> Result<Offset, Error> {
-        call(&self.dir, |reply| self.dir.sync(lease.id.clone(), reply))
+        call(&self.dir, |reply| self.dir.sync(lease.id.clone(), lease.view.log_end(), reply))
     }
 
     pub(super) fn subdirectories(&self, path: &str) -> Vec<String> {
@@ -242,9 +242,13 @@ fn appends_wait_neither_for_a_seed_nor_for_the_copy_of_a_large_shared_segment() 
     let staging = bench.stage(4).unwrap();
     bench.dir.truncate(&staging, Offset(2), Follows::Source, replies.note("truncated"));
     assert_eq!(append_and_finish(), ["truncated"]);
-    bench.dir.sync(live_id(), replies.note("synced"));
+    bench.dir.sync(live_id(), Offset(i64::MAX), replies.note("synced"));
     assert_eq!(append_and_finish(), ["synced"]);
     assert_eq!((contents(&staging).len(), contents(&live).len()), (2, 7));
+    // Later records delay nobody who needs only those that are durable.
+    bench.dir.sync(live_id(), Offset(6), replies.note("durable"));
+    bench.produce(&live, produced(1)).unwrap();
+    assert_eq!(replies.take(), ["durable"]);
 }
 
 #[test]

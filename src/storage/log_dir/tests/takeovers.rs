@@ -7,6 +7,8 @@ use super::*;
 /// The verified end. It is below the old log's, whose checkpoints would therefore show a loss.
 const END: i64 = 39;
 
+const REMOVE: OldLogFate = OldLogFate::Remove { verified_end: Offset(END) };
+
 fn swapped_id() -> LogId {
     LogId { incarnation: staging_id().incarnation, ..live_id() }
 }
@@ -34,6 +36,11 @@ impl Bench {
         call(&self.dir, |reply| self.dir.lease_related(swapped_id(), small(), lineage, reply))
     }
 
+    fn dispose(&self, fate: OldLogFate) {
+        self.dir.dispose_of_old_log(swapped_id(), fate);
+        self.dir.run_pending();
+    }
+
     fn has_old_log(&self) -> bool {
         let last = Path::new(DIR).join("t-0/before-swap-2/00000000000000000054.log");
         self.dir.disk().exists(&last).unwrap()
@@ -43,13 +50,14 @@ impl Bench {
     fn assert_takeover_ends(&mut self, new: &Lease) {
         self.copy_to(new, END);
         new.view.clear_loss();
+        self.dispose(REMOVE);
         self.tick(100_000);
         self.tick(200_000);
         assert_eq!(self.subdirectories(""), ["t-0"]);
         assert_eq!(self.subdirectories("t-0"), [""; 0]);
         let expected = contents(new);
         self.cut_power();
-        assert!(!self.dir.lost_records());
+        assert_eq!(self.dir.found_whole().count(), 1);
         assert_eq!(contents(&self.take_over().unwrap()), expected);
     }
 }
@@ -84,6 +92,7 @@ fn crash_at_any_step_of_a_takeover_keeps_the_staged_records() {
             let new = bench.take_over().unwrap();
             assert_eq!(contents(&new), expected, "step {step}");
             assert_eq!(new.view.loss().is_some(), end < END, "step {step}");
+            bench.dispose(REMOVE);
             bench.tick(50_000);
             assert!(end == END || bench.has_old_log(), "step {step}");
             bench.assert_takeover_ends(&new);
@@ -106,6 +115,7 @@ fn takeover_without_a_staging_log_reports_a_loss_and_keeps_the_old_log_until_it_
         let new = bench.take_over().unwrap();
         assert_eq!(new.view.log_end(), Offset::ZERO, "step {step}");
         assert_eq!(new.view.loss().map(|loss| loss.log_end), Some(Offset(END)), "step {step}");
+        bench.dispose(REMOVE);
         bench.tick(50_000);
         assert!(bench.has_old_log(), "step {step}");
         bench.assert_takeover_ends(&new);
@@ -138,6 +148,7 @@ fn old_log_stays_while_the_new_one_cannot_be_synced() {
     bench.copy_to(&staging, END);
     bench.take_over().unwrap();
     bench.disk.fail_sync(1);
+    bench.dispose(REMOVE);
     bench.tick(10_000);
     bench.tick(20_000);
     assert!(bench.has_old_log());
@@ -178,4 +189,28 @@ fn takeover_of_many_logs_needs_no_more_syncs_than_that_of_one() {
         bench.disk.syncs() - before
     });
     assert_eq!(syncs[0], syncs[1]);
+}
+
+#[test]
+fn old_log_stays_until_its_fate_is_decided_and_setting_it_aside_is_final() {
+    let bench = Bench::new();
+    bench.staged_to(END);
+    bench.sync(&bench.take_over().unwrap()).unwrap();
+    bench.tick(10_000);
+    bench.disk.halt_at_change(1);
+    bench.dispose(OldLogFate::SetAside { now: TimestampMs(7) });
+    assert!(bench.disk.resume() && bench.has_old_log());
+    bench.dispose(REMOVE);
+    assert_eq!(bench.subdirectories(""), ["t-0", "t-0.7-stray"]);
+}
+
+#[test]
+fn synced_seed_without_any_append_survives_a_power_cut() {
+    let mut bench = Bench::new();
+    bench.filled_live();
+    let staging = bench.stage(END).unwrap();
+    assert_eq!(bench.sync(&staging), Ok(Offset(END)));
+    let expected = contents(&staging);
+    bench.cut_power();
+    assert_eq!(contents(&bench.take_over().unwrap()), expected);
 }

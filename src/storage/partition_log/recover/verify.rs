@@ -197,7 +197,7 @@ impl Walk<'_> {
         let batch = RecordBatch { header: found.header, bytes: bytes.clone() };
         batch.verify_crc().map_err(Error::corrupt)?;
         if let Err(error) = self.check_epoch(&found.header) {
-            if !self.is_newer_than_epochs(scan, &found.header, end)? {
+            if !self.is_newer_than_epochs(scan, &found, end, gaps)? {
                 return Err(error);
             }
             self.recorded_epochs = None;
@@ -235,13 +235,18 @@ impl Walk<'_> {
     }
 
     /// Whether the epochs file is outdated. That is so if this batch has a newer epoch than the
-    /// file's last entry, and the next batch confirms that by having at least the same epoch.
+    /// file's last entry, and the next batch confirms that by having at least the same epoch. For
+    /// the last batch of a segment, the summary can confirm it too.
     fn is_newer_than_epochs(
         &self,
         scan: &mut Scan<'_>,
-        header: &BatchHeader,
+        found: &FoundBatch,
         end: Offset,
+        gaps: RecordedGaps,
     ) -> Result<bool, Error> {
+        let header = &found.header;
+        let is_in_summary = matches!(gaps, RecordedGaps::In(Summary { extent, .. })
+            if extent.bytes == found.end() && extent.last_epoch == header.leader_epoch);
         let newest = self.recorded_epochs.as_ref().and_then(|epochs| epochs.entries().last());
         let is_newer = newest.is_some_and(|newest| {
             newest.epoch < header.leader_epoch && newest.start <= header.base_offset
@@ -250,7 +255,8 @@ impl Walk<'_> {
             None if end != NO_END => self.first_header(end)?,
             next => next.map(|next| next.header),
         };
-        Ok(is_newer && next.is_some_and(|next| next.leader_epoch >= header.leader_epoch))
+        let is_in_next = next.is_some_and(|next| next.leader_epoch >= header.leader_epoch);
+        Ok(is_newer && (is_in_next || is_in_summary))
     }
 
     /// Whether the log ends with an empty segment, and the epochs file is older than the last

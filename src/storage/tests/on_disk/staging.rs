@@ -18,7 +18,7 @@ fn staging_log_links_segments_copies_them_before_a_truncation_and_takes_over() {
         append(&dir, &live, 0, Origin::Client, batch(at, 1, at * 7).build());
     }
     live.view.advance_high_watermark(live.incarnation, Offset(700));
-    assert_eq!(call(|reply| dir.sync(live.id.clone(), reply)), Ok(Offset(700)));
+    assert_eq!(call(|reply| dir.sync(live.id.clone(), Offset(700), reply)), Ok(Offset(700)));
     let original = fs::read(first("dumped-0")).unwrap();
 
     let related = |id: &LogId, lineage| {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use client::admin::Admin;
-use client::mirrors::admin::TopicPreview;
-use client::mirrors::backfill::{self, BacklogChoice, Cluster, GrowingBacklog, Report};
+use client::mirrors::backfill::{self, BacklogChoice, Cluster, Discards, GrowingBacklog, Report};
 use client::mirrors::export::file::ExportFile;
 use client::mirrors::export::sink::{Sink, SinkError};
+use client::mirrors::outcome::Outcome;
 use client::mirrors::wait::{WaitOptions, WaitStatus};
 use client::standby::failback::error::Error;
 use client::standby::failback::operator::{Event, Operator, Question};
@@ -27,7 +27,7 @@ use wording::text::some_of;
 use wording::timestamp::utc;
 
 use super::backlog::BacklogDialog;
-use super::halt::{EndedRun, start_failures};
+use super::halt::EndedRun;
 use super::{Arguments, PhaseLine, changes, json, progress, tables};
 use crate::export;
 use crate::standby::connection::{Connection, Kafka};
@@ -45,19 +45,18 @@ pub struct Conversation<'a> {
     kafka: OnceCell<Kafka>,
     /// The file for the records that only Kafka has.
     export_path: PathBuf,
-    /// The file for the records that only the standby has.
-    discard_path: PathBuf,
+    /// When the run began, as it appears in the names of files.
+    time: String,
+    /// The complete files with records that only the standby has.
+    discard_files: RefCell<Vec<String>>,
     backlog: BacklogDialog<'a>,
     progress: RefCell<progress::View>,
-    discard_progress: RefCell<export::View>,
     phase: Cell<Phase>,
     route: Cell<Route>,
     /// This run's topics, if other topics are in use on Kafka.
     stage: OnceCell<Vec<String>>,
     /// What earlier runs have done; `None` if nothing has failed over.
     earlier_runs: Cell<Option<BackfillState>>,
-    /// What to do about the applications' state; set once this run has completed its backfill.
-    state_advice: OnceCell<Vec<String>>,
     /// Instructions that belong below the final status, where the operator cannot overlook them.
     last_lines: RefCell<Vec<String>>,
 }
@@ -80,8 +79,8 @@ impl Operator for Conversation<'_> {
         self.progress.borrow_mut().hide_spinner();
         match question {
             Question::Backfill { scope, plan } => Box::pin(self.confirm_plan(scope, plan)).await,
-            Question::Resume(scope) => Box::pin(self.confirm_resume(scope)).await,
-            Question::Discard(previews) => self.confirm_discard(previews).await,
+            Question::Resume => self.confirm_resume().await,
+            Question::Discard(discards) => self.confirm_discard(discards).await,
         }
     }
 
@@ -95,13 +94,8 @@ impl Operator for Conversation<'_> {
     fn open_sink(&self, cluster: Cluster) -> Result<Box<dyn Sink>, SinkError> {
         match cluster {
             Cluster::Source => ExportFile::create_or_confirm(&self.export_path),
-            Cluster::Standby => ExportFile::create(&self.discard_path),
+            Cluster::Standby => ExportFile::create(&self.discard_path()),
         }
-    }
-
-    fn interruption(&self) -> DialogResult<impl Future<Output = ()>> {
-        let interrupt = self.connection.machine.listen_for_interrupt()?;
-        Ok(async move { interrupt.received().await })
     }
 
     fn wait_options(&self) -> WaitOptions<WaitStatus> {
@@ -128,9 +122,13 @@ impl Operator for Conversation<'_> {
                 "These topics are not mirrored, and stay on the standby: {}.",
                 some_of(topics)
             )),
-            Event::DiscardProgress(event) => self.discard_progress.borrow_mut().show(event),
-            Event::StartEnded(report) => self.show_start(report),
-            Event::Resumed { report, has_backfilled } => self.show_resumed(report, has_backfilled),
+            Event::DiscardsSaved { records } => self.show_discards(records),
+            Event::SwapPostponed => self.dialog.say(
+                "Records or offsets have changed meanwhile, so step 3 is repeated. Its new result \
+                 replaces the one above.",
+            ),
+            Event::Swapped => self.dialog.say("4/4  The standby follows Kafka again."),
+            Event::Resumed(outcome) => self.show_resumed(outcome),
             Event::CannotResumeYet(failure) => {
                 self.dialog.say("This run goes on, but step 4 would fail now:");
                 self.dialog.say(&self.ended_run().failure_text(*failure));
@@ -152,23 +150,22 @@ impl<'a> Conversation<'a> {
         options: &'a Options,
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");
-        let dated = |stem: &str| connection.machine.working_file(&format!("{stem}-{time}.jsonl"));
+        let dated = || connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"));
         Conversation {
             dialog,
             connection,
             arguments,
             options,
             kafka: OnceCell::new(),
-            export_path: arguments.export.clone().unwrap_or_else(|| dated("only-on-kafka")),
-            discard_path: dated("only-on-standby"),
+            export_path: arguments.export.clone().unwrap_or_else(dated),
+            time,
+            discard_files: RefCell::default(),
             backlog: BacklogDialog::new(dialog),
             progress: RefCell::new(progress::View::new()),
-            discard_progress: RefCell::default(),
             phase: Cell::new(Phase::Planning),
             route: Cell::new(Route::Direct),
             stage: OnceCell::new(),
             earlier_runs: Cell::new(None),
-            state_advice: OnceCell::new(),
             last_lines: RefCell::default(),
         }
     }
@@ -181,7 +178,7 @@ impl<'a> Conversation<'a> {
             Ok(ending) => Box::pin(self.show_ending(ending)).await,
             Err(error) => Err(self.ended_run().halt(error)),
         };
-        if phase > Phase::Resuming {
+        if phase > Phase::Swapping {
             self.remind_of_exports();
         }
         dialog.say_all(self.last_lines.take());
@@ -197,8 +194,20 @@ impl<'a> Conversation<'a> {
             phase: self.phase.get(),
             repetition: self.arguments.repetition(),
             stage: self.stage.get(),
-            discard_path: &self.discard_path,
+            discard_path: self.discard_path(),
+            has_handed_back: self.earlier_runs.get() == Some(BackfillState::Finished)
+                && self.route.get() == Route::Direct,
         }
+    }
+
+    /// The next file for records that only the standby has.
+    fn discard_path(&self) -> PathBuf {
+        let number = match self.discard_files.borrow().len() {
+            0 => String::new(),
+            count => format!("-{}", count + 1),
+        };
+        let name = format!("only-on-standby-{}{number}.jsonl", self.time);
+        self.connection.machine.working_file(&name)
     }
 
     /// Connects on the first call. A Kafka without security is reached at the mirror's addresses.
@@ -222,10 +231,17 @@ impl<'a> Conversation<'a> {
     async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
+        if plan.preview.partitions.is_empty() && scope.new_topics.returning.is_empty() {
+            dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
+            dialog.say_all(wording::failback::plan::discard_line(plan));
+            return self.confirm_resume().await;
+        }
         if self.arguments.dialog.dry_run {
             dialog.say(&tables::topics(&plan.preview));
             dialog.say_all(plan.preview.notes());
             dialog.say("");
+        } else {
+            dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
         }
         let preferred = self.options.preferred_offsets;
         dialog.say_all(wording::failback::plan::lines(scope, plan, preferred, &kafka.servers));
@@ -234,37 +250,20 @@ impl<'a> Conversation<'a> {
         dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await
     }
 
-    async fn confirm_resume(&self, scope: &Scope) -> DialogResult {
-        let Conversation { dialog, connection, .. } = *self;
-        if scope.backfill == BackfillState::Finished {
-            dialog.say(
-                "An earlier run has begun this failback. Only the last step is left: to make the \
-                 standby mirror Kafka again.",
-            );
-        } else {
-            match Box::pin(self.kafka()).await {
-                Ok(kafka) => changes::show(dialog, connection, kafka, &scope.stopped_topics).await,
-                Err(error) => {
-                    dialog.say(&format!("Users, ACLs and settings were not compared. {error:#}"))
-                }
-            }
-            dialog.say(
-                "Nothing was written to the mirrored topics since the failover, so no records \
-                 need to be copied to Kafka. Stop the applications that use the standby.",
-            );
-        }
-        dialog.confirm("Make the standby read-only, and start mirroring Kafka again?").await
+    async fn confirm_resume(&self) -> DialogResult {
+        self.dialog.say(
+            "An earlier run has begun this failback. Only the last step is left: to make the \
+             standby mirror Kafka again.",
+        );
+        self.dialog.confirm("Start mirroring Kafka again?").await
     }
 
-    async fn confirm_discard(&self, previews: &[TopicPreview]) -> DialogResult {
-        self.dialog.say("To follow Kafka again, the standby must discard some records:");
-        let reasons = previews.iter().filter_map(wording::start::losses);
-        let reasons = reasons.map(|losses| losses.text(Clusters::STANDBY));
-        self.dialog.say_all(reasons.map(|reason| format!("- {reason}")));
+    async fn confirm_discard(&self, discards: &Discards) -> DialogResult {
+        self.dialog.say_all(wording::failback::discard_lines(discards));
         let question = format!(
-            "The records that Kafka lacks will first be saved to {}. Discard the records listed \
-             above?",
-            self.discard_path.display()
+            "These records will first be saved to {}. Discard them? Otherwise the failback ends \
+             here, and the standby keeps its logs.",
+            self.discard_path().display()
         );
         self.dialog.confirm(&question).await
     }
@@ -336,11 +335,10 @@ impl<'a> Conversation<'a> {
             backfill::Ending::Refused(_) | backfill::Ending::Failed(_) => return,
         };
         self.dialog.say_all(report.notes());
-        let advice = self.state_advice.get_or_init(|| state_advice(report));
         let mapping = report.mapping();
         if !mapping.is_empty() {
             self.dialog.say(&tables::mapping(&mapping));
-            self.dialog.say_all(advice.clone());
+            self.dialog.say_all(state_advice(report));
             self.dialog.say("");
         }
         let noun = if self.continues_earlier_run() { "more record" } else { "record" };
@@ -351,27 +349,19 @@ impl<'a> Conversation<'a> {
         ));
     }
 
-    fn show_start(&self, report: &client::mirrors::export::Report) {
-        if let Some(export) = &report.export {
-            self.dialog.set("discardedFile", self.discard_path.display().to_string());
-            self.dialog.say(&export::saved_line(export.saved.records, &self.discard_path));
-            self.dialog.say_all(export::notes(export));
-        }
-        self.dialog.say_all(wording::notes::lines(
-            &report.outcome.notes,
-            Mode::Real,
-            Clusters::STANDBY,
-        ));
+    fn show_discards(&self, records: u64) {
+        let path = self.discard_path();
+        self.dialog.say(&export::saved_line(records, &path));
+        let mut files = self.discard_files.borrow_mut();
+        files.push(path.display().to_string());
+        self.dialog.set("discardedFile", files[0].clone());
+        self.dialog.set("laterDiscardedFiles", files[1..].to_vec());
     }
 
-    fn show_resumed(&self, report: &client::mirrors::export::Report, has_backfilled: bool) {
-        self.dialog.say_all(start_failures(report, self.connection));
-        let step = if has_backfilled { "4/4  " } else { "" };
-        self.dialog.say(&format!("{step}The standby follows Kafka again."));
-        if matches!(self.route.get(), Route::Forwarded { .. }) {
-            let advice = "Wait until the standby has caught up, and then start your applications.";
-            self.dialog.say(advice);
-        }
+    fn show_resumed(&self, outcome: &Outcome) {
+        let mirror = &self.connection.mirror;
+        self.dialog.say_all(wording::notes::lines(&outcome.notes, Mode::Real, Clusters::STANDBY));
+        self.dialog.say_all(wording::outcome::failure_lines(outcome, mirror, Clusters::STANDBY));
     }
 
     fn show_release(&self) {
@@ -384,9 +374,6 @@ impl<'a> Conversation<'a> {
                 "\nIf you have stopped applications for a failback, that failback is complete. \
                  {instruction}"
             ));
-        } else if self.phase.get() == Phase::CatchingUp {
-            last_lines.push(format!("\n{instruction}"));
-            last_lines.extend(self.state_advice.get().into_iter().flatten().cloned());
         } else {
             self.dialog.say(&instruction);
         }

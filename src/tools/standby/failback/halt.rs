@@ -1,18 +1,16 @@
 //! Turns the error of a failback into a message with commands to paste, and into JSON.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use client::mirrors::admin::TopicOutcome;
 use client::standby::failback::blocker::Blocker;
 use client::standby::failback::error::{Error, Failure};
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::Phase;
-use mirror::problem::Clusters;
 use serde_json::json;
 use wording::failback::errors::{blocker_text, failure_text, grant};
 use wording::remedy::{Command, Side};
 
-use crate::export;
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, Halt};
 use crate::standby::paste::Paste;
@@ -24,12 +22,14 @@ pub struct EndedRun<'a> {
     pub kafka: Option<&'a Kafka>,
     pub options: &'a Options,
     pub phase: Phase,
+    /// Whether an earlier run has let the applications start on Kafka.
+    pub has_handed_back: bool,
     /// The arguments that repeat the run.
     pub repetition: String,
     /// The topics to stop if the failback is cancelled; `None` for all.
     pub stage: Option<&'a Vec<String>>,
     /// The file to suggest for the records that only the standby has.
-    pub discard_path: &'a Path,
+    pub discard_path: PathBuf,
 }
 
 impl EndedRun<'_> {
@@ -38,6 +38,13 @@ impl EndedRun<'_> {
         let is_refusal = matches!(error, Error::Blocked(_));
         self.dialog.set("blocked", is_refusal);
         let mut lines = match error {
+            Error::Operator(Halt::Refused(_))
+                if self.phase.is_backfilling() && !self.has_handed_back =>
+            {
+                let text = "The failback is cancelled, and the standby accepts writes. Run your \
+                    applications there, and not on Kafka.";
+                return Halt::Refused(text.to_owned());
+            }
             Error::Operator(halt) => return halt,
             Error::Blocked(blockers) => self.refusal_lines(&blockers),
             Error::Failed(failure) => {
@@ -48,13 +55,28 @@ impl EndedRun<'_> {
                 vec![text]
             }
         };
-        if self.phase.is_backfilling() {
+        if self.phase.is_backfilling() && self.has_handed_back {
             lines.push(format!(
-                "The failback is not complete, so do not start applications on Kafka. To continue \
-                 it, run this again, with the same options:\n{}\nTo cancel the failback, and stay \
-                 on the standby, run:\n{}",
+                "The standby does not protect Kafka yet. To continue, run this again:\n{}\nTo \
+                 cancel the failback, although the standby lacks the newer writes to \
+                 Kafka, run:\n{}",
                 self.connection.command(&self.repetition),
                 self.stop_command(self.stage.map(Vec::as_slice))
+            ));
+        } else if self.phase.is_backfilling() {
+            lines.push(format!(
+                "The failback is not complete, so do not start applications on Kafka. To continue \
+                 it, run this again, with the same options:\n{}\nThe standby has kept its \
+                 records. To cancel the failback, and stay on the standby, run:\n{}",
+                self.connection.command(&self.repetition),
+                self.stop_command(self.stage.map(Vec::as_slice))
+            ));
+        } else if self.phase > Phase::Swapping && !is_refusal {
+            lines.push(format!(
+                "The records were copied to Kafka, and the standby has them too. To complete the \
+                 failback, run this again:\n{}\nIf Kafka has failed again, run:\n{}",
+                self.connection.command(&self.repetition),
+                self.connection.command("failover")
             ));
         } else if is_refusal {
             lines.extend((self.phase == Phase::Planning).then(|| "Nothing was changed.".into()));
@@ -120,11 +142,9 @@ impl EndedRun<'_> {
         let problem = failure.problem(self.connection.kafka_servers());
         // These details are the errors of a start, as `kafka-mirrors` prints them.
         let details = match failure {
-            Failure::CannotMirror(topics) => {
+            Failure::CannotMirror(topics) | Failure::NotResumed(topics) => {
                 topics.iter().filter_map(TopicOutcome::failure_line).collect()
             }
-            Failure::Discard(error) => vec![format!("{:#}", export::explain(error))],
-            Failure::NotResumed(report) => start_failures(&report, self.connection),
             Failure::Request(_)
             | Failure::SourceUnreachable
             | Failure::Preview(_)
@@ -134,15 +154,4 @@ impl EndedRun<'_> {
         };
         failure_text(&problem, details)
     }
-}
-
-/// A line for each topic or partition that has not begun to mirror.
-pub fn start_failures(
-    report: &client::mirrors::export::Report,
-    connection: &Connection,
-) -> Vec<String> {
-    let mut lines =
-        wording::outcome::failure_lines(&report.outcome, &connection.mirror, Clusters::STANDBY);
-    lines.extend(report.export.iter().flat_map(export::failures));
-    lines
 }

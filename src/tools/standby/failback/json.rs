@@ -45,6 +45,7 @@ fn partition_json(partition: &PartitionReport) -> Value {
         "fillers": totals.fillers,
         "recordsOnlyAtSource": totals.only_at_source,
         "recordsAbortedAtSource": totals.stranded,
+        "recordsRetried": partition.retries_left_out,
         "offsetsEqual": partition.has_equal_offsets,
         "shiftReason": partition.shift.map(shift_code),
         "endOffset": partition.end_offset,

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use client::mirrors::backfill::{self, Activity, Event, Stage};
 use client::standby::failback::phase::Phase;
-use mirror::problem::{Blocker, FailbackDetail, escape};
+use mirror::problem::{Blocker, Clusters, FailbackDetail, escape};
+use wording::failback::{drain_advice, short_list};
 
 use crate::layout::fit;
 use crate::progress::{Progress, Spinner};
@@ -24,6 +25,7 @@ pub struct View {
     /// The last list of what the drain waits for.
     waiting_for: Vec<String>,
     last_drain_notice: Instant,
+    has_advised: bool,
 }
 
 /// A pass over the partitions.
@@ -39,6 +41,7 @@ impl View {
             spinner: None,
             pass: None,
             waiting_for: Vec::new(),
+            has_advised: false,
             last_drain_notice: Instant::now(),
         }
     }
@@ -47,12 +50,14 @@ impl View {
     pub fn enter(&mut self, phase: Phase) {
         self.last_drain_notice = Instant::now();
         let label = match phase {
-            Phase::Planning | Phase::Resuming => Some("Comparing the standby with Kafka"),
+            Phase::Planning => Some("Comparing the standby with Kafka"),
+            Phase::Resuming => Some("Restoring the mirror's settings"),
             Phase::Binding => Some("Waiting until Kafka has all topics, and no consumers"),
-            Phase::Exporting => Some("Opening the topics"),
+            Phase::Exporting | Phase::Staging => Some("Opening the topics"),
             Phase::Copying
             | Phase::Draining
             | Phase::MovingGroups
+            | Phase::Swapping
             | Phase::CatchingUp
             | Phase::Done => None,
         };
@@ -91,6 +96,28 @@ impl View {
                  troubleshooting`.",
                 waited.as_secs()
             )),
+            Event::StagingBacklog { offsets_left, offsets_total, problem, transaction } => {
+                let offsets_done = offsets_total - offsets_left;
+                let line = match (problem, transaction) {
+                    (None, Some((id, offset))) => {
+                        format!("waiting for a transaction on Kafka, at offset {offset} of {id}")
+                    }
+                    (Some(problem), _) => format!("retrying: {}", problem.text(Clusters::STANDBY)),
+                    (None, None) if offsets_left == 0 => {
+                        "waiting for the standby's replicas".to_owned()
+                    }
+                    (None, None) => {
+                        format!("{offsets_done} of {offsets_total} offsets from Kafka")
+                    }
+                };
+                let progress = backfill::Progress { offsets_done, offsets_total, bytes: 0 };
+                self.show_progress(progress, &line);
+            }
+            Event::ReplicasLeftOut(partitions) => say(&format!(
+                "Warning: some of the standby's replicas lack the new copy of {}. The failback \
+                 goes on without them, so those partitions will have fewer replicas in sync.",
+                short_list(partitions)
+            )),
             Event::DrainWaiting(activities) => self.show_activities(activities),
         }
     }
@@ -105,6 +132,7 @@ impl View {
                 self.spinner = Some(Spinner::start("Waiting for transactions that hold offsets"));
             }
             Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
+            Stage::Staging => self.pass = Some(pass("copied back")),
             Stage::Counting => self.pass = Some(pass("counted")),
             Stage::Backfilling => self.pass = Some(pass("backfilled")),
         }
@@ -133,6 +161,10 @@ impl View {
         );
         if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
             say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
+            if let Some(advice) = drain_advice(activities).filter(|_| !self.has_advised) {
+                say(advice);
+                self.has_advised = true;
+            }
             self.waiting_for = texts;
             self.last_drain_notice = Instant::now();
         }

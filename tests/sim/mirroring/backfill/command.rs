@@ -61,12 +61,13 @@ impl Command {
         let options = Options {
             mirror: MIRROR.to_owned(),
             goal: Goal::Copied,
+            is_dry_run: false,
             topics: None,
             left_behind: Vec::new(),
             taken_along: Vec::new(),
             shifts_offsets: false,
             preferred_offsets: Cluster::Standby,
-            allows_conflicting_schemas: false,
+            is_forced: false,
             rate_mb: None,
             drain: Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT },
         };

@@ -1,15 +1,18 @@
 //! What a failback checks and asks before the pause, and how long it waits.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use protocol::api::ApiKey;
+use mirror::staging::StagingAction;
+use protocol::api::{ApiKey, Request};
 use protocol::ids::{NodeId, TopicPartition};
 use tokio::time::sleep;
 
 use super::incidents::STOP_APPLICATIONS;
 use super::plan::{Incident, Setup, Trigger};
+use super::story::Story;
 use super::{after_outage, complete};
+use crate::harness::faults::holds::Message;
 use crate::harness::faults::kill_plan::Moment;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::site::TOPIC;
@@ -108,5 +111,94 @@ fn failover_before_the_swap_says_that_it_cancels_the_failback() {
         let laptop = story.laptops.last().unwrap();
         assert!(laptop.has_shown("This cancels the unfinished failback"));
         assert!(!laptop.has_shown("has moved the applications to Kafka"));
+    });
+}
+
+/// Runs a failback, which stands still at `phrase` while `change` happens.
+async fn run_with_change(
+    story: &mut Story,
+    phrase: &str,
+    change: impl AsyncFnOnce(&mut Story),
+) -> serde_json::Value {
+    let mut run = story.command("failback");
+    tokio::select! {
+        biased;
+        () = until_shown(story.laptops.last().unwrap(), phrase) => {}
+        result = &mut run => panic!("{result}"),
+    }
+    change(story).await;
+    run.await
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn retention_on_kafka_during_the_pause_asks_no_question() {
+    after_outage(Setup::default(), async |story| {
+        let expire = async |story: &mut Story| {
+            let end = story.kafka.end(&TopicPartition::new(TOPIC, 0)).await;
+            story.pair.source.delete_records(0, end - 1).await;
+        };
+        let result = run_with_change(story, STOP_APPLICATIONS, expire).await;
+        assert_eq!(result["result"], "done", "{result}");
+        assert!(!story.laptops.last().unwrap().has_shown("must discard"));
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn disk_that_fills_after_the_plan_ends_the_run_and_loses_its_staging_logs() {
+    after_outage(Setup::default(), async |story| {
+        let fill = async |story: &mut Story| {
+            story.pair.standby.cluster.disk(NodeId(1)).set_free_bytes(90 << 20);
+            sleep(Duration::from_secs(3)).await;
+        };
+        let result = run_with_change(story, "to copy to Kafka", fill).await;
+        assert_eq!(result["errors"][0]["code"], "staging-disk-full", "{result}");
+        story.check_disks().await;
+        story.work_on_standby(2).await;
+    });
+}
+
+#[test]
+#[ignore = "long: waits for a seal to expire"]
+fn dry_run_leaves_an_earlier_run_alone_but_a_real_one_renews_its_lease_from_the_start() {
+    after_outage(Setup::default(), async |story| {
+        let at = Trigger::at(Moment::Before, ApiKey::SwapMirrorTopics);
+        assert!(story.attempt(Incident::ToolIsKilled(at), "").await);
+        sleep(Duration::from_secs(20)).await;
+        let actions = Arc::new(Mutex::new(Vec::new()));
+        let (tool, seen) = (Arc::clone(&story.tool), Arc::clone(&actions));
+        let _watch = tool.faults.holds.add(move |message| {
+            if let Message::Request(Request::StageMirrorTopics(request)) = message {
+                seen.lock().unwrap().extend(StagingAction::from_code(request.action));
+            }
+            false
+        });
+        let result = story.command("failback --dry-run").await;
+        assert_eq!(result["result"], "dry-run", "{result}");
+        assert!(actions.lock().unwrap().is_empty());
+
+        let hesitate = async |_: &mut Story| sleep(Duration::from_secs(11)).await;
+        let result = run_with_change(story, "to copy to Kafka", hesitate).await;
+        assert_eq!(result["result"], "done", "{result}");
+        let expected = [StagingAction::Unseal, StagingAction::Renew, StagingAction::Stage];
+        assert_eq!(actions.lock().unwrap()[..3], expected);
+    });
+}
+
+#[test]
+#[ignore = "long: waits for requests to time out"]
+fn swap_without_any_response_is_reported_as_unconfirmed() {
+    after_outage(Setup::default(), async |story| {
+        let tool = Arc::clone(&story.tool);
+        let hold = tool.faults.holds.add(|message| {
+            matches!(message, Message::Response(protocol::api::Response::SwapMirrorTopics(_)))
+        });
+        let laptop = Laptop::new(&story.pair, &tool);
+        story.laptops.push(Arc::clone(&laptop));
+        let result = Box::pin(laptop.run(&format!("failback --yes --on {STANDBY}"))).await;
+        assert_eq!(result["errors"][0]["code"], "swap-unconfirmed", "{result}");
+        drop(hold);
+        complete(story, "").await;
     });
 }

@@ -56,6 +56,9 @@ pub struct Position<'a> {
     pub read_at_source: i64,
     /// Where this cluster's log began at the failover.
     pub copy_start: i64,
+    pub has_source_lost_records: bool,
+    /// The offset of the first record that is written again because the source has aborted it.
+    pub first_stranded: Option<i64>,
     /// The highest offset that a forwarded transaction can have committed, if there were any.
     pub forwarded_max: Option<i64>,
 }
@@ -87,12 +90,35 @@ impl KnownOffsets {
         self.losses
     }
 
+    /// Whether an offset at the source may follow records that the source has lost.
+    pub fn is_lost(&self, offset: i64) -> bool {
+        self.lost.is_some_and(|lost| lost.contains(offset))
+    }
+
+    /// Whether the source is known to have lost any offsets.
+    pub fn has_lost_offsets(&self) -> bool {
+        self.lost.is_some()
+    }
+
+    /// Whether a run has committed this offset for the group.
+    pub fn has_moved(&self, group: &str, offset: i64) -> bool {
+        self.moved.contains(&hash(group, offset))
+    }
+
     /// The offset that the mirror has copied, if the source has fallen back behind it.
     pub fn forgotten(&self, position: &Position<'_>) -> Option<i64> {
-        let copied = position.origin.copied_offset.min(position.destination);
-        // The mirror raises an offset to the start of its log, so the source may never have had it.
-        let is_forgotten = position.read_at_source.max(position.copy_start) < copied
-            && !self.moved.contains(&hash(position.group, position.at_source));
+        let mut copied = position.origin.copied_offset;
+        // The offsets of a group that ran here are not copied. It has read what both clusters had
+        // deleted, and what a restored source has again.
+        if position.origin.author == OffsetAuthor::MovedClient && position.has_source_lost_records
+        {
+            copied = copied.max(position.copy_start);
+        }
+        let copied = copied.min(position.destination);
+        let may_be_raised = position.origin.may_be_raised && copied <= position.copy_start;
+        let is_forgotten = position.read_at_source < copied
+            && !may_be_raised
+            && !self.has_moved(position.group, position.at_source);
         is_forgotten.then_some(copied)
     }
 
@@ -113,15 +139,18 @@ impl KnownOffsets {
     pub fn choose(&self, position: &Position<'_>, preferred: Option<Cluster>) -> Option<Cluster> {
         let &Position { group, is_share, destination, origin, at_source, forwarded_max, .. } =
             position;
-        let is_lost = self.lost.is_some_and(|lost| lost.contains(at_source));
-        if is_lost || self.moved.contains(&hash(group, at_source)) {
+        if self.is_lost(at_source) || self.has_moved(group, at_source) {
             return Some(Cluster::Standby);
         }
         if self.forgotten(position).is_some() {
             return preferred;
         }
         if origin.is_copy() {
-            return Some(Cluster::Source);
+            // Even an idle group must move past the second copies of the records that it has read.
+            // One that has gone on at the source may have skipped them there as aborted.
+            let is_idle = (at_source..=position.read_at_source).contains(&destination);
+            let must_move = is_idle && position.first_stranded.is_some_and(|at| at < destination);
+            return Some(if must_move { Cluster::Standby } else { Cluster::Source });
         }
         // A share group's copy can be ahead: it includes the last acknowledgement, which the start
         // offset that Kafka reports does not.
@@ -161,6 +190,8 @@ mod tests {
             at_source,
             read_at_source: at_source,
             copy_start: 0,
+            has_source_lost_records: false,
+            first_stranded: None,
             forwarded_max: Some(30),
         }
     }
@@ -187,6 +218,27 @@ mod tests {
     }
 
     #[test]
+    fn idle_group_is_moved_if_it_has_read_a_stranded_record() {
+        let is_moved = |(first, at_source)| {
+            let copy = position(OffsetOrigin::of_copy(50, TimestampMs::NONE), at_source);
+            let position = Position { first_stranded: Some(first), ..copy };
+            KnownOffsets::default().choose(&position, None) == Some(Cluster::Standby)
+        };
+        assert_eq!([(49, 50), (50, 50), (49, 51)].map(is_moved), [true, false, false]);
+    }
+
+    #[test]
+    fn restored_source_has_forgotten_what_a_group_read_on_a_forwarding_standby() {
+        let origin = OffsetOrigin::default().after_commit_while_mirrored(TimestampMs::NONE);
+        let forgotten = |has_source_lost_records| {
+            let position =
+                Position { copy_start: 40, has_source_lost_records, ..position(origin, 5) };
+            KnownOffsets::default().forgotten(&position)
+        };
+        assert_eq!([true, false].map(forgotten), [Some(40), None]);
+    }
+
+    #[test]
     fn operator_chooses_if_the_source_has_fallen_behind_the_copied_offset() {
         let known = KnownOffsets::default();
         let behind = position(OffsetOrigin::of_copy(10, TimestampMs::NONE), 5);
@@ -194,7 +246,10 @@ mod tests {
         for preferred in [Cluster::Standby, Cluster::Source] {
             assert_eq!(known.choose(&behind, Some(preferred)), Some(preferred));
         }
-        let raised = Position { copy_start: 10, ..behind };
+        let purged = Position { copy_start: 10, ..behind };
+        assert_eq!(known.forgotten(&purged), Some(10));
+        let raised =
+            Position { origin: OffsetOrigin { may_be_raised: true, ..behind.origin }, ..purged };
         let acknowledged = Position { is_share: true, read_at_source: 10, ..behind };
         for position in [raised, acknowledged] {
             assert_eq!(known.choose(&position, Some(Cluster::Standby)), Some(Cluster::Source));

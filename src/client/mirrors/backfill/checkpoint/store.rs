@@ -116,7 +116,7 @@ impl<'a> Store<'a> {
 /// connections, so a filler of that run may be queued behind many batches.
 async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
     let writing = partitions.iter().filter(|partition| partition.checkpoint.may_be_writing());
-    let writing = Vec::from_iter(writing);
+    let writing = Vec::from_iter(writing.filter(|partition| partition.existed_at_source()));
     if writing.is_empty() {
         return Ok(());
     }
@@ -181,6 +181,8 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
         .map_err(|cause| Error::MalformedCheckpoint { partition: id.clone(), cause })?;
     let phase =
         BackfillPhase::from_code(stored.phase).ok_or_else(|| Error::UnknownPhase(id.clone()))?;
+    // After a failover, the applications run here again.
+    partition.checkpoint.hand_back.take_if(|_| phase == BackfillPhase::Abandoned);
     // This run resumes a backfill that was abandoned.
     partition.phase =
         if phase == BackfillPhase::Abandoned { BackfillPhase::Writable } else { phase };

@@ -10,7 +10,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use protocol::record::Record;
 
-use super::retries;
 use crate::mirrors::backfill::error::Result;
 use crate::mirrors::backfill::records::Chunks;
 use crate::mirrors::backfill::topics::partition::Partition;
@@ -57,12 +56,11 @@ impl Counts {
         }
         let Mark { offset: counted_end, mut records_before } = self.end();
         let new = counted_end.max(log_start)..checkpoint.next;
-        let mut chunks = Chunks::new(&topic.destination, partition.index(), new);
+        let mut chunks =
+            Chunks::new(&topic.destination, partition.index(), new).without(&checkpoint.retried);
         let mut bytes = 0;
         while let Some(chunk) = chunks.next().await? {
-            for local in
-                chunk.iter().filter(|local| !retries::contains(checkpoint, local.offset()))
-            {
+            for local in chunk {
                 if bytes > usize::from(INTERVAL_BYTES) * (1 + self.0.len() / MARKS_PER_SIZE) {
                     self.0.push(Mark { offset: local.offset(), records_before });
                     bytes = 0;
@@ -124,10 +122,10 @@ impl Counts {
 /// The backfilled records at these offsets.
 async fn read(partition: &Partition, offsets: Range<i64>) -> Result<Vec<Rc<Record>>> {
     let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
+        .without(&partition.checkpoint.retried)
         .with_fetch_bytes(INTERVAL_BYTES.into());
     let mut records = Vec::new();
-    while let Some(mut chunk) = chunks.next().await? {
-        chunk.retain(|local| !retries::contains(&partition.checkpoint, local.offset()));
+    while let Some(chunk) = chunks.next().await? {
         records.extend(chunk.iter().map(|local| Rc::new(detached(&local.record))));
     }
     Ok(records)

@@ -20,6 +20,7 @@ use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 struct TranslatedPartition<'a> {
     checkpoint: &'a Checkpoint,
     starts: LogStarts,
+    has_lost_records: bool,
     /// The translation of each offset that a group has committed here.
     offsets: BTreeMap<i64, Translation>,
 }
@@ -97,8 +98,12 @@ impl Backfill<'_> {
             let source = source_starts.get(&partition.id).copied().unwrap_or(0);
             let starts = LogStarts { source, copy: partition.failover.log_start_offset };
             let checkpoint = &partition.checkpoint;
-            translations
-                .insert(&partition.id, TranslatedPartition { checkpoint, starts, offsets });
+            let has_lost_records = partition.source_lost_mirrored_records()
+                || checkpoint.known_offsets.has_lost_offsets();
+            translations.insert(
+                &partition.id,
+                TranslatedPartition { checkpoint, starts, has_lost_records, offsets },
+            );
         }
         Ok(translations)
     }
@@ -107,11 +112,22 @@ impl Backfill<'_> {
 /// Fills in the placements of a group that has the offsets `theirs` at the source.
 fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
     for (id, ours) in &group.commits {
-        let TranslatedPartition { checkpoint, starts, offsets } = &translations[id];
+        let TranslatedPartition { checkpoint, starts, has_lost_records, offsets } =
+            &translations[id];
         let their_offset = theirs.get(id).map(|commit| commit.offset);
+        // A share group may have acknowledged lost records above its start offset, and would skip
+        // their replacements. Setting the start offset clears that.
+        let needs_reset = *has_lost_records && group.is_share_group();
         let translation = if !group.left_alone.contains(id) {
-            offsets[&ours.offset]
-        } else if let Some(offset) = their_offset.filter(|offset| *offset < starts.source) {
+            let mut translation = offsets[&ours.offset];
+            if let Some(hand_back) = checkpoint.hand_back {
+                let theirs = their_offset.filter(|offset| *offset <= checkpoint.source_end);
+                translation.offset = hand_back.position(translation.offset, theirs);
+            }
+            translation
+        } else if let Some(offset) =
+            their_offset.filter(|offset| needs_reset || *offset < starts.source)
+        {
             // The source's own offset must be inside its log too, or consumers reset it.
             group.left_alone.remove(id);
             group.forgotten.remove(id);

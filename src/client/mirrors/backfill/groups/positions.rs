@@ -25,7 +25,7 @@ use crate::topic::Isolation;
 #[derive(Debug)]
 pub struct Positions {
     pub partitions: BTreeMap<TopicPartition, PartitionPositions>,
-    /// The offsets that were translated; `None` if a group has committed since it was moved.
+    /// The offsets that were translated; `None` if the hand-over must be repeated.
     translated: Option<GroupOffsets>,
     /// The groups that the source does not serve.
     unsupported: BTreeSet<String>,
@@ -48,7 +48,7 @@ struct Reader<'a> {
     stored: &'a StoredOffsets,
     /// What this run's hand-over has done with it.
     handed_over: Option<&'a Group>,
-    /// Empty if the hand-over has replaced them all, or if they do not belong to the mirror.
+    /// Empty if they do not belong to the mirror.
     at_source: Commits,
 }
 
@@ -79,7 +79,7 @@ impl Backfill<'_> {
         let selected = || self.partitions.iter().chain(&self.finished);
         let ids = Vec::from_iter(selected().map(|partition| partition.id.clone()));
         // These are read first, so that the check after the seal notices any later commit.
-        let stored = Box::pin(self.stored_offsets(&ids.iter().collect())).await?;
+        let stored = Box::pin(self.stored_offsets(&ids.iter().collect(), |_| true)).await?;
         let search = self.find_groups_in(ids.iter().collect(), PendingOffsets::Await);
         let groups = Box::pin(search).await?;
         let readers = Box::pin(self.readers(&groups, &stored)).await?;
@@ -113,13 +113,20 @@ impl Backfill<'_> {
     pub async fn are_positions_current(&self, positions: &Positions) -> Result<bool> {
         let Some(before) = &positions.translated else { return Ok(false) };
         let patterns = self.group_patterns().await?;
-        let now = Box::pin(self.stored_offsets(&positions.partitions.keys().collect())).await?;
         let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
-        Ok(now.iter().all(|(id, offsets)| !can_move(id) || before.get(id) == Some(offsets)))
+        let ids = positions.partitions.keys().collect();
+        let now = Box::pin(self.stored_offsets(&ids, can_move)).await?;
+        Ok(now.iter().all(|(id, offsets)| before.get(id) == Some(offsets)))
     }
 
-    async fn stored_offsets(&self, ids: &BTreeSet<&TopicPartition>) -> Result<GroupOffsets> {
-        let reads = self.destination.groups().await?.into_iter().map(async |listing| {
+    async fn stored_offsets(
+        &self,
+        ids: &BTreeSet<&TopicPartition>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<GroupOffsets> {
+        let mut listings = self.destination.groups().await?;
+        listings.retain(|listing| is_wanted(&listing.id));
+        let reads = listings.into_iter().map(async |listing| {
             let group = self.destination.group(&listing.id).of_type(&listing.group_type);
             let mut stored = group.stored_offsets().await?;
             stored.retain(|id, stored| ids.contains(id) && stored.offset >= 0);
@@ -137,10 +144,7 @@ impl Backfill<'_> {
         let readers = groups.iter().map(async |group| {
             let Some(stored) = stored.get(&group.id) else { return Ok(None) };
             let handed_over = handed_over.get(&group.id).copied();
-            let is_moved = |id| handed_over.is_some_and(|group| group.moved.contains_key(id));
-            let is_local =
-                matches!(group.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported));
-            let at_source = if is_local || group.commits.keys().all(is_moved) {
+            let at_source = if group.is_local() {
                 Commits::new()
             } else {
                 self.offsets_at_source(group).await?
@@ -171,8 +175,12 @@ impl Backfill<'_> {
             if let Some((commit, stored)) = reader.group.commits.get(id).zip(reader.stored.get(id))
             {
                 let ours = point(commit.offset).new;
-                let new =
-                    reader.resumes_at(id, ours, source_ends[id], self.options.preferred_offsets);
+                let new = reader.resumes_at(
+                    partition,
+                    ours,
+                    source_ends[id],
+                    self.options.preferred_offsets,
+                );
                 has_gone_on |= new > ours;
                 groups.push((reader.group.id.as_str(), Point { old: stored.offset, new }));
             }
@@ -189,33 +197,45 @@ impl Reader<'_> {
     /// The group's offset after the swap. `ours` is the translation of its offset here.
     fn resumes_at(
         &self,
-        id: &TopicPartition,
+        Partition { id, checkpoint, .. }: &Partition,
         ours: i64,
         source_end: i64,
         preferred: Cluster,
     ) -> i64 {
         if let Some(moved) = self.handed_over.and_then(|group| group.moved.get(id)) {
-            return moved.offset.min(ours);
+            // After a hand-back, the group may have read on at the source.
+            return if checkpoint.hand_back.is_some() {
+                moved.offset
+            } else {
+                moved.offset.min(ours)
+            };
         }
         // An offset beyond the source's end follows records that the source has lost.
         let theirs = self.at_source.get(id).map(|commit| commit.offset);
         let Some(theirs) = theirs.filter(|offset| *offset <= source_end) else { return ours };
         let stored = self.stored[id];
+        let has_moved = |offset| checkpoint.known_offsets.has_moved(&self.group.id, offset);
         match preferred {
             Cluster::Source => theirs,
+            // An earlier run has held the group back.
+            Cluster::Standby if has_moved(theirs) && !has_moved(ours) => theirs,
             // Such a group has yet to read the records that only the source has.
             Cluster::Standby if stored.origin.is_copy() => theirs.max(ours.min(stored.offset)),
             Cluster::Standby => theirs.max(ours),
         }
     }
 
-    /// Whether the hand-over has dealt with the group's current offsets in these partitions.
+    /// Whether the hand-over has dealt with the group's current offsets in these partitions, and
+    /// the source still has the result.
     fn is_handed_over(&self, partitions: &[Partition]) -> bool {
         let movable =
             self.handed_over.filter(|group| group.obstacle.is_none() || group.is_left_out());
         self.group.is_left_out()
             || partitions.iter().all(|Partition { id, .. }| {
-                self.group.commits.get(id) == movable.and_then(|group| group.commits.get(id))
+                let offset = |commits: &Commits| commits.get(id).map(|commit| commit.offset);
+                movable.and_then(|group| offset(&group.moved)) <= offset(&self.at_source)
+                    && self.group.commits.get(id)
+                        == movable.and_then(|group| group.commits.get(id))
             })
     }
 }

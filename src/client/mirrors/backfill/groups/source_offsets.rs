@@ -8,7 +8,9 @@ use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use super::{Group, Obstacle};
+use crate::admin::group::GroupListing;
 use crate::admin::group::commits::Commits;
+use crate::admin::group::description::is_absent;
 use crate::admin::group::origins::Origins;
 use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::mirrors::backfill::Backfill;
@@ -17,7 +19,7 @@ use crate::mirrors::backfill::concurrency::concurrently;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::options::Cluster;
-use crate::mirrors::backfill::report::OffsetConflict;
+use crate::mirrors::backfill::report::{OffsetConflict, Warning};
 use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;
@@ -35,7 +37,8 @@ impl Backfill<'_> {
     /// Marks the offsets to leave alone at the source. Also notes the groups that have new
     /// offsets on both clusters.
     pub(crate) async fn compare_offsets(&mut self, groups: &mut [Group]) -> Result<()> {
-        let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_left_out()));
+        Box::pin(self.warn_of_other_lost_offsets(groups)).await?;
+        let groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
         let reads = groups.iter().map(|group| self.read_comparison(group));
         let comparisons = Box::pin(concurrently(reads)).await?;
         self.note_offsets_before_first_backfill(&comparisons);
@@ -52,8 +55,40 @@ impl Backfill<'_> {
                 preferred,
                 self.forwards_transactions,
             ));
+            if group.obstacle == Some(Obstacle::StaysAtSource) {
+                decide_whether_it_stays(group, comparison, &partitions);
+            }
         }
         self.offset_conflicts = conflicts;
+        Ok(())
+    }
+
+    /// Names the source's groups that are beyond the end of its log, and have no offset here that
+    /// could replace theirs. That shows only before the first record is backfilled.
+    async fn warn_of_other_lost_offsets(&mut self, ours: &[Group]) -> Result<()> {
+        if self.partitions.iter().all(Partition::is_stored) {
+            return Ok(());
+        }
+        let mut listings = self.source.groups().await.map_err(Error::at_source)?;
+        listings.retain(GroupListing::has_offsets);
+        let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
+            let theirs = match self.source.group(&id).of_type(&group_type).committed(false).await {
+                Ok(theirs) => theirs,
+                Err(error) if is_absent(&error) || is_denied(&error) => return Ok(None),
+                Err(error) => return Err(Error::at_source(error)),
+            };
+            let known = ours.iter().find(|group| group.id == id && !group.is_local());
+            let skips = self.partitions.iter().any(|partition| {
+                !partition.is_stored()
+                    && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
+                    && theirs
+                        .get(&partition.id)
+                        .is_some_and(|it| it.offset > partition.checkpoint.origin)
+            });
+            Ok(skips.then_some(id))
+        });
+        let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
+        self.warnings.extend((!groups.is_empty()).then_some(Warning::GroupsBeyondEnd(groups)));
         Ok(())
     }
 
@@ -103,9 +138,7 @@ impl Backfill<'_> {
     pub(super) async fn offsets_at_source(&self, group: &Group) -> Result<Commits> {
         match self.group_at_source(group).committed(false).await {
             // The plan reports this missing permission together with the others.
-            Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
-                Ok(Commits::new())
-            }
+            Err(error) if is_denied(&error) => Ok(Commits::new()),
             result => result.map_err(Error::at_source),
         }
     }
@@ -146,6 +179,36 @@ impl Backfill<'_> {
     }
 }
 
+fn is_denied(error: &crate::Error) -> bool {
+    error.code() == Some(ErrorCode::GroupAuthorizationFailed)
+}
+
+/// A group with members at the source must leave it after all, if its offsets there are wrong. A
+/// restarted source lists even dead members for a while.
+fn decide_whether_it_stays(
+    group: &mut Group,
+    comparison: &Comparison,
+    partitions: &BTreeMap<&TopicPartition, &Partition>,
+) {
+    let has_lost_offset = group.commits.keys().any(|id| {
+        let known = &partitions[id].checkpoint.known_offsets;
+        // Once records are backfilled, a running group passes through the lost offsets.
+        !partitions[id].is_stored()
+            && comparison.at_source.get(id).is_some_and(|commit| known.is_lost(commit.offset))
+    });
+    // A missing offset may just have expired, in a topic that the group no longer reads.
+    let has_fallen_back = group
+        .forgotten
+        .keys()
+        .any(|id| comparison.at_source.contains_key(id) && !group.left_alone.contains(id));
+    if has_lost_offset || has_fallen_back {
+        group.obstacle = Some(Obstacle::MembersAtSource);
+    } else {
+        group.left_alone.clear();
+        group.forgotten.clear();
+    }
+}
+
 /// Marks the partitions in which the source's offset counts or is forgotten, and returns
 /// the last conflict.
 fn choose_offsets(
@@ -172,11 +235,16 @@ fn choose_offsets(
             at_source: theirs.offset,
             read_at_source: theirs.offset.max(*comparison.read_at_source.get(id).unwrap_or(&0)),
             copy_start: failover.log_start_offset.unwrap_or(-1),
+            has_source_lost_records: partitions[id].source_lost_mirrored_records(),
+            first_stranded: checkpoint.first_stranded,
             forwarded_max: forwards_transactions.then_some(checkpoint.start),
         };
         let known = &checkpoint.known_offsets;
         if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {
             group.left_alone.insert(id.clone());
+            group.stays_before_second_copies |= checkpoint
+                .first_stranded
+                .is_some_and(|first| first < theirs.offset && theirs.offset <= checkpoint.origin);
         }
         if let Some(copied) = known.forgotten(&position) {
             group.forgotten.insert(id.clone(), copied);

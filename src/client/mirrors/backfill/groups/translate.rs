@@ -139,15 +139,9 @@ async fn first_backfilled(partition: &Partition, end: i64) -> Result<i64> {
         return Ok(checkpoint.start);
     }
     let mut chunks = Chunks::new(&topic.destination, partition.index(), checkpoint.start..end)
+        .without(&checkpoint.retried)
         .with_fetch_bytes(FETCH_BYTES);
-    while let Some(chunk) = chunks.next().await? {
-        if let Some(first) =
-            chunk.iter().find(|local| !retries::contains(checkpoint, local.offset()))
-        {
-            return Ok(first.offset());
-        }
-    }
-    Ok(end)
+    Ok(chunks.next().await?.map_or(end, |chunk| chunk[0].offset()))
 }
 
 /// Finds the lowest of `offsets` with no records between it and the point where the logs diverge.
@@ -211,7 +205,7 @@ async fn look_up(
 }
 
 /// How many of these offsets have neither a record nor a marker here any more.
-async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
+pub async fn removed_offsets(partition: &Partition, offsets: Range<i64>) -> Result<i64> {
     let destination = &partition.topic.destination;
     let index = partition.index();
     let kept = offsets.start.max(destination.start(index).await?)..offsets.end;

@@ -6,6 +6,7 @@ use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use super::activity::Activity;
+use crate::admin::RETRY_PAUSE;
 use crate::mirrors::backfill::Backfill;
 use crate::mirrors::backfill::checkpoint::Shift;
 use crate::mirrors::backfill::error::{Error, Result};
@@ -40,23 +41,37 @@ pub enum BacklogChoice {
 impl Backfill<'_> {
     /// Backfills what is committed now. Before a drain, it repeats that until little is left, and
     /// calls `ask` whenever the backlog grows. Nothing is backfilled until the answer is there.
-    /// The drain's timeout also limits the passes that follow the first answer.
+    /// The drain's timeout also limits how long the backlog may grow after the first answer.
     pub async fn copy(
         &mut self,
         ask: impl AsyncFn(GrowingBacklog) -> BacklogChoice,
     ) -> Result<()> {
         let mut previous_pass = Duration::MAX;
         let mut first_answer: Option<Instant> = None;
+        let mut is_idle = false;
         loop {
             let fillers_before =
                 Vec::from_iter(self.partitions.iter().map(|partition| partition.totals.fillers));
             let began = Instant::now();
-            let has_backfilled = self.backfill_all().await?;
+            let has_backfilled = !self.is_finished() && self.backfill_all().await?;
+            if self.options.drain.is_none() {
+                return Ok(());
+            }
+            // A pass includes all the work that would otherwise fall into the pause.
+            if self.is_staged() && !Box::pin(self.prepare_swap()).await? {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            Box::pin(self.locate_groups()).await?;
             let last_pass = began.elapsed();
-            if last_pass < SHORT_PASS || !has_backfilled || self.options.drain.is_none() {
+            // Two passes without new records show that more of them would not help.
+            let was_idle = std::mem::replace(&mut is_idle, !has_backfilled);
+            if last_pass < SHORT_PASS || (was_idle && is_idle) {
                 return Ok(());
             }
             if let (Some(since), Some(drain)) = (first_answer, self.options.drain)
+                && has_backfilled
+                && last_pass >= previous_pass
                 && since.elapsed() > drain.timeout
             {
                 return Err(Error::DrainTimedOut(vec![Activity::UnsettledPartitions(self.ids())]));

@@ -16,32 +16,51 @@ use crate::mirrors::backfill::groups::search::PendingOffsets;
 use crate::mirrors::backfill::groups::{BlockedGroups, commits_to_move};
 use crate::mirrors::backfill::options::Drain;
 
-/// Limits of the pause between two rounds, each of which reads the offsets of all groups.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause between two rounds, with and without new records. Each reads all groups' offsets.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 impl Backfill<'_> {
     /// Returns once the topics are read-only and the source has all their records.
     pub async fn drain(&mut self, drain: Drain) -> Result<()> {
+        if self.is_finished() {
+            return Ok(());
+        }
         let Drain { quiet_period, timeout } = drain;
         let began = Instant::now();
         let mut last_write = began;
         let mut previous_commits = None;
+        let mut pause = Duration::ZERO;
         loop {
-            tokio::time::sleep((quiet_period / 5).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-            let has_backfilled = self.backfill_all().await?;
+            tokio::time::sleep(pause).await;
+            // A round reads offsets and ends first, so the time that it copies counts as quiet.
+            let round_began = Instant::now();
             let mut groups = self.find_groups(PendingOffsets::Ignore).await?;
-            groups.retain(|group| !group.is_left_out());
             let commits = commits_to_move(&groups);
+            let observed_at = Instant::now();
+            let has_backfilled = self.backfill_all().await?;
             if has_backfilled || previous_commits.is_some_and(|previous| previous != commits) {
-                last_write = Instant::now();
+                last_write = observed_at;
             }
             previous_commits = Some(commits);
+            // The groups are looked up while the quiet period passes.
+            if !has_backfilled {
+                Box::pin(self.locate(&groups)).await?;
+            }
+            groups.retain(|group| !group.is_left_out());
             // This notices a takeover even while there is nothing to backfill.
             self.store.renew_lease(&mut self.partitions[0]).await?;
 
             let mut activities = Vec::new();
-            if last_write.elapsed() < quiet_period {
+            pause = PAUSE_MAX;
+            if observed_at - last_write < quiet_period {
+                // No round may still be running when the quiet period ends.
+                let left = quiet_period.saturating_sub(last_write.elapsed());
+                if has_backfilled {
+                    pause = PAUSE_MIN;
+                } else if left < PAUSE_MAX + round_began.elapsed() {
+                    pause = left;
+                }
                 activities.push(Activity::RecentWrites { quiet_period });
             } else {
                 activities.extend(self.unsettled_partitions().await?);
@@ -52,9 +71,13 @@ impl Backfill<'_> {
                 if self.partitions.iter().all(|partition| partition.phase.is_read_only()) {
                     return Ok(());
                 }
-                // The next round backfills whatever is written until the leaders have applied
-                // this.
                 self.enter(BackfillPhase::ReadOnly).await?;
+                tokio::time::sleep(PAUSE_MIN).await;
+                if self.unsettled_partitions().await?.is_none() {
+                    return Ok(());
+                }
+                // The next round backfills what was written until the leaders applied that phase.
+                pause = Duration::ZERO;
             } else if began.elapsed() > timeout {
                 return Err(Error::DrainTimedOut(activities));
             } else {
@@ -63,10 +86,18 @@ impl Backfill<'_> {
         }
     }
 
-    /// Marks the partitions as finished, unless a client was active while the groups were moved.
+    /// Fails if a client was active while the groups were moved. Without a swap to come, it marks
+    /// the partitions as finished, which lets their applications start at the source.
     pub(crate) async fn finish_drain(&mut self) -> Result<()> {
         if self.groups.iter().any(|group| group.obstacle.is_some() && !group.is_left_out()) {
             return Err(Error::ClientCameBack);
+        }
+        if self.is_staged() {
+            // The swap checks the offsets itself, once they are sealed.
+            return match self.unsettled_partitions().await? {
+                Some(_) => Err(Error::ClientCameBack),
+                None => Ok(()),
+            };
         }
         let groups_now = self.find_groups(PendingOffsets::Await).await?;
         if commits_to_move(&groups_now) != commits_to_move(&self.groups)

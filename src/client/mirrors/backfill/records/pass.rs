@@ -1,5 +1,7 @@
 //! Makes one pass over all partitions, up to the offsets that are committed when it begins.
 
+use futures_util::FutureExt;
+
 use super::meter::Meter;
 use super::steps;
 use super::writer::Writer;
@@ -13,9 +15,24 @@ use crate::mirrors::backfill::topics::log_offsets::log_offsets;
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;
 
+/// A run gives up if the source loses records in more passes than this in a row.
+const LOSSES_MAX: usize = 3;
+
 impl Backfill<'_> {
-    /// Backfills what is committed now, and returns whether there was anything.
+    /// Backfills what is committed now, and whatever the source has lost. Returns whether there
+    /// was anything.
     pub(crate) async fn backfill_all(&mut self) -> Result<bool> {
+        let mut losses = 0;
+        loop {
+            match Box::pin(self.make_pass()).await {
+                Err(error) if error.is_loss_at_source() && losses < LOSSES_MAX => losses += 1,
+                result => return Ok(result? || losses > 0),
+            }
+            Box::pin(self.recheck_source()).await?;
+        }
+    }
+
+    async fn make_pass(&mut self) -> Result<bool> {
         let ends = self.committed_ends().await?;
         self.check_logs_at_destination(|partition| {
             ends[&partition.id] < partition.checkpoint.next
@@ -38,7 +55,7 @@ impl Backfill<'_> {
             backfilled.map_err(|error| error.in_partition(&partition.id))?;
             store.save_one(partition).await
         });
-        concurrently(backfills).await?;
+        finish_despite_losses(backfills).await?;
         self.check_for_other_writers().await?;
         Ok(backlog > 0)
     }
@@ -59,7 +76,7 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    /// Notices another writer at the source, even in a partition that had nothing to backfill.
+    /// Notices another writer or a loss at the source, even where there was nothing to backfill.
     async fn check_for_other_writers(&mut self) -> Result<()> {
         let latest = OffsetSpec::Latest(Isolation::Uncommitted);
         let ends =
@@ -73,8 +90,7 @@ impl Backfill<'_> {
             store.save_one(partition).await?;
             reconcile(partition).await.map_err(|error| error.in_partition(&partition.id))
         });
-        concurrently(checks).await?;
-        Ok(())
+        finish_despite_losses(checks).await
     }
 
     /// Fails if one of the `selected` partitions has lost records here that a run has read. Other
@@ -102,4 +118,18 @@ impl Backfill<'_> {
     fn backlog(&self, ends: &Offsets) -> i64 {
         self.partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
     }
+}
+
+/// Like [`concurrently`], but a loss at the source cancels no other task. The run goes on after a
+/// loss, so it must not forget writes and checkpoints that are in flight.
+async fn finish_despite_losses(
+    tasks: impl Iterator<Item = impl Future<Output = Result<()>>>,
+) -> Result<()> {
+    let tasks = tasks.map(|task| {
+        task.map(|result| match result {
+            Err(error) if !error.is_loss_at_source() => Err(error),
+            result => Ok(result),
+        })
+    });
+    concurrently(tasks).await?.into_iter().collect()
 }

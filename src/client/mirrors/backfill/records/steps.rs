@@ -7,6 +7,7 @@
 use super::meter::Meter;
 use crate::mirrors::backfill::checkpoint::Unconfirmed;
 use crate::mirrors::backfill::error::Result;
+use crate::mirrors::backfill::plan::retried;
 use crate::mirrors::backfill::records::{self, BatchSize, Chunks, LocalRecord};
 use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::ReadSlot;
@@ -56,14 +57,13 @@ impl Steps {
             // Wait for the slot first, because the log's start may move during this wait.
             slot.acquire().await;
         }
+        // A producer may still have been waiting for the source when the plan was made.
+        Box::pin(retried::search(partition, end, slot)).await?;
         let log_start = partition.topic.destination.start(partition.index()).await?;
         partition.checkpoint.expired += partition.backlog(log_start);
         partition.checkpoint.next = partition.checkpoint.next.max(log_start);
         let offsets = partition.checkpoint.next..end;
-        let chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
-            .with_slot(slot)
-            .with_stranded(partition.checkpoint.start, &partition.stranded)
-            .after(partition.checkpoint.read);
+        let chunks = partition.chunks(offsets).with_slot(slot).after(partition.checkpoint.read);
         Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
     }
 
@@ -170,9 +170,7 @@ pub async fn has_records(partition: &Partition, end: i64) -> Result<bool> {
     if offsets.is_empty() {
         return Ok(false);
     }
-    let mut chunks = Chunks::new(&partition.topic.destination, partition.index(), offsets)
-        .with_stranded(partition.checkpoint.start, &partition.stranded);
-    Ok(chunks.next().await?.is_some())
+    Ok(partition.chunks(offsets).next().await?.is_some())
 }
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.

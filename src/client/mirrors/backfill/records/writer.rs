@@ -11,6 +11,7 @@ use super::window::Window;
 use crate::admin::TIMEOUT;
 use crate::mirrors::backfill::checkpoint::store::Store;
 use crate::mirrors::backfill::error::Result;
+use crate::mirrors::backfill::losses;
 use crate::mirrors::backfill::plan::scan;
 use crate::mirrors::backfill::records::{self, BatchSize, LocalRecord};
 use crate::mirrors::backfill::topics::partition::Partition;
@@ -38,8 +39,7 @@ impl Writer<'_> {
     /// Backfills the committed records below `end`, and verifies that the source has them.
     pub async fn backfill(mut self, end: i64) -> Result<()> {
         self.backfill_with_retries(end).await?;
-        self.partition.checkpoint.verified = Some(scan::verify(self.partition).await?);
-        Ok(())
+        Box::pin(losses::verify(self.partition)).await
     }
 
     async fn backfill_with_retries(&mut self, end: i64) -> Result<()> {
@@ -88,7 +88,14 @@ impl Writer<'_> {
     }
 
     async fn execute_steps(&mut self, steps: &mut Steps, window: &mut Window<'_>) -> Result<()> {
+        let mut is_checked = false;
         while let Some(step) = steps.next(self.partition, window.unconfirmed()).await? {
+            // A source that has lost all of a producer's batches accepts any sequence. One check
+            // is enough, because a crash breaks the window's connection.
+            if !is_checked && matches!(step, WriteStep::Fill(_) | WriteStep::Write(_)) {
+                Box::pin(losses::check(self.partition)).await?;
+                is_checked = true;
+            }
             match step {
                 WriteStep::SaveCheckpoint => self.store.save_one(self.partition).await?,
                 WriteStep::Fill(count) => self.fill(count, window).await?,

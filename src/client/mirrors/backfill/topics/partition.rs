@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 
 use mirror::backfill::BackfillPhase;
@@ -12,9 +13,11 @@ use super::topic_pair::TopicPair;
 use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::groups::translate::Lookups;
+use crate::mirrors::backfill::plan::outcomes::Disagreement;
+use crate::mirrors::backfill::plan::retried::RetrySearch;
 use crate::mirrors::backfill::plan::stranded::SpanningTransactions;
-use crate::mirrors::backfill::records::BatchSize;
 use crate::mirrors::backfill::records::meter::Meter;
+use crate::mirrors::backfill::records::{BatchSize, Chunks};
 use crate::mirrors::rows::{Failover, PartitionRow};
 
 /// What this run has done in a partition, or would do.
@@ -31,6 +34,8 @@ pub struct Totals {
     /// Those of the records to backfill that the source has aborted, but this cluster has
     /// committed.
     pub stranded: usize,
+    /// Backfilled records that the source has lost.
+    pub lost_at_source: i64,
 }
 
 /// A stopped partition on both clusters.
@@ -50,6 +55,8 @@ pub struct Partition {
     pub spanning: SpanningTransactions,
     /// The offsets below the checkpoint's start that this run has to backfill.
     pub stranded: Rc<BTreeSet<i64>>,
+    pub retries: RetrySearch,
+    pub disagreements: Vec<Disagreement>,
     pub checkpoint: Checkpoint,
     /// The version of the stored checkpoint; 0 if there is none.
     pub version: i32,
@@ -76,6 +83,8 @@ impl Partition {
             aborted_producers: row.stop.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
             stranded: Rc::default(),
+            retries: RetrySearch::default(),
+            disagreements: Vec::new(),
             checkpoint: Checkpoint::default(),
             version: 0,
             phase: BackfillPhase::Writable,
@@ -112,6 +121,13 @@ impl Partition {
 
     pub fn records_to_export(&self) -> u64 {
         self.totals.only_at_source
+    }
+
+    /// Reads those records at `offsets` that belong to the backfill.
+    pub fn chunks(&self, offsets: Range<i64>) -> Chunks {
+        Chunks::new(&self.topic.destination, self.index(), offsets)
+            .with_stranded(self.checkpoint.start, &self.stranded)
+            .without(&self.checkpoint.retried)
     }
 
     /// The number of offsets below `end` that have not been backfilled.

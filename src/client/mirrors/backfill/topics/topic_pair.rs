@@ -38,6 +38,10 @@ pub struct TopicPair {
     /// The newest such timestamp.
     timestamp_max: i64,
     opened_at: Instant,
+    /// The wall time of `opened_at`.
+    pub opened_ms: i64,
+    /// The source's `delete.retention.ms`.
+    tombstone_retention_ms: i64,
     requires_keys: bool,
 }
 
@@ -61,6 +65,8 @@ impl TopicPair {
             timestamp_min: now.0.saturating_sub(age_max),
             timestamp_max: now.0.saturating_add(lead_max),
             opened_at: Instant::now(),
+            opened_ms: now.0,
+            tombstone_retention_ms: source.value("delete.retention.ms").parse().unwrap_or(0),
             requires_keys: source.is_compacted(),
             destination: destination.topic,
             source: source.topic,
@@ -96,6 +102,18 @@ impl TopicPair {
         let content_bytes: usize = batch.iter().map(LocalRecord::content_bytes).sum();
         encoded_bytes.max(content_bytes) > self.batch_bytes_max
             || !(self.has_append_time || batch.iter().all(is_safe))
+    }
+
+    /// Whether the order of records decides which of them one of the clusters keeps.
+    pub fn is_compacted_anywhere(&self) -> bool {
+        self.is_compacted || self.requires_keys
+    }
+
+    /// Whether the source still has every tombstone that it got since this wall time.
+    pub fn has_tombstones_since(&self, time_ms: i64) -> bool {
+        let elapsed_ms = i64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let now_ms = self.opened_ms.saturating_add(elapsed_ms);
+        now_ms.saturating_sub(time_ms) < self.tombstone_retention_ms
     }
 
     /// Whether partitions were added here.

@@ -1,0 +1,240 @@
+//! Has the source copied into staging topics while the backfill runs, so that the standby gives up
+//! its own logs only for complete replacements. `discards` deals with the records that those would
+//! lack, and `swap` puts them in place.
+
+mod backlog;
+pub(super) mod discards;
+mod obstacles;
+mod swap;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::staging::SwapObstacle;
+use mirror::truncation::{self, CommonPrefix};
+use protocol::ids::{Offset, TopicPartition};
+use tokio::time::Instant;
+
+use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
+use self::discards::Consent;
+use super::error::{Error, Result};
+use super::event::{Event, Stage};
+use super::topics::log_offsets::log_offsets;
+use super::topics::partition::Partition;
+use super::{Backfill, Blocker};
+use crate::admin::offsets::{OffsetSpec, Offsets};
+use crate::mirrors::staging::{StagedLog, Staging, StagingPartition, StagingTopic, is_fenced};
+use crate::topic::Isolation;
+
+/// Limits of the pause between two descriptions of the staging logs.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The margin on the space for staging logs, because records keep arriving, and are stored twice.
+const SPACE_MARGIN_PERCENT: u64 = 25;
+const MEGABYTE: u64 = 1_000_000;
+
+/// What a run knows about its staging topics.
+#[derive(Default)]
+pub(super) struct Staged {
+    /// Those of the selected partitions when they were staged; empty if the run stages nothing.
+    divergences: Vec<i64>,
+    consents: BTreeMap<TopicPartition, Consent>,
+    /// What has kept the last attempt from swapping.
+    obstacles: Vec<(TopicPartition, SwapObstacle)>,
+    /// Whether waits end as soon as the topics' minimum of replicas is in sync.
+    ignores_lagging_replicas: bool,
+}
+
+/// Returns a blocker for each broker that has no room for the topics' staging logs.
+pub async fn missing_space(
+    staging: Staging<'_>,
+    topics: &[StagingTopic],
+) -> crate::Result<Vec<Blocker>> {
+    let mut brokers = staging.space(topics).await?;
+    for space in &mut brokers {
+        space.needed_bytes += space.needed_bytes / 100 * SPACE_MARGIN_PERCENT;
+    }
+    brokers.retain(|space| space.needed_bytes > space.free_bytes);
+    let blockers = brokers.iter().map(|space| Blocker::StagingLacksSpace {
+        broker: space.broker.0,
+        needed: space.needed_bytes.div_ceil(MEGABYTE),
+        missing: (space.needed_bytes - space.free_bytes).div_ceil(MEGABYTE),
+    });
+    Ok(blockers.collect())
+}
+
+impl<'a> Backfill<'a> {
+    /// The id under which the caller must renew the staging topics.
+    pub fn run_id(&self) -> i64 {
+        self.run_id
+    }
+
+    /// Gives every selected topic a staging topic. Those of an earlier run are kept if they fit.
+    pub async fn stage(&mut self) -> Result<()> {
+        let starts = self.selected_offsets_here(OffsetSpec::Earliest).await?;
+        let (source_starts, source_ends) = tokio::try_join!(
+            Box::pin(self.selected_offsets_at_source(OffsetSpec::Earliest)),
+            Box::pin(self.selected_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
+        )?;
+        let start = |partition: &Partition| {
+            let divergence = seed_end(partition, source_starts[&partition.id]);
+            // Backfilled records have old timestamps, but the source got them only recently.
+            let (origin, began_ms) = (partition.checkpoint.origin, partition.checkpoint.began_ms);
+            StagingPartition {
+                checkpoint_version: partition.version,
+                divergence,
+                first_offset: starts[&partition.id].min(divergence),
+                is_caught_up: source_ends[&partition.id] == divergence
+                    || (origin == divergence && partition.topic.has_tombstones_since(began_ms)),
+            }
+        };
+        let selected = Vec::from_iter(self.selected());
+        let topics = selected.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| StagingTopic {
+            name: all[0].topic.name().to_owned(),
+            source_id: all[0].topic.source.id(),
+            partitions: all.iter().copied().map(start).collect(),
+        });
+        let topics = Vec::from_iter(topics);
+        self.staging().stage(&topics).await.map_err(staging_error)?;
+        self.staged.divergences = self.divergences();
+        Ok(())
+    }
+
+    /// If the source has deleted the last writes of an interrupted run, nothing shows that they
+    /// arrived, and they are repeated. That run's staging logs would then have them twice. This
+    /// comes before the takeover, because it changes the checkpoints' versions.
+    pub(super) async fn drop_staged_copies_of_deleted_writes(&self) -> Result<()> {
+        let mut writing = Vec::from_iter(&self.partitions);
+        writing.retain(|it| it.existed_at_source() && !it.checkpoint.planned.is_empty());
+        if writing.is_empty() {
+            return Ok(());
+        }
+        let ids = Vec::from_iter(writing.iter().map(|partition| partition.id.clone()));
+        let starts = log_offsets(&self.source, &ids, OffsetSpec::Earliest).await?;
+        if writing.iter().any(|it| starts[&it.id] > it.checkpoint.source_end) {
+            self.staging().stage(&[]).await.map_err(staging_error)?;
+        }
+        Ok(())
+    }
+
+    /// The error of a run that gives up swapping.
+    pub fn swap_error(&self) -> Error {
+        obstacles::swap_error(&self.staged.obstacles)
+    }
+
+    pub(super) fn is_staged(&self) -> bool {
+        !self.staged.divergences.is_empty()
+    }
+
+    /// Does all that the swap needs for the records so far, so that little is left for the pause.
+    /// Returns false if the source has lost records, which need another pass.
+    pub(super) async fn prepare_swap(&mut self) -> Result<bool> {
+        let ends = self.selected().map(|it| (it.id.clone(), it.checkpoint.source_end)).collect();
+        if !Box::pin(self.wait_for_staging(&ends)).await? {
+            return Ok(false);
+        }
+        self.staging().describe(&self.topic_names, true).await.map_err(staging_error)?;
+        Ok(true)
+    }
+
+    /// Waits until enough replicas of the staging logs have reached `ends`. Returns false if the
+    /// source no longer reaches them itself.
+    async fn wait_for_staging(&mut self, ends: &Offsets) -> Result<bool> {
+        if self.divergences() != self.staged.divergences {
+            // The source has lost records that the staging logs took from the live ones.
+            Box::pin(self.stage()).await?;
+        }
+        let _stage = self.events.begin(Stage::Staging);
+        let began = Instant::now();
+        let mut backlog = Backlog::default();
+        let mut offsets_total = 0;
+        let mut blocking = obstacles::BlockingTransaction::default();
+        loop {
+            let latest = OffsetSpec::Latest(Isolation::Uncommitted);
+            let source_ends = self.selected_offsets_at_source(latest).await?;
+            if ends.iter().any(|(id, end)| source_ends[id] < *end) {
+                Box::pin(self.recheck_source()).await?;
+                return Ok(false);
+            }
+            let logs = self.staging().describe(&self.topic_names, false).await;
+            let logs = logs.map_err(staging_error)?;
+            blocking.check(&logs, ends, Instant::now())?;
+            let idle_time = backlog.update(logs, ends, Instant::now());
+            let (logs, offsets_left) = (&backlog.awaited, backlog.offsets_left);
+            if logs.is_empty() {
+                return Ok(true);
+            }
+            if let Some(broker) = logs.values().find_map(|log| log.full_brokers.first()) {
+                // The applications need that space more, and so does a run with fewer topics.
+                self.staging().release().await?;
+                return Err(Error::Refused(vec![Blocker::StagingDiskFull { broker: broker.0 }]));
+            }
+            if backlog.allows_swap
+                && (self.staged.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
+            {
+                self.staged.ignores_lagging_replicas = true;
+                self.events.send(Event::ReplicasLeftOut(&Vec::from_iter(logs.keys().cloned())));
+                return Ok(true);
+            }
+            let problem = logs.values().find_map(|log| log.problem.as_ref());
+            if idle_time > STALL_TIMEOUT && (blocking.get().is_none() || problem.is_some()) {
+                return Err(stall_error(logs));
+            }
+            offsets_total = offsets_left.max(offsets_total);
+            let transaction = blocking.get();
+            self.events.send(Event::StagingBacklog {
+                offsets_left,
+                offsets_total,
+                problem,
+                transaction,
+            });
+            tokio::time::sleep((began.elapsed() / 8).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)).await;
+        }
+    }
+
+    fn divergences(&self) -> Vec<i64> {
+        self.selected().map(|partition| partition.checkpoint.start).collect()
+    }
+
+    fn staging(&self) -> Staging<'a> {
+        Staging::new(self.admin, &self.options.mirror, self.run_id)
+    }
+
+    /// The partitions of all selected topics, including those that an earlier run has finished.
+    fn selected(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter().chain(&self.finished)
+    }
+
+    fn selected_ids(&self) -> Vec<TopicPartition> {
+        self.selected().map(|partition| partition.id.clone()).collect()
+    }
+
+    async fn selected_offsets_here(&self, spec: OffsetSpec) -> Result<Offsets> {
+        log_offsets(&self.destination, &self.selected_ids(), spec).await
+    }
+
+    async fn selected_offsets_at_source(&self, spec: OffsetSpec) -> Result<Offsets> {
+        log_offsets(&self.source, &self.selected_ids(), spec).await.map_err(Error::at_source)
+    }
+}
+
+/// How much a staging log takes from the live one: what a start would keep of it.
+fn seed_end(partition: &Partition, source_start: i64) -> i64 {
+    let divergence = partition.checkpoint.start;
+    let limit = CommonPrefix::up_to(Offset(partition.mirrored_end.max(divergence)), true);
+    let (source_start, end) = (Offset(source_start), Offset(divergence));
+    truncation::point(limit, CommonPrefix { source_start, end, ..limit }).0
+}
+
+fn stall_error(logs: &BTreeMap<TopicPartition, StagedLog>) -> Error {
+    let partitions = Vec::from_iter(logs.keys().cloned());
+    let reason = logs.values().find_map(|log| log.problem.clone()).map(Box::new);
+    if reason.is_none() && logs.values().all(|log| !log.has_enough_replicas) {
+        return Error::TooFewStagingReplicas(partitions);
+    }
+    Error::StagingStalled { partitions, reason }
+}
+
+fn staging_error(error: crate::Error) -> Error {
+    if is_fenced(&error) { Error::Fenced } else { Error::Client(error) }
+}
