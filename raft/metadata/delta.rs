@@ -64,6 +64,7 @@ impl MetadataDelta {
     }
 
     /// Adds what `record` will change in `before`, the image it is about to be replayed on.
+    #[expect(clippy::too_many_lines, reason = "a flat match over all records")]
     pub(crate) fn note(&mut self, before: &MetadataImage, record: &MetadataRecord) {
         match record {
             MetadataRecord::ClusterCreated(_) | MetadataRecord::FeatureLevel(_) => {
