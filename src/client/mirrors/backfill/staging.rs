@@ -111,7 +111,8 @@ impl<'a> Backfill<'a> {
         }
         let ids = Vec::from_iter(writing.iter().map(|partition| partition.id.clone()));
         let starts = log_offsets(&self.source, &ids, OffsetSpec::Earliest).await?;
-        if writing.iter().any(|it| starts[&it.id] > it.checkpoint.source_end) {
+        // A run that has looked for its writes in vain has moved `source_end` past them.
+        if writing.iter().any(|it| starts[&it.id] > it.checkpoint.after_last) {
             self.staging().stage(&[]).await.map_err(staging_error)?;
         }
         Ok(())
