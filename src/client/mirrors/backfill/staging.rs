@@ -8,6 +8,7 @@ mod obstacles;
 mod swap;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use mirror::staging::SwapObstacle;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 
 use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
 use self::discards::Consent;
+use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::event::{Event, Stage};
 use super::topics::log_offsets::log_offsets;
@@ -76,8 +78,13 @@ impl<'a> Backfill<'a> {
             Box::pin(self.selected_offsets_at_source(OffsetSpec::Earliest)),
             Box::pin(self.selected_offsets_at_source(OffsetSpec::Latest(Isolation::Uncommitted)))
         )?;
+        let seed_ends = self.selected().map(async |partition| {
+            let id = &partition.id;
+            Ok((id.clone(), seed_end(partition, source_starts[id]..source_ends[id]).await?))
+        });
+        let seed_ends = Offsets::from_iter(Box::pin(concurrently(seed_ends)).await?);
         let start = |partition: &Partition| {
-            let divergence = seed_end(partition, source_starts[&partition.id]);
+            let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
             let (origin, began_ms) = (partition.checkpoint.origin, partition.checkpoint.began_ms);
             StagingPartition {
@@ -220,11 +227,21 @@ impl<'a> Backfill<'a> {
 }
 
 /// How much a staging log takes from the live one: what a start would keep of it.
-fn seed_end(partition: &Partition, source_start: i64) -> i64 {
+async fn seed_end(partition: &Partition, at_source: Range<i64>) -> Result<i64> {
     let divergence = partition.checkpoint.start;
     let limit = CommonPrefix::up_to(Offset(partition.mirrored_end.max(divergence)), true);
-    let (source_start, end) = (Offset(source_start), Offset(divergence));
-    truncation::point(limit, CommonPrefix { source_start, end, ..limit }).0
+    let (mut source_start, mut end) = (Offset(at_source.start), Offset(divergence));
+    // The source's first batch may begin below its log start, where no records could be compared.
+    // The staging log has to append that batch whole.
+    if (1..=at_source.start).contains(&divergence)
+        && !at_source.is_empty()
+        && let Some(first) =
+            partition.topic.source.first_batch(partition.index(), at_source).await?
+        && first.header.base_offset < end
+    {
+        (source_start, end) = (first.header.base_offset, first.header.base_offset);
+    }
+    Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).0)
 }
 
 fn stall_error(logs: &BTreeMap<TopicPartition, StagedLog>) -> Error {

@@ -26,7 +26,9 @@ impl<O: Operator> Failback<'_, O> {
             refuse_if_any(Blocker::uncopied_records(&scope.blocked_topics))?;
             if scope.has_only_settings_left() {
                 refuse_if_any(scope.settings_blocker(self.options.goal))?;
-                self.operator.confirm(Question::Resume).await.map_err(Error::Operator)?;
+                if self.options.goal == Goal::Mirroring {
+                    self.operator.confirm(Question::Resume).await.map_err(Error::Operator)?;
+                }
                 return Ok(PhaseOutcome::NothingToCopy);
             }
             self.operator.show(Event::NothingFailedOver);

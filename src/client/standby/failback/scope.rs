@@ -273,7 +273,9 @@ impl Scope {
     /// topic, and only Resuming makes one.
     pub(super) fn settings_blocker(&self, goal: Goal) -> Option<Blocker> {
         if goal != Goal::Mirroring {
-            return Some(Blocker::NoTopicSelected);
+            // A run that was killed after its swap has gone beyond this goal already.
+            let is_reached = self.abandoned_topics.is_empty() && self.has_other_topics_at_source;
+            return (!is_reached).then_some(Blocker::NoTopicSelected);
         }
         self.running_topics.is_empty().then_some(Blocker::NoRunningTopic)
     }
