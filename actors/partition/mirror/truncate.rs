@@ -13,9 +13,11 @@ use mirror::{LogEvent, MirrorEvent};
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorEventKind;
+use storage::ReadView;
+use tokio::time::Instant;
 
-use super::{LogChange, MirrorRunner};
-use crate::runtime::runtimes::AbortOnDrop;
+use super::{LogChange, MirrorRunner, own_log};
+use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
 
 /// A truncation from its announcement until the log has changed.
 #[derive(Debug)]
@@ -75,7 +77,7 @@ impl MirrorRunner {
         }
         let (view, blocks_consumers) = (&self.lease.view, self.shared.begin_truncation());
         let now = self.host.clock.wall_time();
-        let event = match to {
+        let mut event = match to {
             Some(to) => PartitionEvent {
                 offset: to.0,
                 leader_epoch: view.epoch_at(Offset(to.0 - 1)).unwrap_or(LeaderEpoch::NONE).0,
@@ -85,11 +87,18 @@ impl MirrorRunner {
             },
             None => MirrorEventKind::CopyAgain.event(id, now),
         };
-        let recorded = self.services.record_truncation(id, event);
+        let verified_end = image.topics.partition(id).map(|found| found.history.verified_end);
         let epoch = self.machine.truncation_epoch().unwrap_or(self.leader_epoch);
-        let (raised, report) = (self.services.bump_leader_epoch(id, epoch), self.reporter());
+        let (services, report) = (Arc::clone(&self.services), self.reporter());
+        let view = Arc::clone(view);
         let requests = self.host.runtimes.spawn_data(async move {
-            for request in [recorded, raised] {
+            if let Some((to, verified_end)) = to.zip(verified_end)
+                && is_lossless(view, to, verified_end).await
+            {
+                event.kind = MirrorEventKind::LosslessTruncation as i8;
+            }
+            let recorded = services.record_truncation(id, event);
+            for request in [recorded, services.bump_leader_epoch(id, epoch)] {
                 if let Err(error) = request.await {
                     return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
                 }
@@ -103,4 +112,16 @@ impl MirrorRunner {
         });
         false
     }
+}
+
+/// Whether a truncation cuts into what a swap has verified, but removes no committed record, as
+/// when the source has lost only a backfill's padding. Groups then have no work to repeat.
+async fn is_lossless(view: Arc<ReadView>, to: Offset, verified_end: Offset) -> bool {
+    if !(view.log_start()..verified_end).contains(&to) || view.log_end() < verified_end {
+        return false;
+    }
+    // The count may end at the first record.
+    let until = Instant::now();
+    let lost = run_blocking(move || own_log::local_records(&view, to, until)).await;
+    matches!(lost, Ok(Ok(records)) if records.count == 0)
 }

@@ -73,20 +73,23 @@ pub enum MirrorEventKind {
     FirstFetch = 4,
     /// The leader is about to empty the log, and to copy the same records again.
     CopyAgain = 5,
+    /// The leader is about to truncate a swapped log, which loses no committed record by that.
+    LosslessTruncation = 6,
 }
 
 impl MirrorEventKind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Truncation,
         Self::OffsetCopy,
         Self::Fetch,
         Self::LateFetch,
         Self::FirstFetch,
         Self::CopyAgain,
+        Self::LosslessTruncation,
     ];
 
     fn shortens_log(self) -> bool {
-        [Self::Truncation, Self::CopyAgain].contains(&self)
+        [Self::Truncation, Self::LosslessTruncation, Self::CopyAgain].contains(&self)
     }
 
     /// An event of this kind at a wall time.
@@ -175,6 +178,10 @@ impl MirrorHistory {
             MirrorEventKind::Truncation => {
                 self.copy_start = self.copy_start.min(Offset(event.offset));
                 self.add_truncation(event);
+            }
+            MirrorEventKind::LosslessTruncation => {
+                self.verified_end = self.verified_end.min(Offset(event.offset));
+                self.add(MirrorEventKind::Truncation, event);
             }
             MirrorEventKind::CopyAgain => {
                 self.copy_start = Offset::ZERO;

@@ -71,22 +71,31 @@ impl Clients {
 
     /// Goes back to the end of the commit's leader epoch, as Java's consumer does (KIP-320).
     async fn validate(&self, id: &TopicPartition, group: &str, commit: Commit) -> i64 {
-        let partitions = vec![OffsetForLeaderPartition {
-            partition: id.partition.0,
-            current_leader_epoch: -1,
-            leader_epoch: commit.leader_epoch,
-        }];
-        let topics = vec![OffsetForLeaderTopic { topic: id.topic.to_string(), partitions }];
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let code_of = |it: &OffsetForLeaderEpochResponse| it.topics[0].partitions[0].error_code;
-        let response = Box::pin(self.connection.call(id, request.into(), code_of)).await.unwrap();
-        let end = response.topics[0].partitions[0].end_offset;
+        let mut end = self.epoch_end(id, commit.leader_epoch, -1).await;
+        if end < 0 {
+            // An empty copy answers only those who name the current epoch, as consumers do.
+            let current = self.connection.log(id).await.serving().leader_epoch;
+            end = self.epoch_end(id, commit.leader_epoch, current.0).await;
+        }
         assert!(end >= 0, "{id} does not know the epoch of {group}'s {commit:?}");
         if end < commit.offset {
             self.connection
                 .note(&format!("{group} is sent back from {commit:?} to {end} in {id}"));
         }
         end.min(commit.offset)
+    }
+
+    async fn epoch_end(&self, id: &TopicPartition, leader_epoch: i32, current: i32) -> i64 {
+        let partitions = vec![OffsetForLeaderPartition {
+            partition: id.partition.0,
+            current_leader_epoch: current,
+            leader_epoch,
+        }];
+        let topics = vec![OffsetForLeaderTopic { topic: id.topic.to_string(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let code_of = |it: &OffsetForLeaderEpochResponse| it.topics[0].partitions[0].error_code;
+        let response = Box::pin(self.connection.call(id, request.into(), code_of)).await.unwrap();
+        response.topics[0].partitions[0].end_offset
     }
 
     fn group(&self, name: &str) -> Group {
