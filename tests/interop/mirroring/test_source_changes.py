@@ -150,8 +150,14 @@ def test_wiped_source_does_not_empty_the_copy(destination, unique):
         for checkpoint in lost.data().glob("*-checkpoint"):
             checkpoint.unlink()
         lost.restart()
-        row, = cli.wait_state(mirror, topic, "FAILED", timeout=60)
-        assert " 100 records exist only on this cluster" in row["reason"]["text"], row
+
+        # During a slow restart, the partition first fails because the source is unreachable.
+        def has_diverged():
+            row, = cli.rows(mirror, topic)
+            assert row["state"] == "FAILED", row
+            assert " 100 records exist only on this cluster" in row["reason"]["text"], row
+            return True
+        harness.eventually(has_diverged, 60, "the divergence")
         cli.stop(mirror, topic)
         cli.wait_state(mirror, topic, "STOPPED")
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 100
