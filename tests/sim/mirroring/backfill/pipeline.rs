@@ -99,6 +99,8 @@ async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
     story.command.tool.faults.delay_markers(Duration::from_millis(600));
     let questions_expected = if choice == BacklogChoice::KeepOffsets { 2 } else { 1 };
     story.command.backlog_choice = choice;
+    // This also limits how long the backlog may grow between the two questions.
+    story.command.options.drain.timeout = Duration::from_secs(3_600);
     let questions = &story.command.backlog_questions;
     let working = async {
         while story.command.phase.get() < Phase::Draining && questions.get() < 2 {
@@ -107,8 +109,9 @@ async fn outrun_the_backfill(pair: &mut Pair, choice: BacklogChoice) {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    let (result, ()) = join!(Box::pin(story.command.run()), Box::pin(working));
-    let report = result.unwrap();
+    // A failure must end the test at once, or the application would work for ever.
+    let running = async { story.command.run().await.unwrap() };
+    let (report, ()) = join!(Box::pin(running), Box::pin(working));
     assert_eq!(questions.get(), questions_expected);
     let shift = (choice == BacklogChoice::ShiftOffsets).then_some(Shift::Requested);
     assert_eq!(report.partitions[0].shift, shift);

@@ -56,7 +56,8 @@ impl Story {
         }
     }
 
-    fn note_pause(&mut self) {
+    /// Keeps the applications stopped once the last run has asked for that.
+    pub fn note_pause(&mut self) {
         self.is_paused |= self.laptops.last().unwrap().has_shown(STOP_APPLICATIONS);
     }
 

@@ -198,6 +198,7 @@ fn swap_without_any_response_is_reported_as_unconfirmed() {
         story.laptops.push(Arc::clone(&laptop));
         let result = Box::pin(laptop.run(&format!("failback --yes --on {STANDBY}"))).await;
         assert_eq!(result["errors"][0]["code"], "swap-unconfirmed", "{result}");
+        story.note_pause();
         drop(hold);
         complete(story, "").await;
     });
