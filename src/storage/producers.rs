@@ -18,6 +18,9 @@
 //! - verified with its coordinator: no marker of the producer may have arrived since;
 //! - `transaction.version` 2: even an unknown producer must begin with sequence 0.
 //!
+//! Unlike in Kafka, a verified batch may begin a transaction in an older epoch. A mirror's source
+//! issues the ids of forwarded producers, and issues them again after it has lost its data.
+//!
 //! A marker ends the producer's transaction and may raise its epoch. MIRROR_PID_RESET retires
 //! every producer: the rules treat it as unknown, but it may follow the failover and repeat what
 //! it last sent to the source. Open transactions remain until their markers arrive.

@@ -110,6 +110,11 @@ impl Transaction<'_> {
         let (known, verified) = view.producer(self.producer_id);
         let (producer_id, epoch) = (self.producer_id, self.producer_epoch);
         if let Some(current) = known.as_ref().map(|it| it.epoch).filter(|it| *it > epoch) {
+            // A source that was restored or rebuilt issues its ids and epochs again.
+            let is_implicit = self.protocol == TransactionProtocol::ImplicitAdd;
+            if is_implicit && !host.image().has_issued(producer_id) {
+                return Ok(Verification { guard: verified, needs_coordinator: true });
+            }
             let fenced = producers::Error::InvalidProducerEpoch { producer_id, epoch, current };
             return Err(storage::Error::from(fenced).into());
         }

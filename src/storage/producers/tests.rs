@@ -129,6 +129,22 @@ fn a_marker_between_verification_and_append_refuses_the_batch() {
 }
 
 #[test]
+fn reissued_producer_id_can_commit_once_its_coordinator_has_verified_it() {
+    let mut log = Log::new();
+    let verified =
+        |log: &Log| TransactionGuard::Verified { log_end: log.states.end(), truncations: 0 };
+    let (outdated, batch) = (verified(&log), data(1, 0, 0, 1, true));
+    log.append(Origin::Coordinator, &marker(1, 9, TransactionEnd::Commit, 5)).unwrap();
+    let fenced = Some(ErrorCode::InvalidProducerEpoch);
+    assert_eq!(log.check(TransactionGuard::OwnEpoch, &batch), fenced);
+    assert_eq!(log.check(outdated, &batch), fenced);
+    assert_eq!(log.check(verified(&log), &batch), None);
+    log.append(Origin::Replica, &batch).unwrap();
+    let of_other_coordinator = marker(1, 1, TransactionEnd::Commit, 0);
+    assert_eq!(log.check(TransactionGuard::OwnEpoch, &of_other_coordinator), None);
+}
+
+#[test]
 fn epoch_per_transaction_keeps_late_writes_out_of_the_next_transaction() {
     let (mut log, guard) = (Log::new(), TransactionGuard::OwnEpoch);
     let gap = Some(ErrorCode::OutOfOrderSequenceNumber);

@@ -93,12 +93,17 @@ impl<'a> ProducerUpdate<'a> {
     fn add_data(&mut self, header: &BatchHeader, base_offset: Offset) -> Result<(), Error> {
         let producer_id = header.producer_id;
         let mut entry = self.entry(producer_id);
-        self.check_epoch(producer_id, header.producer_epoch, &entry)?;
+        let epoch_check = self.check_epoch(producer_id, header.producer_epoch, &entry);
         if let TransactionGuard::Verified { log_end, .. } = self.guard
             && let Some(&marker_offset) = self.states.last_markers.get(&producer_id)
             && marker_offset >= log_end
         {
-            return Err(Error::TransactionEnded { producer_id, marker_offset });
+            return epoch_check.and(Err(Error::TransactionEnded { producer_id, marker_offset }));
+        }
+        // The coordinator has just confirmed this epoch, so a higher one is an earlier producer's.
+        let is_verified = matches!(self.guard, TransactionGuard::Verified { .. });
+        if !is_verified || entry.transaction_start.is_some() {
+            epoch_check?;
         }
         // An unknown producer may have expired in the middle of its epoch, unless that is new.
         let is_known = entry.epoch != ProducerEpoch::NONE;
@@ -187,7 +192,11 @@ impl<'a> ProducerUpdate<'a> {
         {
             return Err(Error::LateMarker { producer_id, epoch: entry.epoch });
         }
-        if self.checks.epochs && coordinator_epoch < entry.coordinator_epoch {
+        // A transaction with its own epoch has one outcome, whichever coordinator reports it. An
+        // id that was issued again may belong to another coordinator, with a lower epoch.
+        let is_first_marker =
+            self.guard == TransactionGuard::OwnEpoch && header.producer_epoch > entry.epoch;
+        if self.checks.epochs && !is_first_marker && coordinator_epoch < entry.coordinator_epoch {
             return Err(Error::CoordinatorFenced {
                 producer_id,
                 epoch: coordinator_epoch,
