@@ -141,11 +141,12 @@ fn to_request(key: &ShareKey, operation: &Operation) -> Request {
     }
     match operation {
         Operation::Initialize { state_epoch, start_offset }
-        | Operation::Copy { state_epoch, start_offset } => {
+        | Operation::Copy { state_epoch, start_offset, .. } => {
             request!(InitializeShareGroupStateRequest {
                 state_epoch: *state_epoch,
                 start_offset: *start_offset,
-                is_copy: matches!(operation, Operation::Copy { .. })
+                is_copy: matches!(operation, Operation::Copy { .. }),
+                is_raised: matches!(operation, Operation::Copy { is_raised: true, .. })
             })
         }
         Operation::Read { leader_epoch, epoch_starts } => request!(ReadShareGroupStateRequest {

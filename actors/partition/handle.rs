@@ -149,6 +149,10 @@ impl PartitionShared {
         }
         let mut config = host.settings().log_config(&self.topic);
         let mirrors = image.mirror_of(self.topic_id, self.partition);
+        if mirrors.as_ref().is_some_and(raft::MirrorRole::is_restoring_history) {
+            // Deleting records that wait for their turn would shift the offsets of all others.
+            config.retention = None;
+        }
         if let Some(compaction) = &mut config.compaction
             && let Some(raft::MirrorRole::Stopped { mirror, stop }) = &mirrors
             && image.configs.mirror(mirror).is_some_and(|it| config::keeps_tombstones(it))

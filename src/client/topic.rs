@@ -1,6 +1,7 @@
 //! Creates, finds, writes, reads and deletes one topic as an ordinary client. It tracks partition
 //! leaders and retries reads while a leader moves; other errors go to the caller.
 
+mod deletion;
 mod leaders;
 pub(crate) mod markers;
 mod pipeline;
@@ -38,7 +39,7 @@ use crate::admin::{Admin, TIMEOUT};
 use crate::{Error, Result, check, only};
 
 pub use self::pipeline::Pipeline;
-pub use self::reader::{LogMark, PartitionReader};
+pub use self::reader::{LogMark, PartitionReader, UnstableTail};
 pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;
 
@@ -67,6 +68,7 @@ pub struct Topic {
     leaders: watch::Sender<BTreeMap<i32, i32>>,
     /// If it was opened with others: their readers' slots, and the lane of its first partition.
     shared: Option<(Arc<Semaphore>, u8)>,
+    unstable_tails: Arc<BTreeMap<i32, UnstableTail>>,
 }
 
 impl Topic {
@@ -123,7 +125,38 @@ impl Topic {
     fn new(admin: Admin, topic: &TopicDescription) -> Topic {
         let listed = topic.partitions.iter().map(|partition| partition.index).collect();
         let leaders = watch::Sender::new(leaders(topic).collect());
-        Topic { admin, name: Arc::from(&*topic.name), id: topic.id, listed, leaders, shared: None }
+        Topic {
+            admin,
+            name: Arc::from(&*topic.name),
+            id: topic.id,
+            listed,
+            leaders,
+            shared: None,
+            unstable_tails: Arc::default(),
+        }
+    }
+
+    /// Stands in for a topic that the cluster does not have. It has no partitions.
+    pub fn absent(client: &Client, name: &str) -> Topic {
+        Topic {
+            admin: Admin::new(client.clone(), TIMEOUT),
+            name: Arc::from(name),
+            id: TopicId::ZERO,
+            listed: Vec::new(),
+            leaders: watch::Sender::default(),
+            shared: None,
+            unstable_tails: Arc::default(),
+        }
+    }
+
+    /// Lets readers of committed records go on behind transactions that will never end.
+    pub fn set_unstable_tails(&mut self, tails: BTreeMap<i32, UnstableTail>) {
+        self.unstable_tails = Arc::new(tails);
+    }
+
+    /// What [`Topic::set_unstable_tails`] has set for a partition.
+    pub fn unstable_tail(&self, partition: i32) -> Option<&UnstableTail> {
+        self.unstable_tails.get(&partition)
     }
 
     /// A slot for readers. That of a topic that was opened alone is always free.

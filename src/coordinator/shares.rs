@@ -116,6 +116,8 @@ pub enum Operation {
         state_epoch: i32,
         /// The source's start offset.
         start_offset: i64,
+        /// Whether it is above the source's, because the log here begins later.
+        is_raised: bool,
     },
     /// Loads the state for a leader, and fences earlier leaders.
     Read {
@@ -138,7 +140,7 @@ impl Operation {
     pub fn initialize(requested: &PartitionData) -> Operation {
         let &PartitionData { state_epoch, start_offset, .. } = requested;
         if requested.is_copy {
-            Operation::Copy { state_epoch, start_offset }
+            Operation::Copy { state_epoch, start_offset, is_raised: requested.is_raised }
         } else {
             Operation::Initialize { state_epoch, start_offset }
         }

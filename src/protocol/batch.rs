@@ -431,6 +431,12 @@ impl RecordBatch {
         rebuild(header, &self.bytes[HEADER_BYTES..])
     }
 
+    /// A copy of the batch with another first sequence, and a new checksum.
+    #[must_use]
+    pub fn with_sequence(&self, base_sequence: Sequence) -> RecordBatch {
+        rebuild(BatchHeader { base_sequence, ..self.header }, &self.bytes[HEADER_BYTES..])
+    }
+
     /// The same records in another compression.
     pub fn recompress(&self, compression: Compression) -> Result<RecordBatch, Error> {
         let payload = compression.compress(&self.plain(DECOMPRESSED_BYTES_MAX)?);

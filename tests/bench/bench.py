@@ -4,8 +4,8 @@ The measurements of the broker run first, and those of mirroring after them. Cli
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips, forwarding, failback. The part soak takes two hours, and runs only if it is named.
-scripts/bench.sh runs it, with tests/interop on the module path.
+round-trips, forwarding, failback, restore. The part soak takes two hours, and runs only if it is
+named. scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
 import os
@@ -22,6 +22,7 @@ import bench_forwarding
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
+import bench_restore
 import bench_round_trips
 import bench_scale
 import bench_security
@@ -204,7 +205,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure,
-         "soak": bench_soak.measure}
+         "restore": bench_restore.measure, "soak": bench_soak.measure}
 
 
 def main(parts):

@@ -220,7 +220,7 @@ async fn try_alter(
     check_group_id(&request.group_id)?;
     let group_id = request.group_id.clone();
     let mut topics = Vec::new();
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut raised) = (BTreeSet::new(), BTreeSet::new());
     for topic in &mut request.topics {
         let found = find(context, &topic.topic_name);
         let topic_id = found.id;
@@ -240,14 +240,18 @@ async fn try_alter(
                 error_code: code.code(),
                 error_message: None,
             });
+            raised.extend(requested.is_raised.then_some((topic_id, partition_index)));
             code == ErrorCode::None && seen.insert((topic_id, partition_index))
         });
         topics.push(AlteredTopic { topic_name: topic.topic_name.clone(), topic_id, partitions });
     }
     match call(context, &group_id, ShareCommand::AlterOffsets(request)).await? {
         GroupResponse::ResetShareState(mut request) => {
-            for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                partition.is_copy = is_from_mirror(context);
+            for topic in &mut request.topics {
+                for partition in &mut topic.partitions {
+                    partition.is_copy = is_from_mirror(context);
+                    partition.is_raised = raised.contains(&(topic.topic_id, partition.partition));
+                }
             }
             initialize_state(context, request).await?;
         }

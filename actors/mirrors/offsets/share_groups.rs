@@ -306,6 +306,7 @@ pub(super) fn as_change(
             topic.partitions.iter().map(|partition| AlterShareGroupOffsetsRequestPartition {
                 partition_index: partition.partition_index,
                 start_offset: partition.committed_offset,
+                is_raised: partition.is_raised,
             });
         let topic_name = image.topics.name_of(TopicId(topic.topic_id))?.to_string();
         Some(AlterShareGroupOffsetsRequestTopic { topic_name, partitions: partitions.collect() })

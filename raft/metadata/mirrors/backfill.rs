@@ -1,6 +1,6 @@
-//! Stores how far stopped partitions have been backfilled to their source, so that the tool can
-//! continue from any machine. Each update must carry the stored version plus one, which fences a
-//! run once another has taken over.
+//! Stores how far stopped or frozen partitions have been backfilled to their source, so that the
+//! tool can continue from any machine. Each update must carry the stored version plus one, which
+//! fences a run once another has taken over.
 
 use std::collections::BTreeSet;
 
@@ -70,6 +70,15 @@ impl Backfill {
 }
 
 impl MirrorRole {
+    /// Whether a stopped partition's backfill has yet to return mirrored records to the source.
+    pub fn is_restoring_history(&self) -> bool {
+        let MirrorRole::Stopped { stop, .. } = self else { return false };
+        stop.backfill.as_ref().is_some_and(|backfill| {
+            backfill.phase.is_failing_back()
+                && backfill.backfilled.end <= stop.last_mirrored_offset
+        })
+    }
+
     /// How far a stopped partition has been backfilled.
     pub fn backfill_phase(&self) -> Option<BackfillPhase> {
         let MirrorRole::Stopped { stop, .. } = self else { return None };
@@ -106,7 +115,7 @@ impl MetadataImage {
     /// the resulting state, from which a run can see whether it was fenced.
     ///
     /// # Errors
-    /// No such mirror (137); a partition that is not stopped (145); an invalid update (42).
+    /// No such mirror (137); an update is invalid (42), or is for a running partition (145).
     pub fn decide_update_backfill(
         &self,
         request: &UpdateBackfillRequest,
@@ -143,23 +152,26 @@ impl MetadataImage {
         let mut stored = Vec::new();
         for update in &requested.partitions {
             let partition = PartitionIndex(update.partition_index);
-            let StopState::Stopped(stop) = &topic.partition(partition)?.stop else {
-                let topic = topic.name.clone();
-                let state = member.state_name();
-                let remedy = "only stopped topics can be backfilled";
-                return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
-            };
-            let version = stop.backfill.as_ref().map_or(0, |current| current.version);
-            if version.checked_add(1) == Some(update.version) {
-                let updated = Box::new(Backfill::parse(update, stop.backfill.as_deref())?);
-                stored.push(updated.describe(partition));
+            let image = topic.partition(partition)?;
+            let current = image.backfill();
+            if current.map_or(0, |it| it.version).checked_add(1) != Some(update.version) {
+                stored.extend(current.map(|current| current.describe(partition)));
+                continue;
+            }
+            let updated = Box::new(Backfill::parse(update, current)?);
+            stored.push(updated.describe(partition));
+            if let StopState::Stopped(stop) = &image.stop {
                 // A partition that was added after the stop has no source cluster id yet.
                 let source = self.mirrors.source_cluster_id(mirror).map(str::to_owned);
                 let source_cluster_id = stop.source_cluster_id.clone().or(source);
                 let stop = MirrorStop { source_cluster_id, ..MirrorStop::clone(stop) };
                 records.push(backfill_record(topic.id, partition, &stop, updated));
+            } else if topic.is_frozen() {
+                records.push(topic.restore_record(partition, Some(updated)));
             } else {
-                stored.extend(stop.backfill.as_ref().map(|current| current.describe(partition)));
+                let (topic, state) = (topic.name.clone(), member.state_name());
+                let remedy = "only stopped topics can be backfilled";
+                return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
             }
         }
         Ok(stored)

@@ -165,6 +165,7 @@ impl MetadataImage {
             }
             let wanted = self.requested_staging(live, requested, request.run_id)?;
             if let Some(topic) = self.topics.staging_of(live.id)
+                && !requested.must_recreate
                 && let Some(old) = topic.staging.as_deref().filter(|old| old.can_serve_as(&wanted))
             {
                 records.extend(change(
@@ -201,15 +202,13 @@ impl MetadataImage {
     ) -> Result<Staging, Error> {
         check_checkpoints(live, requested.partitions.iter().map(|it| it.checkpoint_version))?;
         let source_id = TopicId(requested.source_topic_id);
-        if !self.may_be_same_topic(live.id, source_id) {
-            let (topic, destination_id) = (live.name.to_string(), live.id);
-            return Err(Error::InconsistentTopicId { topic, destination_id, source_id });
-        }
+        // A topic that was created again shares no batch, producer or epoch with the live one.
+        let is_same_topic = self.may_be_same_topic(live.id, source_id);
         if requested.partitions.iter().any(|it| it.divergence < 0 || it.first_offset < 0) {
             return Err(Error::MalformedStaging);
         }
         let partitions = requested.partitions.iter().map(|partition| StagingStart {
-            divergence: Offset(partition.divergence),
+            divergence: if is_same_topic { Offset(partition.divergence) } else { Offset::ZERO },
             first_offset: Offset(partition.first_offset),
         });
         Ok(Staging {
@@ -284,10 +283,14 @@ impl Staging {
 }
 
 impl PartitionImage {
-    /// The backfill of a stopped partition.
-    pub(super) fn backfill(&self) -> Option<&Backfill> {
-        let StopState::Stopped(stop) = &self.stop else { return None };
-        stop.backfill.as_deref()
+    /// The backfill of a stopped or frozen partition, once it has a checkpoint.
+    pub fn backfill(&self) -> Option<&Backfill> {
+        match &self.stop {
+            StopState::Stopped(stop) => stop.backfill.as_deref(),
+            StopState::Never | StopState::Restarted(_) => {
+                self.restore.as_deref().filter(|restore| restore.version > 0)
+            }
+        }
     }
 }
 
@@ -347,7 +350,7 @@ pub(super) fn check_checkpoints(
 pub(super) fn check_read_only(live: &TopicImage) -> Result<(), Error> {
     let mut backfills = live.partitions.values().map(|partition| partition.backfill());
     let is_read_only = backfills.all(|found| found.is_some_and(|it| it.phase.is_read_only()));
-    if is_read_only { Ok(()) } else { Err(Error::StagingFenced) }
+    if is_read_only || live.is_frozen() { Ok(()) } else { Err(Error::StagingFenced) }
 }
 
 fn change(topic: &TopicImage, staging: Staging) -> Option<MetadataRecord> {

@@ -3,9 +3,13 @@
 use mirror::positions::Translation;
 use mirror::staging::StagingAction;
 use protocol::ids::TimestampMs;
+use protocol::messages::freeze_mirror_topics_request::TopicToFreeze;
 use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
-use protocol::messages::{StageMirrorTopicsRequest, SwapMirrorTopicsRequest};
+use protocol::messages::{
+    BindMirrorSourceRequest, FreezeMirrorTopicsRequest, StageMirrorTopicsRequest,
+    SwapMirrorTopicsRequest,
+};
 use uuid::Uuid;
 
 use super::Script;
@@ -19,8 +23,33 @@ const DIVERGENCE: i64 = 10;
 /// For each partition of a topic, `version=`, or else that of its checkpoint.
 fn versions(image: &MetadataImage, topic: &str, args: &Arguments<'_>) -> Vec<i32> {
     let partitions = image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.values());
-    let stored = partitions.map(|it| Some(it.stop.last()?.backfill.as_ref()?.version));
+    let stored = partitions.map(|it| Some(it.backfill()?.version));
     stored.map(|stored| args.get("version").or(stored).unwrap_or(0)).collect()
+}
+
+/// `bind MIRROR CLUSTER-ID [ADDRESS]`.
+pub(super) fn bind(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let request = BindMirrorSourceRequest {
+        mirror_name: args.word(0).to_owned(),
+        cluster_id: args.word(1).to_owned(),
+        address: args.words.get(2).map(|address| (*address).to_owned()),
+        validate_only: false,
+    };
+    let decision = script.image.decide_bind_mirror_source(&request);
+    finish(script, decision, |_| vec!["= ok".to_owned()])
+}
+
+/// `freeze MIRROR TOPIC…` and `unfreeze MIRROR TOPIC…`.
+pub(super) fn freeze(script: &mut Script, args: &Arguments<'_>, unfreeze: bool) -> Vec<String> {
+    let topics =
+        args.words[1..].iter().map(|name| TopicToFreeze { topic_name: (*name).to_owned() });
+    let request = FreezeMirrorTopicsRequest {
+        mirror_name: args.word(0).to_owned(),
+        topics: topics.collect(),
+        unfreeze,
+    };
+    let decision = script.image.decide_freeze_mirror_topics(&request);
+    finish(script, decision, |_| vec!["= ok".to_owned()])
 }
 
 /// `staging ACTION MIRROR [TOPIC…] [offset=DIVERGENCE] [source=END] [id=SOURCE-ID]`.
@@ -41,6 +70,7 @@ pub(super) fn act(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         is_caught_up: args.get("source") == Some(divergence),
     };
     let topics = args.words[2..].iter().map(|name| TopicToStage {
+        must_recreate: false,
         topic_name: (*name).to_owned(),
         source_topic_id: Uuid::from_u128(args.get("id").unwrap_or(0)),
         partitions: versions(&script.image, name, args).into_iter().map(partition).collect(),

@@ -1,9 +1,11 @@
 //! Produces to the source the records that were written to the destination since the mirror
 //! stopped, and then moves the groups to the source. A backfill is a client of both clusters, and
-//! deletes nothing at the source. [`crate::standby::failback`] calls its steps, in this order:
+//! deletes nothing at the source but its own padding. It also restores what the source has lost,
+//! from stopped topics or from frozen copies. [`crate::standby::failback`] calls its steps:
 //!
 //! 1. [`Backfill::begin`] takes over from earlier runs (`checkpoint`), compares the clusters, and
 //!    saves the records that only the source has (`plan`).
+//!    [`Backfill::pad`] then prepares the partitions that get a whole log (`padding`).
 //! 2. [`Backfill::copy`] backfills the committed records (`records`). Those of transactions that
 //!    only the destination has committed go first.
 //! 3. [`Backfill::drain`] goes on backfilling until the topics are read-only.
@@ -25,9 +27,11 @@ mod groups;
 mod losses;
 mod notes;
 mod options;
+mod padding;
 mod plan;
 mod records;
 mod report;
+mod settings;
 mod staging;
 mod topics;
 
@@ -52,15 +56,16 @@ pub use self::groups::positions::{PartitionPositions, Positions};
 use self::groups::search::PendingOffsets;
 pub use self::groups::{BlockedGroups, Group, Obstacle};
 pub use self::options::{Cluster, Drain, Options};
-pub use self::plan::exports::{Exported, export_source_records};
+pub use self::plan::exports::{Exported, export_source_records, export_standby_records};
 pub use self::plan::outcomes::Disagreement;
 pub(crate) use self::plan::unmirrored;
 pub use self::records::activity::Activity;
 pub use self::records::catch_up::{BacklogChoice, GrowingBacklog};
 pub use self::report::{Ending, OffsetConflict, PartitionReport, Report, TopicReport, Warning};
+pub(crate) use self::settings::is_relaxed;
 use self::staging::Staged;
 pub use self::staging::discards::{DiscardedRange, Discards};
-pub(crate) use self::staging::missing_space;
+pub(crate) use self::staging::{missing_space, needed_space};
 use self::topics::log_offsets::log_offsets;
 use self::topics::partition::Partition;
 pub use self::topics::partition::Totals;
@@ -145,7 +150,9 @@ impl<'a> Backfill<'a> {
         if !source.wait_for_brokers().await.map_err(Error::SourceUnreachable)? {
             return Err(Error::SourceNotReady);
         }
-        check_cluster(admin, &options.mirror, source.client()).await?;
+        if !options.accepts_new_cluster {
+            check_cluster(admin, &options.mirror, source.client()).await?;
+        }
         let destination = Admin::new(admin.client().clone(), TIMEOUT);
         let mut partitions =
             Box::pin(topics::open(&destination, &source, &rows, options, now)).await?;
@@ -210,7 +217,8 @@ impl<'a> Backfill<'a> {
         if config::keeps_tombstones(&self.mirror_settings(&["mirror.keep.tombstones"]).await?) {
             return Ok(());
         }
-        let compacted = topics::of(&self.partitions).filter(|topic| topic.is_compacted);
+        let compacted = topics::of(&self.partitions)
+            .filter(|topic| topic.is_compacted && !topic.is_lost && !self.options.is_restore);
         let names = Vec::from_iter(compacted.map(|topic| topic.name().to_owned()));
         if !names.is_empty() {
             self.warnings.push(Warning::TombstonesNotKept(names));
@@ -250,7 +258,7 @@ impl<'a> Backfill<'a> {
         // No other run has this producer id, so it can identify this run too.
         let run_id = producer_ids.records;
         self.run_id = run_id;
-        Box::pin(self.drop_staged_copies_of_deleted_writes()).await?;
+        topics::check_none_is_missing(&self.partitions)?;
         self.store.take_over(&mut self.partitions, run_id).await?;
 
         let mut plan = self.plan(confirmed).await?;
@@ -309,6 +317,7 @@ impl<'a> Backfill<'a> {
             }
             checkpoint.producer_ids.get_or_insert(new_ids);
             checkpoint.run = run_id;
+            checkpoint.source = Some(topic.source_identity.clone());
         }
         self.store.save(&mut self.partitions).await
     }
@@ -323,6 +332,7 @@ impl<'a> Backfill<'a> {
         if !self.is_staged() {
             Box::pin(losses::check_all(&self.partitions)).await?;
         }
+        Box::pin(self.delete_returned_padding()).await?;
         let is_drained = self.options.drain.is_some();
         let pending = if is_drained { PendingOffsets::Await } else { PendingOffsets::Ignore };
         let mut groups = self.find_groups(pending).await?;
@@ -339,6 +349,9 @@ impl<'a> Backfill<'a> {
         moved?;
         self.save_moved_offsets().await?;
         if is_drained {
+            if !self.is_staged() {
+                Box::pin(self.finish_settings()).await?;
+            }
             self.finish_drain().await?;
         }
         Ok(())

@@ -48,6 +48,8 @@ pub struct StagingTopic {
     pub source_id: TopicId,
     /// All of them, by index.
     pub partitions: Vec<StagingPartition>,
+    /// Whether an existing staging topic may have records that must not be swapped in.
+    pub must_recreate: bool,
 }
 
 /// How a staging log begins.
@@ -274,6 +276,7 @@ impl StagingTopic {
         TopicToStage {
             topic_name: self.name.clone(),
             source_topic_id: self.source_id.0,
+            must_recreate: self.must_recreate,
             partitions: partitions.collect(),
         }
     }

@@ -1,12 +1,12 @@
 //! Reads the batches of one partition in order, one Fetch at a time to bound memory use. The
 //! position survives a leader change.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::batch::RecordBatch;
+use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::messages::fetch_response::PartitionData;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -28,6 +28,25 @@ const HELD_BACK_MAX: Duration = Duration::from_secs(60);
 pub struct LogMark {
     pub leader_epoch: i32,
     pub end: i64,
+}
+
+/// The end of a log that no longer grows, from its first open transaction on. The broker serves
+/// none of it as committed, so readers have to know the transactions' outcomes themselves.
+#[derive(Debug, Default)]
+pub struct UnstableTail {
+    /// The last stable offset.
+    pub start: i64,
+    /// The base offsets of the batches whose transaction was aborted.
+    pub aborted: BTreeSet<i64>,
+    /// The base offsets of the batches whose transaction has not ended.
+    pub open: BTreeSet<i64>,
+}
+
+impl UnstableTail {
+    fn is_committed(&self, batch: &BatchHeader) -> bool {
+        let base = batch.base_offset.0;
+        !batch.is_control() && !self.aborted.contains(&base) && !self.open.contains(&base)
+    }
 }
 
 /// A position in a partition, and the batches fetched ahead of it.
@@ -106,7 +125,8 @@ impl PartitionReader {
             if self.slot.try_acquire() || !Box::pin(self.prefetch()).await? {
                 self.slot.acquire().await;
                 let (next, bytes) = (self.range.start, self.slot.share_of(self.fetch_bytes));
-                let data = self.topic.fetch(self.partition, next, self.isolation, bytes).await?;
+                let data =
+                    self.topic.fetch(self.partition, next, self.fetch_isolation(), bytes).await?;
                 self.add(data)?;
             }
         }
@@ -118,18 +138,29 @@ impl PartitionReader {
         if !self.ready.is_empty() || self.bytes_read >= u64::from(net::PEEK_BYTES) {
             return Ok(false);
         }
-        let data = self.topic.peek(self.partition, self.range.start, self.isolation).await;
+        let data = self.topic.peek(self.partition, self.range.start, self.fetch_isolation()).await;
         data.map_or(Ok(false), |data| self.add(data).map(|()| true))
     }
 
+    /// The unstable tail, if a reader of committed records is in it at this offset.
+    fn tail_at(&self, offset: i64) -> Option<&UnstableTail> {
+        let tail = self.topic.unstable_tail(self.partition);
+        tail.filter(|tail| self.isolation == Isolation::Committed && tail.start <= offset)
+    }
+
+    fn fetch_isolation(&self) -> Isolation {
+        self.tail_at(self.range.start).map_or(self.isolation, |_| Isolation::Uncommitted)
+    }
+
     fn add(&mut self, data: PartitionData) -> Result<()> {
+        let isolation = self.fetch_isolation();
         let (next, end) = (self.range.start, self.range.end);
         let records = data.records.unwrap_or_default();
         let mut batches = whole_batches(records).map_err(|error| self.failure(error))?;
         let sizes = batches.iter().map(|batch| batch.bytes.len());
         self.bytes_read += u64::try_from(sizes.sum::<usize>()).unwrap_or(0);
         let Some(last) = batches.last() else {
-            return self.nothing_there(match self.isolation {
+            return self.nothing_there(match isolation {
                 Isolation::Uncommitted => data.high_watermark,
                 Isolation::Committed => data.last_stable_offset,
             });
@@ -143,7 +174,10 @@ impl PartitionReader {
             let end = header.next_offset().0;
             self.last_fetched = Some(LogMark { leader_epoch: header.leader_epoch.0, end });
         }
-        self.ready = match self.isolation {
+        if let Some(tail) = self.tail_at(next) {
+            batches.retain(|batch| tail.is_committed(&batch.header));
+        }
+        self.ready = match isolation {
             Isolation::Uncommitted => batches.into(),
             Isolation::Committed => {
                 let aborted = data.aborted_transactions.iter().flatten();

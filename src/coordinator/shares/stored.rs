@@ -213,10 +213,9 @@ fn origin_after(
     let previous = stored.map(|stored| stored.origin).unwrap_or_default();
     let Some(mirrored) = mirrored else { return previous };
     match operation {
-        Operation::Copy { start_offset, .. } => {
-            // The request that sets a start offset cannot say whether it was raised.
+        Operation::Copy { start_offset, is_raised, .. } => {
             let copy = mirrored.origin_of_copy(key.id(), *start_offset, now, previous);
-            OffsetOrigin { may_be_raised: true, ..copy }
+            OffsetOrigin { may_be_raised: *is_raised, ..copy }
         }
         Operation::Initialize { start_offset: 0.., .. } | Operation::Write(_) => {
             mirrored.origin_after_commit(key.id(), previous)
@@ -265,7 +264,7 @@ pub(super) fn decide(
         | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored.clone(),
         (
             &Operation::Initialize { state_epoch, start_offset }
-            | &Operation::Copy { state_epoch, start_offset },
+            | &Operation::Copy { state_epoch, start_offset, .. },
             previous,
         ) => Stored::reset(key, previous, state_epoch, start_offset, origin, mirrored)?,
         (Operation::Read { leader_epoch, epoch_starts }, Some(stored)) => {

@@ -13,7 +13,13 @@ pub enum FailbackPermission {
     CreateTopics,
     WriteTopics,
     AddPartitions,
+    /// Needed to relax the settings of lost topics.
+    ChangeSettings,
+    /// Needed to restore ACLs and quotas. It applies to the whole cluster.
+    RestoreAccess,
     CommitOffsets,
+    /// Needed to keep the offsets of a restored log that does not begin at 0.
+    DeletePadding,
     /// Needed to keep offsets equal. It applies to the whole cluster.
     WriteFillers,
     /// Needed only if transactions hang. It applies to the whole cluster too.

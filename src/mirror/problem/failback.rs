@@ -46,7 +46,6 @@ codes! {
         SourceNotReady = "source-not-ready",
         OtherCluster { mirror: String, found: String, expected: String } = "other-cluster",
         CannotReadSettings { error: Option<i16>, message: String } = "cannot-read-settings",
-        OtherTopic { found: String, expected: String } = "other-topic",
 
         // Storing the checkpoints.
         MalformedCheckpoint { topic: String, partition: i32, message: String }
@@ -69,6 +68,8 @@ codes! {
         RecordWithoutKey { offset: i64 } = "record-without-key",
         CannotWriteRecords { error: Option<i16>, message: String } = "cannot-write-records",
         CannotWriteFillers { error: Option<i16>, message: String } = "cannot-write-fillers",
+        CannotDeletePadding { error: Option<i16>, message: String } = "cannot-delete-padding",
+        PaddingWouldBeRead { groups: Vec<String> } = "padding-would-be-read",
         AcknowledgedBatchMissing = "acknowledged-batch-missing",
 
         // Draining, and moving the groups.
@@ -97,6 +98,7 @@ codes! {
         // Partitions.
         StrandedRecords { records: usize, partitions: Vec<TopicPartition> } = "stranded-records",
         OffsetsShift { partitions: Vec<TopicPartition>, reason: FailbackDetail } = "offsets-shift",
+        LogsPadded { offsets: i64, topics: Vec<String> } = "logs-padded",
         SourceRecordsStay { partitions: Vec<TopicPartition> } = "source-records-stay",
         SourceRecordsEnterState { partitions: Vec<TopicPartition> } = "source-records-enter-state",
         LostRecordsBackfilled { partitions: Vec<TopicPartition> } = "lost-records-backfilled",
@@ -110,6 +112,8 @@ codes! {
 
         // Transactions.
         TransactionStillOpen { topic: String, partition: i32 } = "transaction-still-open",
+        OpenTransactionsNotRestored { records: u64, partitions: Vec<TopicPartition> }
+            = "open-transactions-not-restored",
         CannotFindHangingTransactions = "cannot-find-hanging-transactions",
         HangingTransactions { transactions: List<FailbackDetail> } = "hanging-transactions",
         HangingTransactionsAborted { transactions: List<FailbackDetail> }
@@ -129,6 +133,7 @@ codes! {
 
         // Groups.
         GroupsMayRepeat { groups: Vec<String> } = "groups-may-repeat",
+        GroupsRepeatRestored { partitions: Vec<TopicPartition> } = "groups-repeat-restored",
         GroupsReadExported { groups: Vec<String> } = "groups-read-exported",
         GroupsSkipExported { groups: Vec<String> } = "groups-skip-exported",
         GroupsRepeatStranded { groups: Vec<String> } = "groups-repeat-stranded",

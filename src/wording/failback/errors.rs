@@ -14,14 +14,27 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
     let mut text = blocker.text(Clusters::STANDBY);
     text.extend(blocker.advice(Clusters::STANDBY).map(|advice| format!(" {advice}")));
     match blocker {
-        Blocker::TopicNamesTaken { topics } => format!(
-            "{text}\n\
-             - To use the standby's topics, save what you need of Kafka's, delete them on Kafka, \
-             and run this command again.\n\
-             - To use Kafka's topics, which the standby will then not protect, add {}",
-            leave_behind(options, topics)
+        // The steps of a restore replace the table's advice.
+        Blocker::LostValuesOvertaken { .. } if options.is_restore => {
+            blocker.text(Clusters::STANDBY)
+        }
+        Blocker::LostRecordsOvertaken { .. } if options.is_restore => format!(
+            "{} The lost records can only be added behind the newer ones. To accept that, add \
+             --force.",
+            blocker.text(Clusters::STANDBY)
         ),
-        Blocker::TopicRejected { .. } => format!(
+        Blocker::StagingLacksSpace { .. } | Blocker::StagingDiskFull { .. }
+            if options.is_restore =>
+        {
+            format!(
+                "{} Add disk space, or restore some topics at a time with --topics.",
+                blocker.text(Clusters::STANDBY)
+            )
+        }
+        Blocker::UnknownTopics { topics } if options.is_restore => {
+            format!("The standby has no such topics to restore: {}.", some_of(topics))
+        }
+        Blocker::TopicRejected { .. } if !options.is_restore => format!(
             "{text}\nCorrect that problem, or name the topic in --leave-behind to fail back \
              without it."
         ),
@@ -36,35 +49,56 @@ pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
              - If your applications can resume without them, add {}",
             leave_behind(options, topics)
         ),
-        Blocker::MissingPermission { permission, names } => permission_text(*permission, names),
+        Blocker::MissingPermission { permission, names } => {
+            permission_text(*permission, names, options.is_restore)
+        }
         _ => text,
     }
 }
 
-fn permission_text(permission: Permission, names: &[String]) -> String {
+fn permission_text(permission: Permission, names: &[String], is_restore: bool) -> String {
+    let run = if is_restore { "restore" } else { "failback" };
     if permission == Permission::WriteFillers {
-        return "The failback needs ClusterAction to give the copied records the same offsets on \
+        return format!(
+            "The {run} needs ClusterAction to give the copied records the same offsets on \
             Kafka as on the standby. A user with ClusterAction is as powerful as a broker, so \
-            revoke ClusterAction after the failback. If you cannot grant ClusterAction, add \
+            revoke ClusterAction after the {run}. If you cannot grant ClusterAction, add \
             --shift-offsets to let those offsets differ."
-            .to_owned();
+        );
+    }
+    if permission == Permission::DeletePadding {
+        return format!(
+            "To keep their offsets, these topics first get empty records on Kafka, which are then \
+             deleted: {}. That needs Delete on the topics. If you cannot grant Delete, add \
+             --shift-offsets to let the offsets differ.",
+            some_of(names)
+        );
     }
     if permission == Permission::AbortTransactions {
-        return "The failback needs ClusterAction to abort the hanging transactions on Kafka. If \
+        return format!(
+            "The {run} needs ClusterAction to abort the hanging transactions on Kafka. If \
             you cannot grant ClusterAction, use find-hanging and abort of Kafka's \
             kafka-transactions.sh."
+        );
+    }
+    if permission == Permission::RestoreAccess {
+        return "To restore ACLs and quotas, this command needs Alter and AlterConfigs on Kafka's \
+            cluster, and Describe and DescribeConfigs on the standby's."
             .to_owned();
     }
     let (operations, resource) = acl(permission);
-    format!("The failback needs {} on these {resource}s: {}.", operations[0], some_of(names))
+    format!("The {run} needs {} on these {resource}s: {}.", operations[0], some_of(names))
 }
 
 /// The operations that a permission needs, the decisive one first, and their type of resource.
 fn acl(permission: Permission) -> (&'static [&'static str], &'static str) {
     match permission {
-        Permission::CreateTopics => (&["Create", "Write", "Read", "DescribeConfigs"], "topic"),
+        Permission::CreateTopics => (&["Create", "Write", "Read", "AlterConfigs"], "topic"),
+        Permission::ChangeSettings => (&["AlterConfigs"], "topic"),
+        Permission::RestoreAccess => (&["Alter", "AlterConfigs"], "cluster"),
         Permission::WriteTopics => (&["Write"], "topic"),
         Permission::AddPartitions => (&["Alter"], "topic"),
+        Permission::DeletePadding => (&["Delete"], "topic"),
         Permission::CommitOffsets => (&["Read"], "group"),
         Permission::WriteFillers | Permission::AbortTransactions => {
             (&["ClusterAction"], "cluster")
@@ -78,7 +112,7 @@ pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
     let (operations, resource) = acl(*permission);
     let option = format!("--{resource}");
     let mut command = remedy::grant(principal, operations);
-    if matches!(permission, Permission::WriteFillers | Permission::AbortTransactions) {
+    if resource == "cluster" {
         command.words.push(option.clone());
     }
     let usable = names.iter().filter(|name| remedy::is_usable(name));
@@ -97,7 +131,8 @@ pub fn failure_text(failure: &FailbackFailure, details: Vec<String>) -> String {
     Vec::from_iter([text].into_iter().chain(details).chain(advice)).join(separator)
 }
 
-fn leave_behind(options: &Options, topics: &[String]) -> String {
+/// The option that leaves these topics behind too.
+pub fn leave_behind(options: &Options, topics: &[String]) -> String {
     format!("--leave-behind {}", option_value(&options.left_behind, topics))
 }
 
@@ -120,8 +155,9 @@ mod tests {
         let problem = Failure::Backfill(error).problem("kafka:9092");
         assert_eq!(
             failure_text(&problem, Vec::new()),
-            "The failback failed: orders-1: another writer has added 2 records on Kafka. An \
-             application is writing to Kafka: stop it."
+            "The copy to Kafka failed: orders-1: another writer has added 2 records on Kafka. An \
+             application is writing to Kafka: stop it. If the topic belongs to one of Kafka's own \
+             tools, name it in --leave-behind."
         );
         assert_eq!(problem.root_cause().code(), "foreign-writer");
         let fields = problem.root_fields();
@@ -137,7 +173,9 @@ mod tests {
         let groups =
             BlockedGroups { obstacle: Obstacle::MembersAtDestination, ids: names.clone() };
         let timed_out = Error::DrainTimedOut(vec![Activity::Groups(groups)]).problem();
-        for text in [permission_text(permission, &names), failure_text(&timed_out, Vec::new())] {
+        for text in
+            [permission_text(permission, &names, false), failure_text(&timed_out, Vec::new())]
+        {
             assert!(text.contains("billing") && !text.contains('\n'), "{text}");
         }
         let command = grant(&Blocker::MissingPermission { permission, names }, None).unwrap();

@@ -7,7 +7,8 @@ import json
 import harness
 import pytest
 from harness.clients import confluent
-from harness.mirroring.backfill import READ_ONLY, RoundTrip
+from harness.clusters.topics import delete_records
+from harness.mirroring.backfill import READ_ONLY, RoundTrip, notes
 from harness.protocol.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
@@ -140,6 +141,31 @@ def test_copied_offset_replaces_one_that_kafka_has_lost_or_cannot_serve(trip):
     beyond.commit(trip.kafka, 13)
     trip.push(*READ_ONLY)
     assert [it.offset(trip.kafka) for it in (deleted, beyond)] == [2, 2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_share", [False, True])
+def test_forgotten_offset_is_restored_also_at_the_start_of_the_standbys_log(trip, is_share):
+    trip.mirror(settings=OFTEN)
+    group = Group(trip, "purged", is_share)
+    delete_records(trip.kafka, trip.topic, 2)
+    harness.eventually(lambda: trip.read(trip.standby)[0].offset == 2)
+    trip.stop()
+    group.commit(trip.kafka, 0)
+    assert group.name in notes(trip.push(*READ_ONLY))["groups-restored"]
+    assert group.offset(trip.kafka) == 2
+
+
+@pytest.mark.parametrize("is_share", KINDS)
+def test_idle_group_that_kafka_forgets_after_a_finished_backfill_is_restored(trip, is_share):
+    trip.mirror(settings=OFTEN)
+    fallen, ahead = groups = [Group(trip, it, is_share) for it in ("fallen", "ahead")]
+    trip.stop()
+    trip.push(*READ_ONLY)
+    fallen.commit(trip.kafka, 0)
+    ahead.commit(trip.kafka, 5)
+    assert fallen.name in notes(trip.push(*READ_ONLY))["groups-restored"]
+    assert [it.offset(trip.kafka) for it in groups] == [2, 5]
 
 
 @pytest.mark.long

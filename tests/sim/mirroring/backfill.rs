@@ -5,6 +5,8 @@
 pub mod command;
 mod pipeline;
 mod promises;
+mod restoration;
+mod source_faults;
 mod stranded;
 
 use std::collections::BTreeMap;

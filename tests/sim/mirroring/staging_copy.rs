@@ -44,14 +44,25 @@ pub(super) async fn fail_over(pair: &mut Pair) {
 }
 
 pub(super) async fn stage(standby: &Site, divergence: i64, first_offset: i64) {
+    stage_from(standby, standby.topic_id().unwrap(), divergence, first_offset).await;
+}
+
+/// Like [`stage`], for a source whose topic has this id.
+pub(super) async fn stage_from(
+    standby: &Site,
+    source_id: TopicId,
+    divergence: i64,
+    first_offset: i64,
+) {
     let phase = BackfillPhase::ReadOnly.code();
     let partitions = vec![BackfillUpdate { version: 1, phase, ..Default::default() }];
     let topics = vec![BackfillTopic { topic_name: TOPIC.to_owned(), partitions }];
     let request = UpdateBackfillRequest { mirror_name: MIRROR.to_owned(), topics };
     let _: UpdateBackfillResponse = standby.call_any(request).await.unwrap();
     let topic = StagingTopic {
+        must_recreate: false,
         name: TOPIC.to_owned(),
-        source_id: standby.topic_id().unwrap(),
+        source_id,
         partitions: vec![StagingPartition {
             checkpoint_version: 1,
             divergence,
@@ -79,7 +90,7 @@ pub(super) async fn await_staged(standby: &Site, expected: &Records) {
 }
 
 /// Swaps the logs once the staging log has these records.
-async fn swap(standby: &Site, expected: &Records) {
+pub(super) async fn swap(standby: &Site, expected: &Records) {
     await_staged(standby, expected).await;
     let admin = MirrorAdmin::new(standby.client.clone());
     let staging = Staging::new(&admin, MIRROR, RUN_ID);

@@ -61,7 +61,14 @@ impl Group {
 
     pub(super) async fn set_start_offsets(&self, starts: &Commits) -> Result<()> {
         let partitions = starts.iter().map(|(id, start)| {
-            (id, Partition { partition_index: id.partition.0, start_offset: start.offset })
+            (
+                id,
+                Partition {
+                    partition_index: id.partition.0,
+                    start_offset: start.offset,
+                    is_raised: false,
+                },
+            )
         });
         let topics =
             by_topic(partitions).map(|(topic_name, partitions)| Topic { topic_name, partitions });

@@ -9,6 +9,7 @@
 pub(super) mod known_offsets;
 pub(super) mod mapping;
 pub(super) mod requests;
+pub(super) mod restoration;
 pub(super) mod rewind;
 pub(super) mod store;
 
@@ -21,7 +22,9 @@ use protocol::ids::{ProducerId, Sequence, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use self::known_offsets::KnownOffsets;
+use self::restoration::SourceIdentity;
 use self::rewind::{Fingerprint, HandBack};
+use super::settings::SettingChanges;
 use crate::topic::LogMark;
 
 /// The number of fillers that [`Fillers::Limited`] allows in any case.
@@ -30,7 +33,7 @@ const FILLERS_FREE: i64 = 10_000;
 const FILLERS_PER_RECORD: i64 = 4;
 /// The producer ids of backfills lie between this and its double. Kafka counts from 0, and
 /// Heliograph begins above them.
-const PRODUCER_IDS_START: i64 = 1 << 39;
+pub const PRODUCER_IDS_START: i64 = 1 << 39;
 /// Sequences wrap around at this number.
 pub const SEQUENCES: i64 = 1 << 31;
 
@@ -136,10 +139,21 @@ impl From<Retried> for [i64; 3] {
 pub struct Checkpoint {
     /// The run that has stored it.
     pub run: i64,
+    /// The values that replace the relaxed settings of a lost topic. Only partition 0 has them.
+    #[serde(default, skip_serializing_if = "SettingChanges::is_empty")]
+    pub final_settings: SettingChanges,
     /// `None` until the checkpoint is first stored.
     pub producer_ids: Option<ProducerIds>,
+    /// The topic that it was stored for. It says nothing about any other.
+    pub source: Option<SourceIdentity>,
     /// The offset at which the two logs diverge.
     pub start: i64,
+    /// If the whole log is restored, the offset at which it began here. `start` is 0 then.
+    pub restored_from: Option<i64>,
+    /// The offset up to which padding has yet to be written and deleted, before any record.
+    pub pending_padding: Option<i64>,
+    /// Whether the staging log may have copied padding, or records that are written again.
+    pub is_staging_stale: bool,
     /// The first offset here that has not been backfilled. Below `start`, only stranded records
     /// count.
     pub next: i64,

@@ -11,7 +11,7 @@ use super::Blocker;
 use super::records::activity::Activity;
 use crate::mirrors::export::sink::SinkError;
 use crate::mirrors::outcome::OperationError;
-use crate::mirrors::source::{OtherCluster, OtherTopic};
+use crate::mirrors::source::OtherCluster;
 use crate::mirrors::{export, source};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -54,7 +54,6 @@ pub enum Error {
         topic: String,
         cause: Box<Error>,
     },
-    OtherTopic(OtherTopic),
 
     // Storing the checkpoints.
     MalformedCheckpoint {
@@ -85,6 +84,8 @@ pub enum Error {
     },
     WriteRecords(crate::Error),
     WriteFillers(crate::Error),
+    DeletePadding(crate::Error),
+    PaddingWouldBeRead(Vec<String>),
     AcknowledgedBatchMissing,
 
     // Draining, and moving the groups.
@@ -158,10 +159,6 @@ impl Error {
             Error::UnusableTopic { topic, cause } => {
                 F::FailedInTopic { topic: topic.clone(), cause: cause.problem().into() }
             }
-            Error::OtherTopic(other) => F::OtherTopic {
-                found: other.at_source.to_string(),
-                expected: other.destination.to_string(),
-            },
             Error::MalformedCheckpoint { partition: id, cause } => F::MalformedCheckpoint {
                 topic: id.topic.to_string(),
                 partition: id.partition.0,
@@ -189,6 +186,10 @@ impl Error {
             Error::WriteFillers(cause) => {
                 F::CannotWriteFillers { error: cause.refusal_code(), message: cause.to_string() }
             }
+            Error::DeletePadding(cause) => {
+                F::CannotDeletePadding { error: cause.refusal_code(), message: cause.to_string() }
+            }
+            Error::PaddingWouldBeRead(groups) => F::PaddingWouldBeRead { groups: groups.clone() },
             Error::AcknowledgedBatchMissing => F::AcknowledgedBatchMissing,
             Error::DrainTimedOut(activities) => F::StandbyNotDrained {
                 activities: List::complete(activities.iter().map(FailbackDetail::from)),

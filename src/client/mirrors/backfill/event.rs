@@ -43,6 +43,8 @@ pub enum Stage {
     Exporting,
     /// Transactions at the source may still hold offsets of the groups.
     AwaitingOffsets,
+    /// Empty partitions of the source are brought to the offsets at which the logs here begin.
+    Padding,
     /// A dry run's pass over the partitions.
     Counting,
     /// A pass over the partitions. A drain makes one in every round.

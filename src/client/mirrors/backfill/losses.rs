@@ -13,13 +13,12 @@ use mirror::staging::RecordDigest;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::error_code::ErrorCode;
 
+use super::Backfill;
 use super::checkpoint::rewind::{Fingerprint, HandBack, IntactRecords};
 use super::checkpoint::{Checkpoint, Verified, records_between};
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
-use super::{Backfill, Blocker};
-use crate::admin::offsets::topic_names;
 use crate::topic::{Isolation, LogMark};
 
 impl Backfill<'_> {
@@ -71,23 +70,6 @@ impl Backfill<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Refuses to put lost records behind those that applications have written since they were
-    /// told to use the source.
-    pub(super) fn overtaken_records(&self) -> Vec<Blocker> {
-        let overtaken = |is_compacted: bool| {
-            let partitions = self.partitions.iter().filter(|partition| {
-                partition.checkpoint.hand_back.is_some_and(|it| it.has_lost_records)
-                    && partition.records_to_export() > 0
-                    && partition.topic.is_compacted_anywhere() == is_compacted
-            });
-            Some(topic_names(partitions.map(|it| &it.id))).filter(|topics| !topics.is_empty())
-        };
-        let plain = overtaken(false).filter(|_| !self.options.is_forced);
-        let plain = plain.map(|topics| Blocker::LostRecordsOvertaken { topics });
-        let compacted = overtaken(true).map(|topics| Blocker::LostValuesOvertaken { topics });
-        plain.into_iter().chain(compacted).collect()
     }
 }
 
@@ -233,7 +215,7 @@ async fn source_end(partition: &Partition) -> Result<i64> {
 }
 
 /// The source's batch with the offset before `end`, unless it has been deleted.
-async fn batch_before(partition: &Partition, end: i64) -> Result<Option<RecordBatch>> {
+pub async fn batch_before(partition: &Partition, end: i64) -> Result<Option<RecordBatch>> {
     if end == 0 {
         return Ok(None);
     }

@@ -9,12 +9,14 @@ use super::{
     Activity, BlockedGroups, Cluster, Group, Obstacle, PartitionReport, Report, Shift,
     TopicReport, Warning,
 };
+use crate::admin::offsets::topic_names;
 
 impl Report {
     /// All notes, in the order in which they are shown.
     pub fn notes(&self) -> Vec<Note> {
         let mut notes = self.comparison_notes();
         notes.extend(self.stranded_note());
+        notes.extend(self.restoration_notes());
         notes.extend(partition_notes(&self.partitions));
         notes.extend(topic_notes(&self.topics));
         notes.extend(group_notes(&self.groups));
@@ -40,7 +42,7 @@ impl Report {
         }
         let notes = [
             partitions_where(&self.partitions, |it| {
-                it.source_lost_mirrored_records && it.totals.records > 0
+                it.source_lost_mirrored_records && it.totals.records > 0 && !it.is_frozen
             })
             .map(|partitions| Note::LostRecordsBackfilled { partitions }),
             count(|it| it.totals.lost_at_source)
@@ -60,6 +62,21 @@ impl Report {
                 .map(|transactions| Note::TransactionsCommittedOnlyAtSource { transactions }),
             self.committed_only_on(Cluster::Standby)
                 .map(|transactions| Note::TransactionsCommittedOnlyOnStandby { transactions }),
+        ];
+        notes.into_iter().flatten().collect()
+    }
+
+    fn restoration_notes(&self) -> Vec<Note> {
+        let (offsets, records) = (self.padding(), self.records_in_open_transactions());
+        let notes = [
+            partitions_where(&self.partitions, |it| it.totals.padding > 0)
+                .map(|partitions| Note::LogsPadded { offsets, topics: topic_names(&partitions) }),
+            partitions_where(&self.partitions, |it| it.totals.in_open_transactions > 0)
+                .map(|partitions| Note::OpenTransactionsNotRestored { records, partitions }),
+            partitions_where(&self.partitions, |it| {
+                it.is_frozen && it.source_has_own_records && it.source_lost_mirrored_records
+            })
+            .map(|partitions| Note::GroupsRepeatRestored { partitions }),
         ];
         notes.into_iter().flatten().collect()
     }
@@ -86,10 +103,12 @@ fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
         partitions_where(all, |it| it.shift == Some(shift))
             .map(|partitions| Note::OffsetsShift { partitions, reason: shift.into() })
     });
+    let has_abandoned_records =
+        |it: &PartitionReport| it.totals.only_at_source > 0 && !it.is_frozen;
     let others = [
-        partitions_where(all, |it| it.totals.only_at_source > 0)
+        partitions_where(all, has_abandoned_records)
             .map(|partitions| Note::SourceRecordsStay { partitions }),
-        partitions_where(all, |it| it.totals.only_at_source > 0 && it.is_compacted)
+        partitions_where(all, |it| has_abandoned_records(it) && it.is_compacted)
             .map(|partitions| Note::SourceRecordsEnterState { partitions }),
         partitions_where(all, |it| it.offsets_expired > 0)
             .map(|partitions| Note::DeletedBeforeBackfill { partitions }),
@@ -110,7 +129,7 @@ fn topic_notes(all: &[TopicReport]) -> Vec<Note> {
     };
     let others = [
         topics_where(|it| it.has_append_time).map(|topics| Note::TimestampsReplaced { topics }),
-        topics_where(|it| it.destination_partitions > it.partitions_at_source)
+        topics_where(|it| (1..it.destination_partitions).contains(&it.partitions_at_source))
             .map(|topics| Note::SourceGetsPartitions { topics }),
         topics_where(|it| it.destination_partitions < it.partitions_at_source)
             .map(|topics| Note::SourceHasMorePartitions { topics }),

@@ -10,8 +10,14 @@ pub struct Options {
     pub mirror: String,
     /// `None` selects all stopped topics.
     pub topics: Option<TopicSelector>,
-    /// Whether to write no fillers, so that records may get other offsets at the source.
+    /// Whether to write no fillers or padding, so that records may get other offsets.
     pub shifts_offsets: bool,
+    /// The same choice for single topics.
+    pub shifted_topics: Vec<String>,
+    /// Whether the `topics` are copies that were never stopped. A real run needs them frozen.
+    pub is_restore: bool,
+    /// Whether the source may be a cluster that the mirror is not bound to yet.
+    pub accepts_new_cluster: bool,
     /// Whose offsets count for groups that have committed on both clusters, or whose offset at
     /// the source lies before the one that the mirror has copied.
     pub preferred_offsets: Cluster,

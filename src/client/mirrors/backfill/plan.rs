@@ -4,6 +4,7 @@
 mod divergence;
 pub(super) mod exports;
 pub(super) mod outcomes;
+pub(super) mod restoration;
 pub(super) mod retried;
 pub(super) mod scan;
 pub(super) mod stranded;
@@ -120,7 +121,7 @@ impl Backfill<'_> {
         let scans = concurrently(scans).await?;
         drop(stage);
         blockers.extend(Box::pin(self.staying_topics()).await?);
-        blockers.extend(self.overtaken_records());
+        blockers.extend(restoration::blockers(&self.partitions, self.options.is_forced));
         Ok(Plan {
             records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
             open_transaction: ends.open_transaction(&hanging),
@@ -154,8 +155,10 @@ impl Backfill<'_> {
     async fn missing_permissions(&self) -> Result<Vec<Blocker>> {
         let grown = topics::of(&self.partitions).filter(|topic| topic.has_grown());
         let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+        let existing = topics::of(&self.partitions).filter(|topic| !topic.is_missing());
+        let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
         let (unwritable, unalterable, denied_groups) = tokio::join!(
-            Box::pin(self.source.denied_topics(&self.topic_names, WRITE)),
+            Box::pin(self.source.denied_topics(&existing, WRITE)),
             Box::pin(self.source.denied_topics(&grown, ALTER)),
             Box::pin(self.denied_groups())
         );
@@ -179,15 +182,20 @@ async fn find_divergence(
 ) -> Result<()> {
     // This comes first, so that a later check notices a loss during the comparison.
     let seen = losses::fingerprint(partition, source_end).await?;
-    if !partition.checkpoint.is_new() {
+    partition.obstacle = None;
+    if !partition.checkpoint.is_new()
+        && !Box::pin(restoration::must_begin_again(partition, source_end)).await?
+    {
         partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
         if Box::pin(losses::keep_or_rewind(partition, seen)).await? {
             partition.checkpoint.last_seen = seen;
             return Ok(());
         }
     }
-    let start = Box::pin(divergence::find(partition, source_end)).await?;
-    partition.checkpoint.restart(start, seen);
+    if !Box::pin(restoration::begin(partition, seen)).await? {
+        let start = Box::pin(divergence::find(partition, source_end)).await?;
+        partition.checkpoint.restart(start, seen);
+    }
     partition.spanning = SpanningTransactions::find(partition, forwards_transactions).await?;
     if partition.spanning.has_deleted_records {
         // Their number is unknown.
@@ -202,6 +210,11 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
     let tail = partition.checkpoint.start..partition.checkpoint.origin;
     partition.retries = RetrySearch::new(tail.start, &topic);
     partition.disagreements.clear();
+    // Only logs that have gone different ways from a common part can disagree.
+    let is_only_behind = partition.is_frozen && !partition.source_lost_mirrored_records();
+    if is_only_behind || partition.checkpoint.restored_from.is_some() {
+        return Ok(());
+    }
     if tail.is_empty() && !hanging.iter().any(|open| open.partition == partition.id) {
         return Ok(());
     }
@@ -237,8 +250,12 @@ async fn scan_partition(
     totals.is_source_in_use |=
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
     partition.stranded = Rc::new(stranded);
+    partition.totals.in_open_transactions =
+        Box::pin(exports::save_open_transactions(partition, &mut Discard)).await?;
     if scan.foreign_records > 0 {
         checkpoint.exported_end = source_end;
+        let obstacle = Box::pin(restoration::obstacle_of_newer_records(partition)).await?;
+        partition.obstacle = partition.obstacle.or(obstacle);
     }
     if scan.foreign_records > 0 || checkpoint.baseline.is_none() {
         checkpoint.baseline = Some(checkpoint.last_seen);

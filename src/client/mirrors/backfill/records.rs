@@ -4,6 +4,7 @@
 pub(super) mod activity;
 pub(super) mod catch_up;
 pub(super) mod drain;
+pub(super) mod estimate;
 pub(super) mod meter;
 pub(super) mod pass;
 pub(super) mod steps;
@@ -47,6 +48,11 @@ impl LocalRecord {
         let Record { key, value, headers, .. } = &self.record;
         let headers = headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
         key.iter().chain(value).chain(headers).map(bytes::Bytes::len).sum()
+    }
+
+    /// The memory that it takes apart from its content. For a small record, that is the most.
+    fn bookkeeping_bytes(&self) -> usize {
+        size_of::<LocalRecord>() + size_of_val(&self.record.headers[..])
     }
 
     fn encoded_bytes_max(&self) -> usize {
@@ -146,25 +152,34 @@ impl Chunks {
         let mut chunk: Vec<LocalRecord> = Vec::new();
         let mut bytes = 0;
         let mut gaps = 0;
-        while bytes < CHUNK_BYTES && gaps < CHUNK_GAPS {
-            let Some(record) = self.next_in_batch()? else {
-                let batch = self.reader.next().await?;
-                self.check_continuity().await?;
-                let Some(batch) = batch else { break };
-                batch.verify_crc()?;
-                let records = batch.records()?;
-                self.batch = Some(OpenBatch { records, compression: batch.header.compression()? });
-                continue;
-            };
-            if self.is_wanted(record.offset()) {
-                bytes += record.encoded_bytes_max();
-                if chunk.last().is_some_and(|last| last.offset() + 1 < record.offset()) {
-                    gaps += 1;
-                }
-                chunk.push(record);
+        while bytes < CHUNK_BYTES
+            && gaps < CHUNK_GAPS
+            && let Some(record) = self.next_record().await?
+        {
+            bytes += record.encoded_bytes_max().max(record.bookkeeping_bytes());
+            if chunk.last().is_some_and(|last| last.offset() + 1 < record.offset()) {
+                gaps += 1;
             }
+            chunk.push(record);
         }
         Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    /// The next record; `None` at the end.
+    pub async fn next_record(&mut self) -> Result<Option<LocalRecord>> {
+        loop {
+            while let Some(record) = self.next_in_batch()? {
+                if self.is_wanted(record.offset()) {
+                    return Ok(Some(record));
+                }
+            }
+            let batch = Box::pin(self.reader.next()).await?;
+            Box::pin(self.check_continuity()).await?;
+            let Some(batch) = batch else { return Ok(None) };
+            batch.verify_crc()?;
+            let records = batch.records()?;
+            self.batch = Some(OpenBatch { records, compression: batch.header.compression()? });
+        }
     }
 
     /// A log that has lost its tail continues in a new leader epoch, so only a change of the epoch

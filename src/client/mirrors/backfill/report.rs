@@ -1,5 +1,7 @@
 //! The result of a backfill, or of its dry run.
 
+use std::time::Duration;
+
 use mirror::backfill::BackfillPhase;
 use protocol::ids::TopicPartition;
 
@@ -9,8 +11,10 @@ use super::checkpoint::mapping::{self, MappedRange};
 use super::error::Error;
 use super::groups::Group;
 use super::plan::outcomes::Disagreement;
+use super::records::estimate;
 use super::topics::partition::{Partition, Totals};
 use super::topics::topic_pair::TopicPair;
+use crate::admin::offsets::topic_names;
 use crate::admin::transactions::OpenTransaction;
 
 /// What a run has done. For a dry run, what the real run would do.
@@ -47,6 +51,37 @@ impl Report {
     /// The number of records that were backfilled.
     pub fn records(&self) -> usize {
         self.partitions.iter().map(|partition| partition.totals.records).sum()
+    }
+
+    /// The size of their keys, values and headers.
+    pub fn bytes(&self) -> usize {
+        self.partitions.iter().map(|partition| partition.totals.bytes).sum()
+    }
+
+    /// Whether those two figures are extrapolated from samples.
+    pub fn is_estimate(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.totals.is_estimate)
+    }
+
+    /// The number of empty records in front of the restored logs.
+    pub fn padding(&self) -> i64 {
+        self.partitions.iter().map(|partition| partition.totals.padding).sum()
+    }
+
+    /// Roughly how long the writes take on a local network, with an optional limit in MB/s.
+    pub fn duration_estimate(&self, rate_mb: Option<u32>) -> Duration {
+        self.partitions.iter().map(|it| estimate::duration(&it.totals, rate_mb)).sum()
+    }
+
+    /// The topics in which records get other offsets.
+    pub fn shifted_topics(&self) -> Vec<String> {
+        topic_names(self.partitions.iter().filter(|it| it.shift.is_some()).map(|it| &it.id))
+    }
+
+    /// The number of records that are exported instead of restored, because their transactions are
+    /// open in a frozen copy.
+    pub fn records_in_open_transactions(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.totals.in_open_transactions).sum()
     }
 
     /// The number of records that only the source has, and that no earlier run has saved.
@@ -111,6 +146,8 @@ pub enum Warning {
 #[derive(Debug)]
 pub struct TopicReport {
     pub name: String,
+    /// Whether the source's topic is missing, or is not the one that was mirrored.
+    pub is_lost: bool,
     pub destination_partitions: usize,
     pub partitions_at_source: usize,
     /// Whether the source replaces the records' timestamps.
@@ -123,6 +160,7 @@ impl TopicReport {
     pub(crate) fn new(topic: &TopicPair) -> TopicReport {
         TopicReport {
             name: topic.name().to_owned(),
+            is_lost: topic.is_lost,
             destination_partitions: topic.destination_partitions(),
             partitions_at_source: topic.partitions_at_source(),
             has_append_time: topic.has_append_time,
@@ -152,10 +190,12 @@ pub struct PartitionReport {
     /// The first offset here that has not been backfilled.
     pub end_offset: i64,
     pub source_end_offset: i64,
-    /// Whether the source has lost records that were mirrored, which are then backfilled too.
+    /// Whether the source has kept the topic, but lost mirrored records, which are backfilled too.
     pub source_lost_mirrored_records: bool,
     /// Whether this run or an earlier one has found records that only the source has.
     pub source_has_own_records: bool,
+    /// Whether it was restored without a failover.
+    pub is_frozen: bool,
     /// Whether this cluster compacts the topic.
     pub is_compacted: bool,
     /// How applications that store their own positions must change them.
@@ -165,6 +205,11 @@ pub struct PartitionReport {
 impl PartitionReport {
     pub(crate) fn new(partition: &Partition) -> PartitionReport {
         let checkpoint = &partition.checkpoint;
+        let (mapping, has_equal_offsets) = if partition.has_newer_records_at_source() {
+            (mapping::ranges_before_newer_records(checkpoint), checkpoint.next <= checkpoint.start)
+        } else {
+            (mapping::ranges(checkpoint), checkpoint.has_equal_offsets())
+        };
         PartitionReport {
             id: partition.id.clone(),
             phase: partition.phase,
@@ -175,13 +220,15 @@ impl PartitionReport {
             divergence: checkpoint.start,
             offsets_expired: checkpoint.expired,
             shift: checkpoint.shift,
-            has_equal_offsets: checkpoint.has_equal_offsets(),
+            has_equal_offsets,
             end_offset: checkpoint.next,
             source_end_offset: checkpoint.source_end,
-            source_lost_mirrored_records: partition.source_lost_mirrored_records(),
+            source_lost_mirrored_records: !partition.topic.is_lost
+                && partition.source_lost_mirrored_records(),
             source_has_own_records: checkpoint.exported_end > 0,
+            is_frozen: partition.is_frozen,
             is_compacted: partition.topic.is_compacted,
-            mapping: mapping::ranges(checkpoint),
+            mapping,
         }
     }
 }

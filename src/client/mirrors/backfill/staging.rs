@@ -54,7 +54,7 @@ pub async fn missing_space(
 ) -> crate::Result<Vec<Blocker>> {
     let mut brokers = staging.space(topics).await?;
     for space in &mut brokers {
-        space.needed_bytes += space.needed_bytes / 100 * SPACE_MARGIN_PERCENT;
+        space.needed_bytes = with_margin(space.needed_bytes);
     }
     brokers.retain(|space| space.needed_bytes > space.free_bytes);
     let blockers = brokers.iter().map(|space| Blocker::StagingLacksSpace {
@@ -63,6 +63,16 @@ pub async fn missing_space(
         missing: (space.needed_bytes - space.free_bytes).div_ceil(MEGABYTE),
     });
     Ok(blockers.collect())
+}
+
+/// The most bytes that the topics' staging logs need on any broker.
+pub async fn needed_space(staging: Staging<'_>, topics: &[StagingTopic]) -> crate::Result<u64> {
+    let brokers = staging.space(topics).await?;
+    Ok(brokers.iter().map(|space| with_margin(space.needed_bytes)).max().unwrap_or(0))
+}
+
+fn with_margin(bytes: u64) -> u64 {
+    bytes + bytes / 100 * SPACE_MARGIN_PERCENT
 }
 
 impl<'a> Backfill<'a> {
@@ -87,40 +97,32 @@ impl<'a> Backfill<'a> {
             let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
             let (origin, began_ms) = (partition.checkpoint.origin, partition.checkpoint.began_ms);
+            let is_restored = partition.checkpoint.restored_from.is_some();
+            let first_new = if is_restored { origin } else { divergence };
             StagingPartition {
                 checkpoint_version: partition.version,
                 divergence,
-                first_offset: starts[&partition.id].min(divergence),
-                is_caught_up: source_ends[&partition.id] == divergence
-                    || (origin == divergence && partition.topic.has_tombstones_since(began_ms)),
+                first_offset: if is_restored {
+                    origin
+                } else {
+                    starts[&partition.id].min(divergence)
+                },
+                is_caught_up: source_ends[&partition.id] == first_new
+                    || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
             }
         };
         let selected = Vec::from_iter(self.selected());
         let topics = selected.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| StagingTopic {
             name: all[0].topic.name().to_owned(),
             source_id: all[0].topic.source.id(),
+            must_recreate: all.iter().any(|partition| partition.checkpoint.is_staging_stale),
             partitions: all.iter().copied().map(start).collect(),
         });
         let topics = Vec::from_iter(topics);
         self.staging().stage(&topics).await.map_err(staging_error)?;
         self.staged.divergences = self.divergences();
-        Ok(())
-    }
-
-    /// If the source has deleted the last writes of an interrupted run, nothing shows that they
-    /// arrived, and they are repeated. That run's staging logs would then have them twice. This
-    /// comes before the takeover, because it changes the checkpoints' versions.
-    pub(super) async fn drop_staged_copies_of_deleted_writes(&self) -> Result<()> {
-        let mut writing = Vec::from_iter(&self.partitions);
-        writing.retain(|it| it.existed_at_source() && !it.checkpoint.planned.is_empty());
-        if writing.is_empty() {
-            return Ok(());
-        }
-        let ids = Vec::from_iter(writing.iter().map(|partition| partition.id.clone()));
-        let starts = log_offsets(&self.source, &ids, OffsetSpec::Earliest).await?;
-        // A run that has looked for its writes in vain has moved `source_end` past them.
-        if writing.iter().any(|it| starts[&it.id] > it.checkpoint.after_last) {
-            self.staging().stage(&[]).await.map_err(staging_error)?;
+        for partition in self.partitions.iter_mut().chain(&mut self.finished) {
+            partition.checkpoint.is_staging_stale = false;
         }
         Ok(())
     }
@@ -148,8 +150,10 @@ impl<'a> Backfill<'a> {
     /// Waits until enough replicas of the staging logs have reached `ends`. Returns false if the
     /// source no longer reaches them itself.
     async fn wait_for_staging(&mut self, ends: &Offsets) -> Result<bool> {
-        if self.divergences() != self.staged.divergences {
-            // The source has lost records that the staging logs took from the live ones.
+        // The source may have lost records that the staging logs took from the live ones.
+        if self.divergences() != self.staged.divergences
+            || self.selected().any(|partition| partition.checkpoint.is_staging_stale)
+        {
             Box::pin(self.stage()).await?;
         }
         let _stage = self.events.begin(Stage::Staging);

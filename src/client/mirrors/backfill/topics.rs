@@ -1,5 +1,6 @@
-//! Selects the stopped topics of a mirror, and opens them on both clusters.
+//! Selects the topics of a mirror, and opens them on both clusters.
 
+mod frozen;
 pub(super) mod log_offsets;
 pub(super) mod partition;
 pub(super) mod topic_pair;
@@ -7,6 +8,7 @@ pub(super) mod topic_pair;
 use std::rc::Rc;
 
 use mirror::MirroringState;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
@@ -16,7 +18,7 @@ use super::checkpoint::{Fillers, Shift};
 use super::concurrency::concurrently;
 use super::error::{Error, Result, SelectionError};
 use super::options::Options;
-use crate::admin::Admin;
+use crate::admin::{Admin, TIMEOUT};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::selection::{Scope, Selection, select};
 use crate::mirrors::source::check_same_topic;
@@ -40,7 +42,10 @@ pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<Pa
     if rows.is_empty() {
         return Err(SelectionError::NoStoppedTopics.into());
     }
-    if let Some(row) = rows.iter().find(|row| !row.is(MirroringState::Stopped)) {
+    let is_usable = |row: &PartitionRow| {
+        row.is(MirroringState::Stopped) || (options.is_restore && !row.has_left_source())
+    };
+    if let Some(row) = rows.iter().find(|row| !is_usable(row)) {
         let partition = TopicPartition::new(&row.topic, row.partition);
         return Err(SelectionError::NotStopped { partition, state: row.state.to_string() }.into());
     }
@@ -62,7 +67,10 @@ pub async fn open(
     let shift = why_no_fillers(options, &topics).await?;
     let mut partitions = Vec::new();
     for (mut topic, rows) in topics.into_iter().zip(rows_by_topic) {
-        if let Some(shift) = shift {
+        let mut rows = rows.to_vec();
+        Box::pin(frozen::describe(&mut topic.destination, &mut rows)).await?;
+        let is_named = options.shifted_topics.iter().any(|name| name == topic.name());
+        if let Some(shift) = is_named.then_some(Shift::Requested).or(shift) {
             topic.fillers = Fillers::Never(shift);
         }
         let topic = Rc::new(topic);
@@ -87,21 +95,52 @@ async fn open_pairs(
     );
     let mut our_settings = our_settings?;
     let mut their_settings = their_settings.map_err(Error::SourceSettings)?;
+    let cluster_id = Box::pin(cluster_id(source)).await.map_err(Error::SourceUnreachable)?;
     let mut pairs = Vec::new();
     for ((ours, theirs), row) in our_topics.into_iter().zip(their_topics).zip(rows) {
         let name = &row.topic;
         let unusable =
             |cause| Error::UnusableTopic { topic: name.clone(), cause: Box::new(cause) };
         let ours = ours?;
-        let theirs = theirs.map_err(Error::at_source).map_err(unusable)?;
-        check_same_topic(&theirs, &ours, row).map_err(Error::OtherTopic).map_err(unusable)?;
+        let theirs = match theirs {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Topic::absent(source.client(), name)
+            }
+            theirs => theirs.map_err(Error::at_source).map_err(unusable)?,
+        };
+        let is_lost = is_lost(&theirs, &ours, row);
         pairs.push(TopicPair::new(
             Side { topic: ours, settings: our_settings.remove(name).unwrap_or_default() },
             Side { topic: theirs, settings: their_settings.remove(name).unwrap_or_default() },
+            cluster_id.clone(),
+            is_lost,
             now,
         ));
     }
     Ok(pairs)
+}
+
+async fn cluster_id(source: &Admin) -> crate::Result<String> {
+    match source.client().view().cluster_id {
+        Some(known) => Ok(known),
+        None => Ok(source.client().refresh(TIMEOUT).await?.cluster_id.unwrap_or_default()),
+    }
+}
+
+/// A topic that was created here after the failover counts as lost too.
+fn is_lost(theirs: &Topic, ours: &Topic, row: &PartitionRow) -> bool {
+    let was_never_mirrored = row.has_left_source() && row.stop.failover.time_ms.is_none();
+    was_never_mirrored
+        || theirs.listed_partitions().is_empty()
+        || check_same_topic(theirs, ours, row).is_err()
+}
+
+/// Fails if the source lacks one of the topics.
+pub fn check_none_is_missing(partitions: &[Partition]) -> Result<()> {
+    let Some(topic) = of(partitions).find(|topic| topic.is_missing()) else { return Ok(()) };
+    let unknown = crate::Error::refused(topic.name(), ErrorCode::UnknownTopicOrPartition);
+    let cause = Box::new(Error::at_source(unknown));
+    Err(Error::UnusableTopic { topic: topic.name().to_owned(), cause })
 }
 
 /// Returns `None` if the run may write fillers.

@@ -52,6 +52,11 @@ impl<'a> Tail<'a> {
         Tail { left_out, ..self }
     }
 
+    /// Whether the log has deleted the record at `offset`, which must be in the range or end it.
+    pub fn has_deleted(&self, offset: i64) -> bool {
+        self.content.as_ref().is_some_and(|content| offset < content.lost.range.start)
+    }
+
     pub fn end(&self) -> i64 {
         self.end
     }

@@ -1,6 +1,7 @@
 //! Finds the reasons to refuse a plan. No I/O.
 
-use super::new_topics::{Creation, NewTopics};
+use super::creation::Creation;
+use super::new_topics::NewTopics;
 pub use crate::mirrors::backfill::{Blocker, Permission};
 use crate::mirrors::backfill::{PartitionReport, Report, Shift};
 use crate::standby::applications::SCHEMAS_TOPIC;
@@ -13,17 +14,7 @@ pub(super) fn of_plan(
     is_forced: bool,
 ) -> Vec<Blocker> {
     let missing = |permission, names| Blocker::MissingPermission { permission, names };
-    let mut blockers = Vec::new();
-    if !creation.conflicts.is_empty() {
-        blockers.push(Blocker::TopicNamesTaken { topics: creation.conflicts.clone() });
-    }
-    for error in &creation.errors {
-        blockers.push(Blocker::TopicRejected { message: error.to_string() });
-    }
-    if !creation.denied.is_empty() {
-        blockers.push(missing(Permission::CreateTopics, creation.denied.clone()));
-    }
-    blockers.extend_from_slice(preview.refusals());
+    let mut blockers = with_taken_names_first([&creation.blockers, preview.refusals()].concat());
     let needs_fillers =
         !new_topics.returning.is_empty() || preview.partitions.iter().any(could_keep_offsets);
     if preview.lacks_filler_permission && needs_fillers {
@@ -31,6 +22,24 @@ pub(super) fn of_plan(
     }
     if !is_forced && preview.partitions.iter().any(has_conflicting_schemas) {
         blockers.push(Blocker::ConflictingSchemas);
+    }
+    blockers
+}
+
+/// Lists all taken names in one blocker. Those topics must be deleted, so their settings do not
+/// matter.
+fn with_taken_names_first(mut blockers: Vec<Blocker>) -> Vec<Blocker> {
+    let mut taken = Vec::new();
+    blockers.retain_mut(|blocker| {
+        let Blocker::TopicNamesTaken { topics } = blocker else { return true };
+        taken.append(topics);
+        false
+    });
+    blockers.retain(
+        |it| !matches!(it, Blocker::TopicKeepsLess { topic, .. } if taken.contains(topic)),
+    );
+    if !taken.is_empty() {
+        blockers.insert(0, Blocker::TopicNamesTaken { topics: taken });
     }
     blockers
 }
@@ -68,6 +77,7 @@ mod tests {
             end_offset: 0,
             source_end_offset: 0,
             source_lost_mirrored_records: false,
+            is_frozen: false,
             is_compacted: false,
             source_has_own_records: only_at_source > 0,
             mapping: Vec::new(),

@@ -1,21 +1,27 @@
 //! The phase Planning: finds out what has to be done, whether that is safe, and whether the
 //! operator agrees.
 
+use mirror::loss::TopicLoss;
 use protocol::ids::TopicId;
 
+use super::access::{self, Access};
 use super::binding::groups_with_members;
 use super::blocker::{self, Blocker};
-use super::error::{Error, refuse_if_any};
-use super::new_topics::Creation;
+use super::creation::{Creation, Topics};
+use super::error::{Error, Failure, refuse_if_any};
+use super::losses::LostTopics;
 use super::operator::{Event, Operator, Question};
 use super::phase::{Goal, PhaseOutcome};
+use super::rebinding::Rebinding;
 use super::scope::Scope;
-use super::{Failback, PhaseResult, Plan, compaction};
+use super::{Failback, PhaseResult, Plan, compaction, connect_to_source};
 use crate::admin::Admin;
+use crate::admin::topics::find;
 use crate::mirrors::admin::TopicPreview;
 use crate::mirrors::backfill::{self, Backfill, Report};
 use crate::mirrors::check::Cause;
 use crate::mirrors::request::TopicSelector;
+use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::staging::{StagingPartition, StagingTopic};
 
 impl<O: Operator> Failback<'_, O> {
@@ -34,7 +40,155 @@ impl<O: Operator> Failback<'_, O> {
             self.operator.show(Event::NothingFailedOver);
             return Ok(PhaseOutcome::NothingFailedOver);
         }
-        let previews = match Box::pin(self.preview_start(scope)).await {
+        let mut topics = self.options.shifted_topics.clone();
+        topics.retain(|name| !scope.returning_topics().contains(name));
+        refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))?;
+        let Some(mut plan) = Box::pin(self.compare()).await? else {
+            return Ok(PhaseOutcome::NothingToCopy);
+        };
+        Box::pin(self.check_plan(&mut plan)).await?;
+        self.operator.show(Event::TopicsRemain(&scope.new_topics.unmatched));
+        Box::pin(self.ask(&plan)).await?;
+        self.plan = Some(plan);
+        Ok(PhaseOutcome::Completed)
+    }
+
+    /// Compares the clusters. Returns `None` if earlier runs have reached this run's goal.
+    async fn compare(&self) -> Result<Option<Plan>, Error<O::Error>> {
+        let Failback { admin, options, scope, .. } = *self;
+        let source = Box::pin(connect_to_source(self.operator)).await?;
+        let lost = Box::pin(LostTopics::find(admin, &source, &scope.rows)).await?;
+        let lost_topics = Vec::from_iter(lost.names);
+        let rebinding =
+            Box::pin(Rebinding::plan::<O::Error>(admin, &source, options, lost.were_mirrored))
+                .await?;
+        let previews = match rebinding {
+            // The brokers cannot use this source yet, so Binding makes the check.
+            Some(_) => Vec::new(),
+            None => Box::pin(self.check_start(&lost_topics)).await?,
+        };
+        let creation = Box::pin(self.plan_creation(&source, &lost_topics)).await?;
+        if creation.missing.len() + creation.existing.len() < lost_topics.len() {
+            // A login that may not create a topic usually cannot preview its copy either.
+            refuse_if_any(creation.blockers.clone())?;
+        }
+        if scope.may_be_sealed && !options.is_dry_run {
+            // A run that was killed may have left its seal, which keeps the logs from being read.
+            // A dry run's reads wait for the seal to end instead.
+            self.staging().unseal().await?;
+        }
+        let preview = Box::pin(self.preview_backfill(&source, rebinding.is_some())).await?;
+        self.operator.show(Event::Previewed(&preview));
+        let is_finished = preview.partitions.is_empty() && scope.new_topics.returning.is_empty();
+        // The source may have crashed again since the run that finished these topics.
+        let needs_repair = preview.groups.iter().any(backfill::Group::is_restored)
+            || !preview.hanging_transactions().is_empty();
+        if is_finished && !needs_repair && options.goal != Goal::Mirroring {
+            self.operator.show(Event::BackfillEnded(&preview));
+            return Ok(None);
+        }
+        let has_lost_data = lost.were_mirrored
+            || scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
+            || preview.partitions.iter().any(|it| it.source_lost_mirrored_records);
+        // After a mere deletion of topics, the standby has kept following the source's ACLs.
+        let follows_source =
+            rebinding.is_none() && scope.rows.iter().all(PartitionRow::is_deleted_copy);
+        let mut access = None;
+        if has_lost_data && !follows_source && !is_finished {
+            let planned = Box::pin(Access::plan(admin, &source, &options.mirror)).await;
+            access = Some(planned.map_err(access::explain::<O::Error>)?);
+        }
+        let swaps = options.goal == Goal::Mirroring;
+        let shortened =
+            previews.into_iter().filter(|it| swaps && it.deleted_at_source.minimum() > 0);
+        Ok(Some(Plan {
+            shortened_topics: shortened.map(|preview| preview.outcome.topic).collect(),
+            is_source_in_use: !options.is_restore && self.is_source_in_use(&preview).await?,
+            groups_at_source: groups_with_members(&source, &preview).await?,
+            space_needed: None,
+            questions: Vec::new(),
+            source,
+            preview,
+            creation,
+            lost_topics,
+            rebinding,
+            access,
+        }))
+    }
+
+    /// Refuses an unsafe plan, and adds its questions and the space that it needs.
+    async fn check_plan(&self, plan: &mut Plan) -> Result<(), Error<O::Error>> {
+        let Failback { admin, options, scope, .. } = *self;
+        let mut blockers =
+            blocker::of_plan(&plan.preview, &scope.new_topics, &plan.creation, options.is_forced);
+        let mut intact = scope.mirrored_topics.clone();
+        intact.retain(|topic| !plan.lost_topics.contains(topic));
+        blockers.extend(Box::pin(compaction::check(admin, &plan.source, &intact)).await?);
+        if options.goal == Goal::Mirroring {
+            let topics = staging_topics(&plan.preview, &plan.creation);
+            blockers.extend(backfill::missing_space(self.staging(), &topics).await?);
+            if !plan.lost_topics.is_empty() {
+                plan.space_needed = Some(backfill::needed_space(self.staging(), &topics).await?);
+            }
+        }
+        plan.questions.extend(plan.rebinding.as_ref().and_then(|it| it.question(options)));
+        if let Some(access) = &plan.access {
+            if access.is_source_open && !plan.lost_topics.is_empty() && !options.is_forced {
+                blockers.push(Blocker::SourceChecksNoAcls);
+            }
+            if access.acls.needs_consent && options.acls.is_none() {
+                plan.questions.push(Blocker::AclsDiffer);
+            }
+        }
+        if options.is_restore {
+            plan.questions.extend(blockers.extract_if(.., |blocker| is_overtaken(blocker)));
+        }
+        refuse_if_any(blockers)
+    }
+
+    async fn ask(&mut self, plan: &Plan) -> Result<(), Error<O::Error>> {
+        let question = Question::Backfill { scope: self.scope, plan };
+        self.operator.confirm(question).await.map_err(Error::Operator)?;
+        for (index, question) in plan.questions.iter().enumerate() {
+            if !self.operator.overrules(question).await {
+                return Err(Error::Blocked(plan.questions[index..].to_vec()));
+            }
+        }
+        if plan.questions.iter().any(is_overtaken) {
+            self.backfill_options = self.forced_options;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn plan_creation(
+        &self,
+        source: &Admin,
+        lost: &[String],
+    ) -> crate::Result<Creation> {
+        let Scope { mirrored_topics, unfinished_topics, running_topics, new_topics, .. } =
+            self.scope;
+        let existing = if lost.is_empty() { Vec::new() } else { source.all_topics().await? };
+        // Applications may use a finished topic again, and change its settings.
+        let needs_check =
+            |name: &&String| unfinished_topics.contains(name) || find(&existing, name).is_none();
+        let topics = Topics {
+            new: &new_topics.names(),
+            lost: &Vec::from_iter(lost.iter().filter(needs_check).cloned()),
+            mirrored: &[&mirrored_topics[..], running_topics].concat(),
+        };
+        Box::pin(Creation::plan(self.admin, source, topics)).await
+    }
+
+    /// Fails if the start of mirroring would fail or lose records, so that no application is
+    /// stopped in vain. A restore starts nothing.
+    pub(super) async fn check_start(
+        &self,
+        lost: &[String],
+    ) -> Result<Vec<TopicPreview>, Error<O::Error>> {
+        if self.options.is_restore {
+            return Ok(Vec::new());
+        }
+        let previews = match Box::pin(self.preview_start(lost)).await {
             // The backfill needs only the operator's own connection to the source.
             Err(failure) if self.options.goal != Goal::Mirroring => {
                 self.operator.show(Event::CannotResumeYet(Box::new(failure)));
@@ -42,57 +196,21 @@ impl<O: Operator> Failback<'_, O> {
             }
             previews => previews?,
         };
-        refuse_if_any(scope.staying_topics_in(&previews))?;
+        refuse_if_any(self.scope.staying_topics_in(&previews))?;
         if self.options.goal == Goal::Mirroring {
-            refuse_if_any(Blocker::uncopied_records(&scope.uncopied_topics(&previews)))?;
+            refuse_if_any(Blocker::uncopied_records(&self.scope.uncopied_topics(&previews)))?;
         }
-        if scope.may_be_sealed && !self.options.is_dry_run {
-            // A run that was killed may have left its seal, which keeps the logs from being read.
-            // A dry run's reads wait for the seal to end instead.
-            self.staging().unseal().await?;
-        }
-        Box::pin(self.plan_backfill(&previews)).await
+        Ok(previews)
     }
 
-    async fn plan_backfill(&mut self, previews: &[TopicPreview]) -> PhaseResult<O> {
-        let scope @ Scope { new_topics, stopped_topics, .. } = self.scope;
-        let source = self.operator.connect_to_source().await.map_err(Error::Operator)?;
-        let preview = Box::pin(self.preview_backfill(&source)).await?;
-        self.operator.show(Event::Previewed(&preview));
-        let is_finished = preview.partitions.is_empty() && new_topics.returning.is_empty();
-        // The source may have crashed again since the run that finished these topics.
-        let needs_repair = preview.groups.iter().any(backfill::Group::is_restored)
-            || !preview.hanging_transactions().is_empty();
-        if is_finished && !needs_repair && self.options.goal != Goal::Mirroring {
-            self.operator.show(Event::BackfillEnded(&preview));
-            return Ok(PhaseOutcome::NothingToCopy);
-        }
-        let creation = Box::pin(new_topics.plan(self.admin, &source, stopped_topics)).await?;
-        let is_forced = self.options.is_forced;
-        let mut blockers = blocker::of_plan(&preview, new_topics, &creation, is_forced);
-        blockers.extend(Box::pin(compaction::check(self.admin, &source, stopped_topics)).await?);
-        let mut shortened_topics = Vec::new();
-        if self.options.goal == Goal::Mirroring {
-            let topics = staging_topics(&preview, &creation);
-            blockers.extend(backfill::missing_space(self.staging(), &topics).await?);
-            let shortened = previews.iter().filter(|it| it.deleted_at_source.minimum() > 0);
-            shortened_topics.extend(shortened.map(|preview| preview.outcome.topic.clone()));
-        }
-        refuse_if_any(blockers)?;
-        self.operator.show(Event::TopicsRemain(&new_topics.unmatched));
-
-        let plan = Plan {
-            shortened_topics,
-            is_source_in_use: self.is_source_in_use(&preview).await?,
-            groups_at_source: groups_with_members(&source, &preview).await?,
-            source,
-            preview,
-            creation,
-        };
-        let question = Question::Backfill { scope, plan: &plan };
-        self.operator.confirm(question).await.map_err(Error::Operator)?;
-        self.plan = Some(plan);
-        Ok(PhaseOutcome::Completed)
+    /// Leaves out the topics whose logs the source no longer has.
+    async fn preview_start(&self, lost: &[String]) -> Result<Vec<TopicPreview>, Failure> {
+        let previews = self.admin.preview_start(&self.scope.start_request()).await;
+        let mut previews = previews.map_err(Failure::of_preview)?;
+        let gone = [lost, &self.scope.deleted_topics].concat();
+        previews.retain(|preview| !gone.contains(&preview.outcome.topic));
+        let failed = self.scope.unstartable_topics(&previews);
+        if failed.is_empty() { Ok(previews) } else { Err(Failure::CannotMirror(failed)) }
     }
 
     /// The brokers watch the source as a whole, which says nothing about this run's topics once
@@ -105,12 +223,17 @@ impl<O: Operator> Failback<'_, O> {
         Ok(states.values().any(|state| state.cause == Some(Cause::SourceInUse)))
     }
 
-    async fn preview_backfill(&self, source: &Admin) -> Result<Report, backfill::Error> {
-        let Scope { stopped_topics, new_topics, left_behind, .. } = self.scope;
+    async fn preview_backfill(
+        &self,
+        source: &Admin,
+        accepts_new_cluster: bool,
+    ) -> Result<Report, backfill::Error> {
+        let Scope { mirrored_topics, new_topics, left_behind, .. } = self.scope;
         let options = backfill::Options {
-            // The new topics cannot be opened, because the source does not have them yet.
-            topics: Some(TopicSelector::names(stopped_topics.clone())),
+            // The new topics cannot be opened, because they are not in the mirror yet.
+            topics: Some(TopicSelector::names(mirrored_topics.clone())),
             left_behind: [left_behind.clone(), new_topics.names()].concat(),
+            accepts_new_cluster,
             ..self.backfill_options.clone()
         };
         let now = self.operator.now();
@@ -118,6 +241,10 @@ impl<O: Operator> Failback<'_, O> {
         let preview = Box::pin(Box::pin(opening).await?.dry_run()).await;
         if let backfill::Ending::Failed(error) = preview.ending { Err(error) } else { Ok(preview) }
     }
+}
+
+fn is_overtaken(blocker: &Blocker) -> bool {
+    matches!(blocker, Blocker::LostRecordsOvertaken { .. })
 }
 
 /// The staging topics that the run will need, as far as they matter for disk space.
@@ -130,12 +257,17 @@ fn staging_topics(preview: &Report, creation: &Creation) -> Vec<StagingTopic> {
             is_caught_up: false,
         };
         let partitions = divergences.into_iter().map(start).collect();
-        StagingTopic { name: name.to_owned(), source_id: TopicId::ZERO, partitions }
+        StagingTopic {
+            name: name.to_owned(),
+            source_id: TopicId::ZERO,
+            partitions,
+            must_recreate: false,
+        }
     };
     let partitions = Vec::from_iter(preview.partitions.iter().chain(&preview.finished));
     let stopped = partitions
         .chunk_by(|a, b| a.id.topic == b.id.topic)
         .map(|all| topic(all[0].id.topic.as_str(), all.iter().map(|it| it.divergence).collect()));
-    let new = creation.topics().map(|(name, count)| topic(name, (0..count).map(|_| 0).collect()));
+    let new = creation.new_partitions.iter().map(|(name, count)| topic(name, vec![0; *count]));
     stopped.chain(new).collect()
 }

@@ -137,6 +137,7 @@ impl ShareGroup {
             state_epoch: self.epoch,
             start_offset: start.offset,
             is_copy: false,
+            is_raised: false,
         });
         InitializeStateData { topic_id, partitions: partitions.collect() }
     }

@@ -16,6 +16,8 @@ pub const ONLY_OURS: &[&str] = &[
     "AttachMirrorTopicsResponse",
     "AwaitTopicsRequest",
     "AwaitTopicsResponse",
+    "BindMirrorSourceRequest",
+    "BindMirrorSourceResponse",
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
     "CheckForwardedTransactionsRequest",
@@ -48,6 +50,8 @@ pub const ONLY_OURS: &[&str] = &[
     "FindTransactionResponse",
     "ForwardRequest",
     "ForwardResponse",
+    "FreezeMirrorTopicsRequest",
+    "FreezeMirrorTopicsResponse",
     "InspectStagingLogsRequest",
     "InspectStagingLogsResponse",
     "JoinQuorumRequest",
@@ -132,11 +136,13 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 30] = [
+const OUR_FIELDS: [(&str, &str); 34] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
     ("CreateTopicsRequest", "MirrorInfo"),
+    ("DescribeAclsRequest", "CopiedByMirror"),
+    ("DescribeClientQuotasRequest", "CopiedByMirror"),
     ("DescribeShareGroupOffsetsRequest", "IncludeOrigins"),
     ("DescribeShareGroupOffsetsResponse", "Origin"),
     ("FetchRequest", "CompareFrom"),
@@ -146,6 +152,8 @@ const OUR_FIELDS: [(&str, &str); 30] = [
     ("FetchResponse", "NewerEpochs"),
     ("FetchResponse", "IsCopyStart"),
     ("InitializeShareGroupStateRequest", "IsCopy"),
+    ("InitializeShareGroupStateRequest", "IsRaised"),
+    ("AlterShareGroupOffsetsRequest", "IsRaised"),
     ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
     ("OffsetCommitRequest", "IsRaised"),

@@ -133,6 +133,7 @@ impl View {
             }
             Stage::MovingGroups => self.spinner = Some(Spinner::start("Moving the groups")),
             Stage::Staging => self.pass = Some(pass("copied back")),
+            Stage::Padding => self.pass = Some(pass("padded")),
             Stage::Counting => self.pass = Some(pass("counted")),
             Stage::Backfilling => self.pass = Some(pass("backfilled")),
         }

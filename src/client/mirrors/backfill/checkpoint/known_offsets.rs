@@ -100,6 +100,11 @@ impl KnownOffsets {
         self.lost.is_some()
     }
 
+    /// Whether a run has committed any offset at the source.
+    pub fn has_moved_any(&self) -> bool {
+        !self.moved.is_empty()
+    }
+
     /// Whether a run has committed this offset for the group.
     pub fn has_moved(&self, group: &str, offset: i64) -> bool {
         self.moved.contains(&hash(group, offset))

@@ -62,6 +62,12 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     ranges
 }
 
+/// The ranges if applications have to read the source's own records too.
+pub fn ranges_before_newer_records(checkpoint: &Checkpoint) -> Vec<MappedRange> {
+    let &Checkpoint { start, next, .. } = checkpoint;
+    Vec::from_iter((start < next).then(|| MappedRange::collapsed(start, next, start)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,6 +81,8 @@ impl Checkpoint {
         let new = Checkpoint::new(start, source.end);
         *self = Checkpoint {
             run: self.run,
+            final_settings: std::mem::take(&mut self.final_settings),
+            is_staging_stale: self.is_staging_stale,
             hand_back: self.hand_back,
             known_offsets,
             last_seen: source,
@@ -95,7 +97,7 @@ impl Checkpoint {
         self.records = intact.count;
         self.stranded_records = self.stranded_records.min(intact.count);
         self.after_last = intact.source_end;
-        self.next = next;
+        self.next = next.max(self.restored_from.unwrap_or(0));
         self.after_last_at_destination = next.max(self.start);
         self.planned.clear();
         if intact.count <= self.equal_records {

@@ -9,6 +9,7 @@ use protocol::messages::update_backfill_request::BackfillUpdate;
 use protocol::messages::update_backfill_response::StoredBackfill;
 use tokio::time::Instant;
 
+use super::Checkpoint;
 use super::requests::PARTITIONS_MAX;
 use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::concurrency::{CONCURRENCY, concurrently};
@@ -183,9 +184,21 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
         BackfillPhase::from_code(stored.phase).ok_or_else(|| Error::UnknownPhase(id.clone()))?;
     // After a failover, the applications run here again.
     partition.checkpoint.hand_back.take_if(|_| phase == BackfillPhase::Abandoned);
-    // This run resumes a backfill that was abandoned.
-    partition.phase =
-        if phase == BackfillPhase::Abandoned { BackfillPhase::Writable } else { phase };
+    let is_void = partition.checkpoint.source.as_ref().is_some_and(|stored| {
+        partition.topic.is_missing() || !stored.may_be(&partition.topic.source_identity)
+    });
+    if is_void {
+        // The source has lost the topic again, with all that earlier runs had written to it.
+        partition.checkpoint =
+            Checkpoint { run: partition.checkpoint.run, ..Checkpoint::default() };
+    }
+    partition.phase = match phase {
+        _ if partition.is_frozen => BackfillPhase::ReadOnly,
+        // This run resumes a backfill that was abandoned.
+        BackfillPhase::Abandoned => BackfillPhase::Writable,
+        BackfillPhase::Finished if is_void => BackfillPhase::ReadOnly,
+        BackfillPhase::Writable | BackfillPhase::ReadOnly | BackfillPhase::Finished => phase,
+    };
     partition.version = stored.version;
     Ok(())
 }

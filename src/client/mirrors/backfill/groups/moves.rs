@@ -66,8 +66,19 @@ impl Backfill<'_> {
             // The leader epoch is left out, because ours are higher than any at the source.
             commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
         }
+        // A source that has gone back in time can have the right offset with the leader epoch of
+        // records that were backfilled since. A consumer would go back to that epoch's end.
+        let mut requested = commits.clone();
+        if translations.values().any(|partition| partition.has_lost_records) {
+            for (id, &Commit { offset, leader_epoch }) in &theirs {
+                let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
+                if is_same && leader_epoch >= 0 {
+                    requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
+                }
+            }
+        }
         at_source
-            .commit_with_metadata(&Committer::OUTSIDER, &commits, &group.metadata)
+            .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.metadata)
             .await
             .map_err(Error::MoveGroup)?;
         group.moved = commits;

@@ -97,8 +97,14 @@ impl Backfill<'_> {
         let is_unsupported = group.is_share_group()
             && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
         let is_active_at_source = search.active_at_source.contains(&group.id);
-        let stays_at_source =
-            is_active_at_source && has_only_copies(&destination, &group.commits).await?;
+        // The source has no position in a lost topic, and accepts one only for an empty group.
+        let reads_lost_topic = self
+            .partitions
+            .iter()
+            .any(|it| it.topic.is_lost && group.commits.contains_key(&it.id));
+        let stays_at_source = is_active_at_source
+            && !reads_lost_topic
+            && has_only_copies(&destination, &group.commits).await?;
         group.obstacle = if !search.patterns.matches(&group.id) {
             Some(Obstacle::Excluded)
         } else if is_unsupported {

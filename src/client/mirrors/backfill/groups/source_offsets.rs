@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::{Group, Obstacle};
 use crate::admin::group::GroupListing;
 use crate::admin::group::commits::Commits;
-use crate::admin::group::description::is_absent;
 use crate::admin::group::origins::Origins;
 use crate::admin::offsets::{OffsetSpec, Offsets};
 use crate::mirrors::backfill::Backfill;
@@ -25,12 +24,43 @@ use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::Isolation;
 
 /// What a group's offsets here are compared with.
-struct Comparison {
+pub(super) struct Comparison {
     /// For each offset here, whether the mirror has copied it or a client has committed it.
     origins: Origins,
-    at_source: Commits,
+    pub at_source: Commits,
     /// For a share group, how far it has read at the source, according to its lag there.
     read_at_source: Offsets,
+}
+
+impl Comparison {
+    /// Whether no client has committed here since the mirror copied the offset.
+    pub fn is_copy(&self, id: &TopicPartition) -> bool {
+        self.origins.get(id).is_some_and(|origin| origin.is_copy())
+    }
+
+    /// The position of a group that is at `destination` here. The source must have an offset too.
+    pub fn position<'a>(
+        &self,
+        group: &'a str,
+        is_share: bool,
+        partition: &Partition,
+        destination: i64,
+    ) -> Position<'a> {
+        let Partition { id, checkpoint, failover, .. } = partition;
+        let at_source = self.at_source[id].offset;
+        Position {
+            group,
+            is_share,
+            destination,
+            origin: self.origins.get(id).copied().unwrap_or_default(),
+            at_source,
+            read_at_source: at_source.max(*self.read_at_source.get(id).unwrap_or(&0)),
+            copy_start: failover.log_start_offset.unwrap_or(-1),
+            has_source_lost_records: partition.source_lost_mirrored_records(),
+            first_stranded: checkpoint.first_stranded,
+            forwarded_max: None,
+        }
+    }
 }
 
 impl Backfill<'_> {
@@ -72,11 +102,9 @@ impl Backfill<'_> {
         let mut listings = self.source.groups().await.map_err(Error::at_source)?;
         listings.retain(GroupListing::has_offsets);
         let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-            let theirs = match self.source.group(&id).of_type(&group_type).committed(false).await {
-                Ok(theirs) => theirs,
-                Err(error) if is_absent(&error) || is_denied(&error) => return Ok(None),
-                Err(error) => return Err(Error::at_source(error)),
-            };
+            // This is only a warning, and the group may have nothing to do with these topics.
+            let theirs = self.source.group(&id).of_type(&group_type).committed(false).await;
+            let Ok(theirs) = theirs else { return Ok(None) };
             let known = ours.iter().find(|group| group.id == id && !group.is_local());
             let skips = self.partitions.iter().any(|partition| {
                 !partition.is_stored()
@@ -118,7 +146,7 @@ impl Backfill<'_> {
         Ok(())
     }
 
-    async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
+    pub(super) async fn read_comparison(&self, group: &Group) -> Result<Comparison> {
         let origins =
             self.destination.group(&group.id).of_type(&group.group_type).origins().await?;
         let at_source = self.offsets_at_source(group).await?;
@@ -220,24 +248,19 @@ fn choose_offsets(
 ) -> Option<OffsetConflict> {
     let mut conflict = None;
     for (id, ours) in &group.commits {
-        let Partition { checkpoint, failover, .. } = partitions[id];
-        let origin = comparison.origins.get(id).copied().unwrap_or_default();
+        let Partition { topic, checkpoint, .. } = partitions[id];
+        if topic.is_lost && !checkpoint.known_offsets.has_moved_any() {
+            // No offset at the source refers to these records yet.
+            continue;
+        }
         // Without an offset there is nothing to keep, and a consumer might skip to the log's end.
         let Some(theirs) = comparison.at_source.get(id) else {
-            group.forgotten.extend(origin.is_copy().then(|| (id.clone(), ours.offset)));
+            group.forgotten.extend(comparison.is_copy(id).then(|| (id.clone(), ours.offset)));
             continue;
         };
         let position = Position {
-            group: &group.id,
-            is_share: group.is_share_group(),
-            destination: ours.offset,
-            origin,
-            at_source: theirs.offset,
-            read_at_source: theirs.offset.max(*comparison.read_at_source.get(id).unwrap_or(&0)),
-            copy_start: failover.log_start_offset.unwrap_or(-1),
-            has_source_lost_records: partitions[id].source_lost_mirrored_records(),
-            first_stranded: checkpoint.first_stranded,
             forwarded_max: forwards_transactions.then_some(checkpoint.start),
+            ..comparison.position(&group.id, group.is_share_group(), partitions[id], ours.offset)
         };
         let known = &checkpoint.known_offsets;
         if known.choose(&position, Some(preferred)) == Some(Cluster::Source) {

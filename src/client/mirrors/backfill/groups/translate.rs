@@ -80,6 +80,11 @@ pub async fn translate(
     shifted: ShiftedOffsets,
 ) -> Result<BTreeMap<i64, Translation>> {
     let checkpoint = &partition.checkpoint;
+    if partition.has_newer_records_at_source() {
+        // No offset shows whether a group has read those records, or the lost ones in their place.
+        let before_both = |offset: i64| (offset, Translation::exact(offset.min(checkpoint.start)));
+        return Ok(offsets.into_iter().map(before_both).collect());
+    }
     let mut lookups = partition.lookups.take().advance_to(checkpoint);
     let caught_up = lowest_caught_up(partition, &offsets, &mut lookups).await?;
     let effective =

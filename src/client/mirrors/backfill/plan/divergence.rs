@@ -37,7 +37,9 @@ pub async fn find(partition: &Partition, source_end: i64) -> Result<i64> {
 async fn end_of_common_epochs(partition: &Partition, mut epoch: i32, mut end: i64) -> Result<i64> {
     let (topic, index) = (&partition.topic, partition.index());
     // This cluster may have lost mirrored records too, and have written others in their place.
-    if let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await? {
+    if epoch >= 0
+        && let Some((_, our_end)) = topic.destination.epoch_end(index, epoch).await?
+    {
         end = end.min(our_end);
     }
     // A broker may respond with the epoch -1 if it has no earlier one.

@@ -1,6 +1,7 @@
-//! Saves the records that only the source has. Their order is the same in every run, so that a
+//! Saves the records that only one cluster has. Their order is the same in every run, so that a
 //! repeated run can recognize the file of an earlier one.
 
+use mirror::MirroringState;
 use protocol::batch::BatchHeader;
 use protocol::ids::{TimestampMs, TopicPartition};
 
@@ -15,12 +16,14 @@ use crate::mirrors::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::mirrors::backfill::error::Result;
 use crate::mirrors::backfill::event::Stage;
 use crate::mirrors::backfill::options::Options;
+use crate::mirrors::backfill::padding::is_padding;
 use crate::mirrors::backfill::topics;
 use crate::mirrors::backfill::topics::partition::Partition;
-use crate::mirrors::export::sink::Sink;
-use crate::mirrors::export::tail::Tail;
+use crate::mirrors::export::sink::{OpenSink, Sink};
+use crate::mirrors::export::tail::{Tail, save_batch};
 use crate::mirrors::request::TopicSelector;
-use crate::topic::Isolation;
+use crate::mirrors::rows::PartitionRow;
+use crate::topic::{Isolation, PartitionReader};
 
 /// The result of [`export_source_records`].
 #[derive(Debug)]
@@ -43,14 +46,91 @@ pub async fn export_source_records(
     now: TimestampMs,
     sink: Box<dyn Sink>,
 ) -> Result<Exported> {
-    // An export writes no fillers, so it must not test its permission to do so at the source.
-    let options =
-        Options { mirror: mirror.to_owned(), topics, shifts_offsets: true, ..Options::default() };
+    let options = export_options(admin, mirror, topics).await?;
     let backfill = Box::pin(Backfill::open_topics(admin, source, &options, now, &|_| {})).await?;
     Box::pin(backfill.export(sink)).await
 }
 
+/// Like [`export_source_records`], for the records that only this cluster has.
+///
+/// # Errors
+/// The same.
+pub async fn export_standby_records(
+    admin: &MirrorAdmin,
+    source: Admin,
+    mirror: &str,
+    topics: Option<TopicSelector>,
+    now: TimestampMs,
+    mut sink: Box<dyn Sink>,
+) -> Result<Exported> {
+    let options = export_options(admin, mirror, topics).await?;
+    let mut backfill =
+        Box::pin(Backfill::open_topics(admin, source, &options, now, &|_| {})).await?;
+    let ends = Box::pin(backfill.source_ends()).await?;
+    Box::pin(backfill.compare_logs(&ends.offsets, &[])).await?;
+    let mut exported = Exported { records: 0, open_transaction: None };
+    for partition in &backfill.partitions {
+        let (topic, index) = (&partition.topic.destination, partition.index());
+        let offsets = partition.checkpoint.next..topic.end(index, Isolation::Uncommitted).await?;
+        let tail = Box::pin(Tail::open(topic, index, offsets)).await?;
+        exported.records += Box::pin(tail.save(|_, _| true, sink.as_mut())).await?;
+        if topic.unstable_tail(index).is_some() {
+            exported.open_transaction = Some(partition.id.clone());
+        }
+    }
+    sink.finish()?;
+    Ok(exported)
+}
+
+/// Topics that are named may also be copies that wait for a restore, perhaps to a new cluster.
+async fn export_options(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: Option<TopicSelector>,
+) -> Result<Options> {
+    let is_halted = |row: &PartitionRow| row.is(MirroringState::Failed) || row.is_failing_back();
+    Ok(Options {
+        mirror: mirror.to_owned(),
+        is_restore: topics.is_some() && admin.describe(Some(mirror)).await?.iter().any(is_halted),
+        accepts_new_cluster: topics.is_some(),
+        topics,
+        // An export writes no fillers, so it must not test its permission to do so at the source.
+        shifts_offsets: true,
+        ..Options::default()
+    })
+}
+
+/// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
+pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
+    let (topic, index) = (&partition.topic.destination, partition.index());
+    let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
+    let offsets = tail.start.max(partition.checkpoint.start)..partition.mirrored_end;
+    let mut reader = PartitionReader::new(topic, index, offsets, Isolation::Uncommitted);
+    let mut records = 0;
+    while let Some(batch) = reader.next().await? {
+        if tail.open.contains(&batch.header.base_offset.0) {
+            records += save_batch(sink, topic.name(), index, &batch, |_| true)?;
+        }
+    }
+    Ok(records)
+}
+
 impl Backfill<'_> {
+    /// Saves the records that are not restored because their transactions never ended here, and
+    /// returns their number. The sink is opened only if there are any.
+    pub async fn export_open_transactions(&self, open_sink: OpenSink<'_>) -> Result<u64> {
+        if self.partitions.iter().all(|partition| partition.totals.in_open_transactions == 0) {
+            return Ok(0);
+        }
+        let _stage = self.events.begin(Stage::Exporting);
+        let (mut sink, mut records) = (open_sink()?, 0);
+        for partition in &self.partitions {
+            records += Box::pin(save_open_transactions(partition, sink.as_mut())).await?;
+        }
+        sink.finish()?;
+        Ok(records)
+    }
+
     async fn export(mut self, mut sink: Box<dyn Sink>) -> Result<Exported> {
         let ends = Box::pin(self.source_ends()).await?;
         Box::pin(self.compare_logs(&ends.offsets, &[])).await?;
@@ -73,7 +153,9 @@ impl Backfill<'_> {
                 let is_at_destination = |batch: &BatchHeader| {
                     checkpoint.is_backfilled(batch) || spanning.has_committed(batch)
                 };
-                records += tail.save(|_, batch| !is_at_destination(batch), sink).await?;
+                records += tail
+                    .save(|_, batch| !is_at_destination(batch) && !is_padding(batch), sink)
+                    .await?;
             }
         }
         Ok(records)

@@ -5,8 +5,8 @@ use protocol::batch::{BatchHeader, RecordBatch};
 use crate::admin::transactions::OpenTransaction;
 use crate::mirrors::backfill::checkpoint::Checkpoint;
 use crate::mirrors::backfill::error::{Error, Result};
-use crate::mirrors::backfill::losses;
 use crate::mirrors::backfill::topics::partition::Partition;
+use crate::mirrors::backfill::{losses, padding};
 use crate::mirrors::export::lost::LostRecords;
 use crate::mirrors::export::sink::{Discard, Sink};
 use crate::mirrors::export::tail::Tail;
@@ -65,6 +65,10 @@ pub async fn scan_tail(
 ) -> Result<SourceScan> {
     let mut checkpoint = partition.checkpoint.clone();
     let source_end = tail.end();
+    // If the source has deleted unconfirmed writes, nothing shows that they arrived, and they are
+    // repeated. A staging log that has copied them would then have them twice.
+    checkpoint.is_staging_stale |=
+        !checkpoint.planned.is_empty() && tail.has_deleted(checkpoint.source_end);
     let mut records_found = 0;
     let mut newest_foreign_ms = None;
     let is_foreign = |_: &LostRecords, batch: &BatchHeader| {
@@ -73,6 +77,7 @@ pub async fn scan_tail(
             records_found += batch.next_offset().0 - batch.base_offset.0;
         }
         let is_foreign = !is_backfilled
+            && !(padding::is_padding(batch) && batch.base_offset.0 < checkpoint.origin)
             && !partition.spanning.has_committed(batch)
             && !hanging.iter().any(|transaction| transaction.includes(&partition.id, batch));
         if is_foreign {

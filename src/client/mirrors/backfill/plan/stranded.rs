@@ -42,7 +42,8 @@ impl SpanningTransactions {
         forwards_transactions: bool,
     ) -> Result<SpanningTransactions> {
         let divergence = partition.checkpoint.start;
-        let Some(stop_end) = partition.stop_end.filter(|end| *end > divergence) else {
+        let stop_end = partition.stop_end.filter(|_| partition.checkpoint.restored_from.is_none());
+        let Some(stop_end) = stop_end.filter(|end| *end > divergence) else {
             return Ok(SpanningTransactions { divergence, ..Self::default() });
         };
         let offsets = divergence..stop_end;

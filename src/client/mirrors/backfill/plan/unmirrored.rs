@@ -54,7 +54,7 @@ impl Backfill<'_> {
     /// Warns of the topics that are in no mirror, whether they have changed or not.
     pub(crate) async fn warn_of_unmirrored_topics(&mut self) -> Result<()> {
         let topics = self.unmirrored_topics().await?;
-        if !topics.is_empty() {
+        if !topics.is_empty() && !self.options.is_restore {
             let names = topics.into_iter().map(|topic| topic.name).collect();
             self.warnings.push(Warning::UnmirroredTopics(names));
         }
@@ -71,6 +71,10 @@ impl Backfill<'_> {
 
     /// Finds changed topics that would stay behind without the operator's consent.
     pub(crate) async fn staying_topics(&mut self) -> Result<Option<Blocker>> {
+        if self.options.is_restore {
+            // No application moves, so none leaves its output behind.
+            return Ok(None);
+        }
         let mut unmirrored = self.unmirrored_topics().await?;
         unmirrored.retain(|topic| !self.options.left_behind.contains(&topic.name));
         let changed = self.changed_since_stop(&unmirrored).await?;

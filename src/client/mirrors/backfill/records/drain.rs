@@ -105,6 +105,8 @@ impl Backfill<'_> {
         {
             return Err(Error::ClientCameBack);
         }
+        // This run has dropped the staging topics of earlier ones.
+        self.partitions.iter_mut().for_each(|it| it.checkpoint.is_staging_stale = false);
         self.enter(BackfillPhase::Finished).await
     }
 

@@ -33,6 +33,8 @@ impl Backfill<'_> {
     }
 
     async fn make_pass(&mut self) -> Result<bool> {
+        // The source may have lost the padding too.
+        Box::pin(self.pad()).await?;
         let ends = self.committed_ends().await?;
         self.check_logs_at_destination(|partition| {
             ends[&partition.id] < partition.checkpoint.next
@@ -62,6 +64,7 @@ impl Backfill<'_> {
 
     /// Counts what a pass would backfill now.
     pub(crate) async fn count_all(&mut self) -> Result<()> {
+        self.partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
         let ends = self.committed_ends().await?;
         let _stage = self.events.begin(Stage::Counting);
         let meter = &Meter::new(self.events, self.backlog(&ends), None);
@@ -112,7 +115,9 @@ impl Backfill<'_> {
     }
 
     async fn committed_ends(&self) -> Result<Offsets> {
-        log_offsets(&self.destination, &self.ids(), OffsetSpec::Latest(Isolation::Committed)).await
+        let stable = OffsetSpec::Latest(Isolation::Committed);
+        let ends = log_offsets(&self.destination, &self.ids(), stable).await?;
+        Ok(self.partitions.iter().map(|it| (it.id.clone(), it.copy_end(ends[&it.id]))).collect())
     }
 
     fn backlog(&self, ends: &Offsets) -> i64 {

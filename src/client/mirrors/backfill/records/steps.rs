@@ -4,6 +4,7 @@
 //! The steps are planned one at a time, because a log does not fit into memory. Within a chunk,
 //! each step assumes that the unconfirmed writes before it will land where they should.
 
+use super::estimate;
 use super::meter::Meter;
 use crate::mirrors::backfill::checkpoint::Unconfirmed;
 use crate::mirrors::backfill::error::Result;
@@ -141,7 +142,7 @@ impl Steps {
         Ok(WriteStep::SaveCheckpoint)
     }
 
-    /// Starts to pad the source's log up to the local end offset, so that an application that has
+    /// Starts to fill the source's log up to the local end offset, so that an application that has
     /// stored that offset reads the source's next record. If nothing was written after the
     /// failover, the failover's own control records get no fillers.
     fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<WriteStep<'static>> {
@@ -170,13 +171,14 @@ pub async fn has_records(partition: &Partition, end: i64) -> Result<bool> {
     if offsets.is_empty() {
         return Ok(false);
     }
-    Ok(partition.chunks(offsets).next().await?.is_some())
+    Ok(partition.chunks(offsets).next_record().await?.is_some())
 }
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.
 pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Result<()> {
     let slot = partition.topic.destination.read_slot();
     let mut steps = Steps::open(partition, end, &slot).await?;
+    let first = partition.checkpoint.next;
     while let Some(step) = steps.next(partition, Unconfirmed::NONE).await? {
         match step {
             WriteStep::SaveCheckpoint | WriteStep::Confirm => {}
@@ -184,7 +186,12 @@ pub async fn count(partition: &mut Partition, end: i64, meter: &Meter<'_>) -> Re
                 partition.checkpoint.source_end += count;
                 partition.totals.fillers += count;
             }
-            WriteStep::Write(batch) => partition.advance_past(BatchSize::of(batch)?, meter)?,
+            WriteStep::Write(batch) => {
+                partition.advance_past(BatchSize::of(batch)?, meter)?;
+                if estimate::has_enough(partition, first, end) {
+                    return estimate::extrapolate(partition, first, end, meter);
+                }
+            }
             WriteStep::SkipTo(offset) => partition.skip_to(offset, meter),
         }
     }

@@ -23,7 +23,7 @@ const BATCHES_MAX: usize = 5;
 /// arrive after another run has taken over.
 const BYTES_MAX: usize = 256 << 10;
 /// Leaves time for a quota's delay, and for other partitions' batches on a slow link.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A request whose response has not been checked yet.
 #[derive(Clone, Copy)]

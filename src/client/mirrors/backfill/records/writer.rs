@@ -18,7 +18,7 @@ use crate::mirrors::backfill::topics::partition::Partition;
 use crate::topic::ReadSlot;
 
 /// Lets a request whose response was lost arrive before the log is read.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes one partition's records and fillers to the source.
 pub struct Writer<'a> {

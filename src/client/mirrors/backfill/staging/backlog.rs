@@ -13,6 +13,9 @@ use crate::mirrors::staging::StagedLog;
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// The same limit for replicas beyond the topic's minimum. The run then goes on without them.
 pub const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
+/// A replica reports no size until it has taken its first records from the live log. That counts
+/// as progress for this long, because the replica may also be stuck.
+const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the staging logs lacked when they were last described.
 #[derive(Default)]
@@ -24,6 +27,7 @@ pub struct Backlog {
     pub offsets_left: i64,
     /// The size of the replicas that are awaited. It also grows within a long transaction.
     bytes: u64,
+    seeding_replicas: usize,
     progressed_at: Option<Instant>,
 }
 
@@ -46,18 +50,20 @@ impl Backlog {
         // A complete leader grows with the source's traffic, which must not hide a stuck follower.
         let leaders = logs.iter().filter(|(id, log)| lag(id, log) > 0).map(|(_, log)| log.bytes);
         let bytes: u64 = logs.values().map(|log| log.replica_bytes).chain(leaders).sum();
-        // A replica reports no size until it has taken its first records from the live log.
+        let seeding_replicas: usize = logs.values().map(|log| log.seeding_replicas).sum();
         let is_unchanged = (offsets_left, bytes) == (self.offsets_left, self.bytes)
-            && logs.values().all(|log| log.seeding_replicas == 0);
+            && seeding_replicas == self.seeding_replicas;
         let since = self.progressed_at.filter(|_| is_unchanged).unwrap_or(now);
         *self = Backlog {
             awaited: logs,
             allows_swap,
             offsets_left,
             bytes,
+            seeding_replicas,
             progressed_at: Some(since),
         };
-        now - since
+        let allowance = if seeding_replicas > 0 { SEED_TIMEOUT } else { Duration::ZERO };
+        (now - since).saturating_sub(allowance)
     }
 }
 
@@ -66,6 +72,22 @@ mod tests {
     use protocol::messages::describe_staged_topics_response::DescribedLog;
 
     use super::*;
+
+    #[test]
+    fn seed_that_never_opens_counts_as_a_stall() {
+        let (id, began) = (TopicPartition::new("orders", 0), Instant::now());
+        let mut backlog = Backlog::default();
+        let idle_times =
+            [Duration::ZERO, SEED_TIMEOUT, SEED_TIMEOUT + STALL_TIMEOUT].map(|time| {
+                let log = StagedLog { seeding_replicas: 1, ..DescribedLog::default().into() };
+                backlog.update(
+                    [(id.clone(), log)].into(),
+                    &[(id.clone(), 10)].into(),
+                    began + time,
+                )
+            });
+        assert_eq!(idle_times, [Duration::ZERO, Duration::ZERO, STALL_TIMEOUT]);
+    }
 
     #[test]
     fn follower_that_seeds_or_copies_counts_as_progress_after_its_leader_is_complete() {

@@ -14,6 +14,7 @@ use crate::mirrors::backfill::checkpoint::{Checkpoint, Fillers, ProducerIds};
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::groups::translate::Lookups;
 use crate::mirrors::backfill::plan::outcomes::Disagreement;
+use crate::mirrors::backfill::plan::restoration::RestorationObstacle;
 use crate::mirrors::backfill::plan::retried::RetrySearch;
 use crate::mirrors::backfill::plan::stranded::SpanningTransactions;
 use crate::mirrors::backfill::records::meter::Meter;
@@ -27,6 +28,12 @@ pub struct Totals {
     /// The size of the records' keys, values and headers.
     pub bytes: usize,
     pub fillers: i64,
+    /// The empty records that are written and deleted in front of a restored log.
+    pub padding: i64,
+    /// Whether a dry run has read only the first records, and has extrapolated from them.
+    pub is_estimate: bool,
+    /// The records of a frozen copy that are not restored, because their transactions are open.
+    pub in_open_transactions: u64,
     /// Records that only the source has.
     pub only_at_source: u64,
     /// Whether the timestamp of any such record is later than the failover.
@@ -38,10 +45,16 @@ pub struct Totals {
     pub lost_at_source: i64,
 }
 
-/// A stopped partition on both clusters.
+/// A stopped or frozen partition on both clusters.
 pub struct Partition {
     pub id: TopicPartition,
     pub topic: Rc<TopicPair>,
+    /// Whether it is a copy that was never stopped. The source has stayed in use then.
+    pub is_frozen: bool,
+    /// Whether the log lacks records that the source deleted before they were mirrored.
+    has_gaps: bool,
+    /// What the last plan has found in the way of restoring lost records.
+    pub obstacle: Option<RestorationObstacle>,
     /// The leader epoch of the last mirrored batch, if there is one.
     pub last_mirrored_epoch: Option<i32>,
     /// The offset after the last mirrored batch.
@@ -73,9 +86,13 @@ impl Partition {
     pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> Partition {
         // The log may have lost its end since the failover.
         let log_end = row.destination.end_offset.unwrap_or(i64::MAX);
+        let is_frozen = !row.has_left_source();
         Partition {
             id: TopicPartition::new(&row.topic, row.partition),
             topic,
+            is_frozen,
+            has_gaps: row.destination.gaps.is_some(),
+            obstacle: None,
             last_mirrored_epoch: row.stop.last_mirror_epoch,
             mirrored_end: row.stop.mirrored_end(),
             stop_end: row.stop.failover.log_end_offset.map(|end| end.min(log_end)),
@@ -87,7 +104,7 @@ impl Partition {
             disagreements: Vec::new(),
             checkpoint: Checkpoint::default(),
             version: 0,
-            phase: BackfillPhase::Writable,
+            phase: if is_frozen { BackfillPhase::ReadOnly } else { BackfillPhase::Writable },
             saved_at: Instant::now(),
             saved_plan: VecDeque::new(),
             totals: Totals::default(),
@@ -119,6 +136,12 @@ impl Partition {
         self.checkpoint.start < self.mirrored_end
     }
 
+    /// Whether groups have to read the records that only the source has. Without a failover, those
+    /// are ordinary records that were not copied yet.
+    pub fn has_newer_records_at_source(&self) -> bool {
+        self.is_frozen && self.checkpoint.exported_end > 0
+    }
+
     pub fn records_to_export(&self) -> u64 {
         self.totals.only_at_source
     }
@@ -128,6 +151,11 @@ impl Partition {
         Chunks::new(&self.topic.destination, self.index(), offsets)
             .with_stranded(self.checkpoint.start, &self.stranded)
             .without(&self.checkpoint.retried)
+    }
+
+    /// The offset up to which a pass copies. The open transactions of a frozen copy never end.
+    pub fn copy_end(&self, stable_end: i64) -> i64 {
+        if self.is_frozen { self.mirrored_end } else { stable_end }
     }
 
     /// The number of offsets below `end` that have not been backfilled.
@@ -148,8 +176,11 @@ impl Partition {
     }
 
     pub fn fillers(&self) -> Fillers {
+        let Checkpoint { expired, restored_from, origin, .. } = self.checkpoint;
+        let may_have_large_gaps =
+            expired > 0 || restored_from.is_some_and(|first| self.has_gaps || origin < first);
         match self.topic.fillers {
-            Fillers::Always if self.checkpoint.expired > 0 => Fillers::Limited,
+            Fillers::Always if may_have_large_gaps => Fillers::Limited,
             fillers @ (Fillers::Always | Fillers::Limited | Fillers::Never(_)) => fillers,
         }
     }

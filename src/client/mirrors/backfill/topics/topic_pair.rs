@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::admin::configs::Setting;
 use crate::mirrors::backfill::checkpoint::Fillers;
+use crate::mirrors::backfill::checkpoint::restoration::SourceIdentity;
 use crate::mirrors::backfill::error::{Error, Result};
 use crate::mirrors::backfill::records::LocalRecord;
 use crate::topic::Topic;
@@ -24,6 +25,10 @@ const COMPARED_KEYS: [&str; 4] =
 pub struct TopicPair {
     pub destination: Topic,
     pub source: Topic,
+    pub source_identity: SourceIdentity,
+    /// Whether the source's topic is missing, or is not the one that was mirrored. That stays so
+    /// until the swap.
+    pub is_lost: bool,
     /// Whether this cluster compacts it.
     pub is_compacted: bool,
     /// Whether the source replaces the records' timestamps.
@@ -52,14 +57,29 @@ pub struct Side {
 }
 
 impl TopicPair {
-    pub fn new(destination: Side, source: Side, now: TimestampMs) -> TopicPair {
+    pub fn new(
+        destination: Side,
+        mut source: Side,
+        cluster_id: String,
+        is_lost: bool,
+        now: TimestampMs,
+    ) -> TopicPair {
+        let mut batch_bytes_max = source.batch_bytes_max();
+        if is_lost {
+            // An earlier run may have lifted the limit that the topic will have in the end.
+            batch_bytes_max = batch_bytes_max.min(destination.batch_bytes_max());
+            // The settings that could refuse or change records are relaxed before the copy.
+            source.settings.retain(|key, _| key == "delete.retention.ms");
+        }
         let age_max = source.value("message.timestamp.before.max.ms").parse().unwrap_or(i64::MAX);
         let lead_max = source.value("message.timestamp.after.max.ms").parse().unwrap_or(i64::MAX);
-        let differs = |key: &&str| destination.value(key) != source.value(key);
+        let differs = |key: &&str| !is_lost && destination.value(key) != source.value(key);
         TopicPair {
+            source_identity: SourceIdentity { cluster_id, topic_id: source.topic.id() },
+            is_lost,
             is_compacted: destination.is_compacted(),
             has_append_time: source.value("message.timestamp.type") == "LogAppendTime",
-            batch_bytes_max: source.batch_bytes_max(),
+            batch_bytes_max,
             fillers: if destination.is_compacted() { Fillers::Limited } else { Fillers::Always },
             different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
             timestamp_min: now.0.saturating_sub(age_max),
@@ -116,9 +136,19 @@ impl TopicPair {
         now_ms.saturating_sub(time_ms) < self.tombstone_retention_ms
     }
 
+    /// Whether the source has no topic of this name. Only a dry run can do without one.
+    pub fn is_missing(&self) -> bool {
+        self.partitions_at_source() == 0
+    }
+
+    /// A compacted topic refuses records without a key, and may refuse to delete records.
+    pub fn accepts_padding(&self) -> bool {
+        !self.requires_keys
+    }
+
     /// Whether partitions were added here.
     pub fn has_grown(&self) -> bool {
-        self.destination_partitions() > self.partitions_at_source()
+        !self.is_missing() && self.destination_partitions() > self.partitions_at_source()
     }
 
     /// The number of partitions here when the topic was opened.

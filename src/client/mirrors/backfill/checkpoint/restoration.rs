@@ -1,0 +1,89 @@
+//! The checkpoint of a log that has nothing in common with the source's. No I/O.
+//!
+//! Such logs diverge at offset 0. Once the padding is deleted, the source looks like one that has
+//! written and deleted records of its own, so all other rules apply unchanged.
+
+use protocol::ids::TopicId;
+use serde::{Deserialize, Serialize};
+
+use super::Checkpoint;
+use super::rewind::Fingerprint;
+
+/// Tells a topic of the source from an earlier or later one with the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceIdentity {
+    pub cluster_id: String,
+    pub topic_id: TopicId,
+}
+
+impl SourceIdentity {
+    /// Sources before Kafka 2.8 have no topic ids, and get them in an upgrade.
+    pub fn may_be(&self, other: &SourceIdentity) -> bool {
+        let lacks_id = self.topic_id.is_zero() || other.topic_id.is_zero();
+        self.cluster_id == other.cluster_id && (lacks_id || self.topic_id == other.topic_id)
+    }
+}
+
+impl Checkpoint {
+    /// Begins with the record at `log_start`. Older ones count as expired only if they were
+    /// written here, at or above `mirrored_end`, so that the source never had them.
+    pub fn restore_from(&mut self, log_start: i64, mirrored_end: i64) {
+        debug_assert!(self.start == 0 && self.records == 0, "nothing was backfilled");
+        self.restored_from = Some(log_start);
+        self.next = log_start;
+        self.expired = (log_start - mirrored_end).max(0);
+    }
+
+    /// Whether it restores a whole log, and nothing but padding can have been sent so far.
+    pub fn has_sent_only_padding(&self) -> bool {
+        self.restored_from.is_some()
+            && self.records == 0
+            && self.source_end == self.origin
+            && !self.may_be_writing()
+    }
+
+    /// Notes that the source's log is empty, and begins where the pending padding was to end.
+    pub fn finish_padding(&mut self) {
+        let Some(end) = self.pending_padding.take() else { return };
+        (self.origin, self.after_last, self.source_end) = (end, end, end);
+        self.last_seen = Fingerprint::new(end, None);
+        self.baseline = Some(self.last_seen);
+        self.is_staging_stale = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Fillers;
+    use super::super::rewind::IntactRecords;
+    use super::*;
+
+    const BILLION: i64 = 1_000_000_000;
+
+    fn with_two_records() -> Checkpoint {
+        let mut checkpoint =
+            Checkpoint { pending_padding: Some(BILLION), ..Checkpoint::new(0, 0) };
+        checkpoint.restore_from(BILLION, BILLION + 2);
+        checkpoint.finish_padding();
+        assert!(checkpoint.has_sent_only_padding() && checkpoint.has_equal_offsets());
+        checkpoint.plan([BILLION, BILLION + 1]);
+        checkpoint.advance(2, BILLION, BILLION + 2);
+        checkpoint
+    }
+
+    #[test]
+    fn padded_log_keeps_its_positions_and_its_allowance_of_fillers() {
+        let mut checkpoint = with_two_records();
+        let translated = [7, BILLION + 1, BILLION + 2].map(|at| checkpoint.translate(at));
+        assert_eq!(translated, [BILLION, BILLION + 1, BILLION + 2].map(Some));
+        assert_eq!(checkpoint.fillers_before(BILLION + 5, Fillers::Limited), 3);
+    }
+
+    #[test]
+    fn loss_of_all_restored_records_rewinds_to_the_end_of_the_padding() {
+        let mut checkpoint = with_two_records();
+        checkpoint.rewind_records(IntactRecords { count: 0, source_end: BILLION }, 0);
+        checkpoint.rewind_source_end();
+        assert_eq!((checkpoint.next, checkpoint.source_end), (BILLION, BILLION));
+    }
+}

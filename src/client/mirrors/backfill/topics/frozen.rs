@@ -1,0 +1,66 @@
+//! Reads from a frozen copy what a stop would have recorded about it. Unlike a stop, a freeze ends
+//! no transaction, so committed records can lie behind open ones.
+
+use std::ops::Range;
+
+use protocol::batch::RecordBatch;
+
+use crate::mirrors::backfill::concurrency::concurrently;
+use crate::mirrors::backfill::error::Result;
+use crate::mirrors::export::lost::LostRecords;
+use crate::mirrors::rows::{Failover, LastStop, PartitionRow};
+use crate::topic::{Isolation, Topic, UnstableTail};
+
+/// Gives each of the topic's rows that is not stopped a stop at the end of its log, and makes all
+/// committed records below that end readable.
+pub async fn describe(topic: &mut Topic, rows: &mut [PartitionRow]) -> Result<()> {
+    let opened = &*topic;
+    let frozen = rows.iter_mut().filter(|row| !row.has_left_source());
+    let tails = concurrently(frozen.map(|row| describe_partition(opened, row))).await?;
+    topic.set_unstable_tails(tails.into_iter().flatten().collect());
+    Ok(())
+}
+
+async fn describe_partition(
+    topic: &Topic,
+    row: &mut PartitionRow,
+) -> Result<Option<(i32, UnstableTail)>> {
+    let index = row.partition;
+    let (start, stable_end, end) = tokio::try_join!(
+        Box::pin(topic.start(index)),
+        Box::pin(topic.end(index, Isolation::Committed)),
+        Box::pin(topic.end(index, Isolation::Uncommitted))
+    )?;
+    let last = topic.first_batch(index, start.max(end - 1)..end).await?;
+    row.stop = LastStop {
+        last_mirrored_offset: (end > 0).then_some(end - 1),
+        // Without an epoch, only the records are compared.
+        last_mirror_epoch: Some(last.map_or(-1, |batch| batch.header.leader_epoch.0)),
+        aborted_producers: Vec::new(),
+        failover: Failover {
+            time_ms: None,
+            log_start_offset: Some(start),
+            log_end_offset: Some(end),
+        },
+    };
+    if stable_end >= end {
+        return Ok(None);
+    }
+    Ok(Some((index, Box::pin(read_tail(topic, index, stable_end..end)).await?)))
+}
+
+async fn read_tail(topic: &Topic, index: i32, offsets: Range<i64>) -> Result<UnstableTail> {
+    let mut tail = UnstableTail { start: offsets.start, ..UnstableTail::default() };
+    let mut transactional = Vec::new();
+    let collect = |&RecordBatch { header, .. }: &RecordBatch| {
+        if header.is_transactional() && !header.is_control() {
+            transactional.push(header);
+        }
+    };
+    let markers = LostRecords::find(topic, index, offsets, collect).await?;
+    for batch in transactional.iter().filter(|batch| !markers.is_committed(batch)) {
+        let hidden = if markers.is_open(batch) { &mut tail.open } else { &mut tail.aborted };
+        hidden.insert(batch.base_offset.0);
+    }
+    Ok(tail)
+}
