@@ -6,7 +6,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use tools::cluster::block_on;
 use tools::standby::machine::LocalMachine;
-use tools::standby::{arming, create, failback, failover, status, switchover};
+use tools::standby::{
+    arming, create, drop, failback, failover, remove, restore, status, switchover,
+};
 
 use crate::drill;
 
@@ -54,10 +56,13 @@ enum Command {
     Failover(failover::Arguments),
     Switchover(switchover::Arguments),
     Failback(failback::Arguments),
+    Restore(restore::Arguments),
+    Drop(drop::Arguments),
     /// Suspend automatic failover while you do maintenance on Kafka
     Disarm(arming::Arguments),
     /// Allow automatic failover again
     Arm(arming::Arguments),
+    Remove(remove::Arguments),
 }
 
 /// Runs the subcommand.
@@ -70,8 +75,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Failover(arguments) => finish(failover::run(machine, arguments)),
         Command::Switchover(arguments) => finish(switchover::run(machine, arguments)),
         Command::Failback(arguments) => finish(failback::run(machine, arguments)),
+        Command::Restore(arguments) => finish(restore::run(machine, arguments)),
+        Command::Drop(arguments) => finish(drop::run(machine, arguments)),
         Command::Disarm(arguments) => finish(arming::disarm(machine, arguments)),
         Command::Arm(arguments) => finish(arming::arm(machine, arguments)),
+        Command::Remove(arguments) => finish(remove::run(machine, arguments)),
     }
 }
 

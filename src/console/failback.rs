@@ -1,4 +1,4 @@
-//! How far a failback has come. `heliograph standby failback` runs on the operator's machine, and
+//! How far a failback or a restore has come. The command runs on the operator's machine, and
 //! stores its checkpoints in this cluster's metadata.
 
 use std::ops::Range;
@@ -25,6 +25,21 @@ pub struct FailbackProgress {
 impl FailbackProgress {
     /// Returns `None` unless a failback of these partitions has begun.
     pub fn of(rows: &[PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
+        FailbackProgress::of_rows(
+            &Vec::from_iter(rows.iter().filter(|row| !row.is_frozen())),
+            image,
+        )
+    }
+
+    /// Returns `None` unless some of these partitions are being restored without a failover.
+    pub fn of_restore(rows: &[PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
+        FailbackProgress::of_rows(
+            &Vec::from_iter(rows.iter().filter(|row| row.is_frozen())),
+            image,
+        )
+    }
+
+    fn of_rows(rows: &[&PartitionRow], image: &MetadataImage) -> Option<FailbackProgress> {
         let phase = overall_phase(rows)?;
         let mut offsets_copied: i64 = 0;
         let mut offsets_left = Some(0_i64);
@@ -41,13 +56,13 @@ impl FailbackProgress {
 }
 
 /// Partitions in different phases count as read-only. Topics that are left behind do not count.
-fn overall_phase(rows: &[PartitionRow]) -> Option<BackfillPhase> {
+fn overall_phase(rows: &[&PartitionRow]) -> Option<BackfillPhase> {
     let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.backfill);
     phases.reduce(|one, other| if one == other { one } else { BackfillPhase::ReadOnly })
 }
 
 fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {
     let topic = image.topics.by_name(&row.topic).filter(|_| row.backfill.is_some())?;
-    let stop = topic.partitions.get(&PartitionIndex(row.partition))?.stop.last()?;
-    backfilled_offsets(&stop.backfill.as_ref()?.checkpoint)
+    let backfill = topic.partitions.get(&PartitionIndex(row.partition))?.backfill()?;
+    backfilled_offsets(&backfill.checkpoint)
 }

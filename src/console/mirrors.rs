@@ -57,6 +57,8 @@ struct ListedMirror {
     switchover: Option<SwitchoverProgress>,
     /// Null unless a failback has begun.
     failback: Option<FailbackProgress>,
+    /// Null unless a restore has begun.
+    restore: Option<FailbackProgress>,
     /// With the stopped ones.
     topics: usize,
     partitions: usize,
@@ -288,7 +290,7 @@ fn summary(
         *states.entry(row.state.to_string()).or_default() += 1;
     }
     let active: Vec<&PartitionRow> =
-        description.rows.iter().filter(|row| !row.has_left_source()).collect();
+        description.rows.iter().filter(|row| row.is_running()).collect();
     let lags: Vec<i64> = active.iter().filter_map(|row| row.lag).collect();
     let syncs =
         description.mirrors.values().flat_map(|status| &status.syncs).map(|sync| ListedSync {
@@ -313,6 +315,7 @@ fn summary(
         ),
         switchover: switchovers.progress(&listed.mirror),
         failback: FailbackProgress::of(&description.rows, image),
+        restore: FailbackProgress::of_restore(&description.rows, image),
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,

@@ -5,8 +5,11 @@
 
 pub mod arming;
 pub mod create;
+pub mod drop;
 pub mod failback;
 pub mod failover;
+pub mod remove;
+pub mod restore;
 pub mod status;
 pub mod switchover;
 

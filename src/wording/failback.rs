@@ -1,6 +1,7 @@
 //! What `standby failback` says: its plan, its results, and why it does not go on.
 
 pub mod errors;
+pub mod losses;
 pub mod plan;
 
 use client::mirrors::backfill::{Activity, Discards, Obstacle, Report};

@@ -41,7 +41,11 @@ impl MetadataImage {
         };
         let found = self.acls.matching(&filter, &mut 0);
         let (error_code, error_message) = status(&found);
-        let found = found.unwrap_or_default();
+        let mut found = found.unwrap_or_default();
+        if let Some(mirror) = &request.copied_by_mirror {
+            let copies = BTreeSet::from_iter(self.acls.copied_by(mirror));
+            found.retain(|acl| copies.contains(acl));
+        }
         let patterns = found.chunk_by(|a, b| {
             (a.resource_type, a.pattern_type, &a.name)
                 == (b.resource_type, b.pattern_type, &b.name)

@@ -37,14 +37,20 @@ impl QuotasImage {
                 .into_iter()
                 .all(|(entity_type, name)| matches(request, entity_type, name))
         });
+        let is_requested = |entity: &QuotaEntity, key| {
+            request.copied_by_mirror.as_deref().is_none_or(|mirror| {
+                self.copiers.get(&(entity.clone(), key)).is_some_and(|copier| **copier == *mirror)
+            })
+        };
         let entries = matching.map(|(entity, values)| EntryData {
             entity: parts(entity).into_iter().filter_map(entity_data).collect(),
             values: values
                 .iter()
+                .filter(|(key, _)| is_requested(entity, **key))
                 .map(|(key, value)| ValueData { key: key.name().to_owned(), value: value.0 })
                 .collect(),
         });
-        entries.collect()
+        entries.filter(|entry| !entry.values.is_empty()).collect()
     }
 }
 

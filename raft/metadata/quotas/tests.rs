@@ -109,7 +109,8 @@ fn filters_select_by_name_default_or_type() {
             match_type: name.as_ref().map_or(1, |name| if name == "*" { 2 } else { 0 }),
             r#match: name.filter(|name| name != "*"),
         });
-        let request = DescribeClientQuotasRequest { components: components.collect(), strict };
+        let components = components.collect();
+        let request = DescribeClientQuotasRequest { components, strict, copied_by_mirror: None };
         let response = image.quotas.describe(&request);
         let entries = response.entries.ok_or(response.error_code)?;
         Ok(entries.iter().rev().map(|entry| entry.values[0].value.to_string()).collect::<String>())

@@ -1,14 +1,21 @@
-//! Lists a cluster's ACLs.
+//! Lists and creates a cluster's ACLs.
 
 use std::collections::BTreeSet;
 
-use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use protocol::messages::create_acls_request::AclCreation;
+use protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
+};
 
 use super::Admin;
 use crate::{Result, check_code};
 
 /// In a filter, matches every type, operation or permission.
 pub const ANY: i8 = 1;
+/// The permission of an ACL that denies.
+pub const DENY: i8 = 2;
+/// Well below the number of ACLs that Kafka creates in one request.
+const CREATIONS_MAX: usize = 2_000;
 
 /// One ACL. It holds the numbers of the protocol, so that those of a newer broker are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +40,42 @@ impl Admin {
         name: Option<String>,
         pattern_type: i8,
     ) -> Result<BTreeSet<Acl>> {
+        self.describe_acls(resource_type, name, pattern_type, None).await
+    }
+
+    /// The ACLs that a mirror of this Heliograph cluster has copied from its source.
+    pub async fn copied_acls(&self, mirror: &str) -> Result<BTreeSet<Acl>> {
+        self.describe_acls(ANY, None, ANY, Some(mirror.to_owned())).await
+    }
+
+    /// Creates the ACLs that do not exist yet. Those before a failure may have been created.
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
+        for part in acls.chunks(CREATIONS_MAX) {
+            let creations = part.iter().cloned().map(|acl| AclCreation {
+                resource_type: acl.resource_type,
+                resource_name: acl.name,
+                resource_pattern_type: acl.pattern_type,
+                principal: acl.principal,
+                host: acl.host,
+                operation: acl.operation,
+                permission_type: acl.permission,
+            });
+            let request = CreateAclsRequest { creations: creations.collect() };
+            let response: CreateAclsResponse = self.send(request).await?;
+            for result in response.results {
+                check_code(result.error_code, result.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn describe_acls(
+        &self,
+        resource_type: i8,
+        name: Option<String>,
+        pattern_type: i8,
+        copied_by_mirror: Option<String>,
+    ) -> Result<BTreeSet<Acl>> {
         let request = DescribeAclsRequest {
             resource_type_filter: resource_type,
             resource_name_filter: name,
@@ -41,6 +84,7 @@ impl Admin {
             host_filter: None,
             operation: ANY,
             permission_type: ANY,
+            copied_by_mirror,
         };
         let response: DescribeAclsResponse = self.send(request).await?;
         check_code(response.error_code, response.error_message.as_deref())?;

@@ -77,9 +77,24 @@ impl Admin {
         &self,
         names: &[String],
     ) -> Result<BTreeMap<String, BTreeMap<String, Setting>>> {
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        self.topic_settings_at(None, names).await
+    }
+
+    /// The same as a particular broker knows them, without retries.
+    pub async fn topic_settings_at(
+        &self,
+        broker: Option<i32>,
+        names: &[String],
+    ) -> Result<BTreeMap<String, BTreeMap<String, Setting>>> {
         let resources: Vec<Resource> = names.iter().map(Resource::topic).collect();
         let request = describe_request(&resources, None);
-        let response: DescribeConfigsResponse = self.send(request).await?;
+        let response: DescribeConfigsResponse = match broker {
+            Some(broker) => self.call(broker, request).await?,
+            None => self.send(request).await?,
+        };
         let mut topics = BTreeMap::new();
         for result in response.results.into_iter().filter(|it| !is_missing(it.error_code)) {
             check(&result.resource_name, result.error_code, result.error_message.as_deref())?;

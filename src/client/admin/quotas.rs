@@ -1,12 +1,19 @@
-//! Lists a cluster's quotas.
+//! Lists and sets a cluster's quotas.
 
 use std::collections::BTreeMap;
 
+use protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use protocol::messages::describe_client_quotas_request::ComponentData;
-use protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+};
 
 use super::Admin;
 use crate::{Result, check_code};
+
+/// Well below the number of entities that Kafka changes in one request.
+const ENTITIES_MAX: usize = 1_000;
 
 /// Whom quotas apply to: a name for each type, such as `user`. `None` stands for the default.
 pub type Entity = BTreeMap<String, Option<String>>;
@@ -23,7 +30,44 @@ impl Admin {
         &self,
         components: Vec<ComponentData>,
     ) -> Result<BTreeMap<Entity, Quotas>> {
-        let request = DescribeClientQuotasRequest { strict: !components.is_empty(), components };
+        let strict = !components.is_empty();
+        let request = DescribeClientQuotasRequest { components, strict, copied_by_mirror: None };
+        self.describe_quotas(request).await
+    }
+
+    /// The quotas that a mirror of this Heliograph cluster has copied from its source.
+    pub async fn copied_quotas(&self, mirror: &str) -> Result<BTreeMap<Entity, Quotas>> {
+        let copied_by_mirror = Some(mirror.to_owned());
+        let request = DescribeClientQuotasRequest { copied_by_mirror, ..Default::default() };
+        self.describe_quotas(request).await
+    }
+
+    /// Sets these quotas, and leaves all others alone.
+    pub async fn set_quotas(
+        &self,
+        quotas: &BTreeMap<Entity, Quotas>,
+        validate_only: bool,
+    ) -> Result<()> {
+        let part = |(entity_type, entity_name)| EntityData { entity_type, entity_name };
+        let operation = |(key, value)| OpData { key, value, remove: false };
+        let entries = quotas.clone().into_iter().map(|(entity, quotas)| EntryData {
+            entity: entity.into_iter().map(part).collect(),
+            ops: quotas.into_iter().map(operation).collect(),
+        });
+        for entries in Vec::from_iter(entries).chunks(ENTITIES_MAX) {
+            let request = AlterClientQuotasRequest { entries: entries.to_vec(), validate_only };
+            let response: AlterClientQuotasResponse = self.send(request).await?;
+            for result in response.entries {
+                check_code(result.error_code, result.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn describe_quotas(
+        &self,
+        request: DescribeClientQuotasRequest,
+    ) -> Result<BTreeMap<Entity, Quotas>> {
         let response: DescribeClientQuotasResponse = self.send(request).await?;
         check_code(response.error_code, response.error_message.as_deref())?;
         let entries = response.entries.into_iter().flatten().map(|entry| {

@@ -23,6 +23,7 @@ const CHANGE_TIMEOUT_MS: i32 = 30_000;
 /// Operations, as bits in a set of authorized ones (KIP-430).
 pub const WRITE: i32 = 1 << 4;
 pub const ALTER: i32 = 1 << 7;
+pub const ALTER_CONFIGS: i32 = 1 << 11;
 
 /// A topic as a broker's metadata shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,37 +1,47 @@
 //! The failback: takes the standby's new records and its groups to the source, and makes the
-//! standby mirror the source again.
+//! standby mirror the source again. Topics that the source has lost are copied from their first
+//! record. A restore takes the same phases for topics that have not failed over, whose copies are
+//! frozen meanwhile.
 //!
 //! [`run`] is the only way in. It takes the phases in the order of the table in [`phase`], and
 //! makes every safety check. The caller is an [`Operator`], which answers questions and shows
 //! events. A run keeps no state outside the clusters, so it may be dropped at any point, and a run
 //! on any machine continues its work.
 
+pub mod access;
 pub mod blocker;
 pub mod changes;
+pub mod conflicts;
+pub mod creation;
 pub mod error;
 pub mod new_topics;
 pub mod operator;
 pub mod options;
 pub mod phase;
+pub mod rebinding;
 pub mod scope;
 
 mod backfilling;
 mod binding;
 mod compaction;
+mod losses;
 mod planning;
 mod resuming;
 mod swapping;
 
 use std::cell::Cell;
 
-use self::error::{Error, Failure};
-use self::new_topics::Creation;
+use self::access::Access;
+use self::blocker::Blocker;
+use self::creation::Creation;
+use self::error::Error;
 use self::operator::{Event, Operator};
 use self::options::Options;
 use self::phase::{Goal, Phase, PhaseOutcome};
+use self::rebinding::Rebinding;
 use self::scope::{BackfillState, Scope};
 use crate::admin::Admin;
-use crate::mirrors::admin::{MirrorAdmin, TopicPreview};
+use crate::mirrors::admin::MirrorAdmin;
 use crate::mirrors::backfill::{self, Backfill, Report};
 
 /// How a run has ended without an error.
@@ -52,6 +62,15 @@ pub struct Plan {
     /// What would be copied, apart from the new topics.
     pub preview: Report,
     pub creation: Creation,
+    /// The topics of the mirror that are copied from their first record.
+    pub lost_topics: Vec<String>,
+    pub rebinding: Option<Rebinding>,
+    /// Only if the source has lost data.
+    pub access: Option<Access>,
+    /// The bytes that the staging logs of lost topics need on the fullest broker of the standby.
+    pub space_needed: Option<u64>,
+    /// The refusals that the operator may overrule, each with an answer of its own.
+    pub questions: Vec<Blocker>,
     /// Whether applications have written to the source since the failover.
     pub is_source_in_use: bool,
     /// The groups that will be moved, and still have members at the source.
@@ -68,6 +87,8 @@ struct Failback<'a, O> {
     /// The standby as the run found it.
     scope: &'a Scope,
     backfill_options: &'a backfill::Options,
+    /// These replace `backfill_options` if the operator lets lost records follow newer ones.
+    forced_options: &'a backfill::Options,
     on_progress: &'a dyn Fn(backfill::Event<'_>),
     /// Set by Planning, if there is anything to copy.
     plan: Option<Plan>,
@@ -89,9 +110,16 @@ pub async fn run<O: Operator>(
     options: &Options,
     operator: &O,
 ) -> Result<Ending, Error<O::Error>> {
-    let scope = &Box::pin(Scope::find(admin, options)).await?;
+    let scope = &if options.is_restore {
+        let source = Box::pin(connect_to_source(operator)).await?;
+        Box::pin(rebinding::check_identity::<O::Error>(admin, &source, options)).await?;
+        Box::pin(Scope::find_losses(admin, &source, options)).await?
+    } else {
+        Box::pin(Scope::find(admin, options)).await?
+    };
     operator.show(Event::Found(scope));
     let backfill_options = &scope.backfill_options(options);
+    let forced_options = &backfill::Options { is_forced: true, ..backfill_options.clone() };
     let on_progress = &|event: backfill::Event<'_>| operator.show(Event::BackfillProgress(event));
     // An earlier run's staging topics must last until this one has taken them over.
     let continues = options.goal == Goal::Mirroring && scope.backfill != BackfillState::NotBegun;
@@ -102,6 +130,7 @@ pub async fn run<O: Operator>(
         operator,
         scope,
         backfill_options,
+        forced_options,
         on_progress,
         plan: None,
         backfill: None,
@@ -113,6 +142,13 @@ pub async fn run<O: Operator>(
         ending = Box::pin(failback.take_phases()) => ending,
         never = Box::pin(swapping::renew_lease(admin, &options.mirror, lease)) => match never {},
     }
+}
+
+/// A source that is still starting lists no topics, and must not seem to have lost them.
+async fn connect_to_source<O: Operator>(operator: &O) -> Result<Admin, Error<O::Error>> {
+    let source = operator.connect_to_source().await.map_err(Error::Operator)?;
+    let is_ready = source.wait_for_brokers().await.map_err(backfill::Error::SourceUnreachable)?;
+    if is_ready { Ok(source) } else { Err(backfill::Error::SourceNotReady.into()) }
 }
 
 /// The result of the work of one phase.
@@ -150,14 +186,5 @@ impl<O: Operator> Failback<'_, O> {
 
     fn confirmed_plan(&self) -> &Plan {
         self.plan.as_ref().expect("only a confirmed plan leads to Binding and Exporting")
-    }
-
-    /// Previews the start of mirroring. Fails if that start would, so that no application is
-    /// stopped in vain.
-    async fn preview_start(&self, scope: &Scope) -> Result<Vec<TopicPreview>, Failure> {
-        let previews = self.admin.preview_start(&scope.start_request()).await;
-        let previews = previews.map_err(Failure::of_preview)?;
-        let failed = scope.unstartable_topics(&previews);
-        if failed.is_empty() { Ok(previews) } else { Err(Failure::CannotMirror(failed)) }
     }
 }

@@ -72,6 +72,7 @@ pub async fn has_authorizer(admin: &Admin) -> Result<bool> {
         host_filter: None,
         operation: ANY,
         permission_type: ANY,
+        copied_by_mirror: None,
     };
     let response: DescribeAclsResponse = admin.send(request).await?;
     match check_code(response.error_code, response.error_message.as_deref()) {

@@ -35,6 +35,16 @@ export function failbackCard(mirror) {
       standbyCommand(mirror, "failback")));
 }
 
+export function restoreCard(mirror) {
+  return card("Restore", { note: "Not complete" },
+    h("div.prose",
+      copied(mirror.restore),
+      h("p", "Lost records are being copied back to Kafka. Keep the applications of those " +
+        "topics stopped until the command tells you to start them."),
+      h("p", "If the command was interrupted, run it again with the same options:"),
+      standbyCommand(mirror, "restore")));
+}
+
 function copied({ offsets_copied, offsets_left }) {
   if (offsets_left === null) return h("p.note", `${plural(offsets_copied, "offset")} copied`);
   const total = offsets_copied + offsets_left;

@@ -5,12 +5,13 @@ import { chart } from "./chart.js";
 import { changeMirror, isChanging } from "./commands.js";
 import { diagram } from "./diagram.js";
 import { h } from "./dom.js";
-import { failbackCard } from "./failback.js";
+import { failbackCard, restoreCard } from "./failback.js";
 import { openFailover, openRedirect, openSwitchover, switchoverNotice } from "./failover.js";
 import { ago, compact, count, delay, plural, sum, words } from "./format.js";
 import { pastOf } from "./history.js";
 import {
-  banner, checkAge, findings, hasFailedOver, hasLostSource, isFailingBack, stateOf, watchMirrors,
+  banner, checkAge, findings, hasFailedOver, hasLostSource, hasProblems, isFailingBack, stateOf,
+  watchMirrors,
 } from "./protection.js";
 import { failoverCards, standbyCommand } from "./report.js";
 import { Paging, loaded, problems, table } from "./table.js";
@@ -115,7 +116,8 @@ function overview(mirror, cluster) {
 }
 
 function outageNotice(mirror) {
-  return hasLostSource(mirror) && notice("info", "Is Kafka down?", "To see what to do, run ",
+  const isUnavailable = hasLostSource(mirror) || mirror.protection?.state === "kafka-unavailable";
+  return isUnavailable && notice("info", "Is Kafka down?", "To see what to do, run ",
     h("code.chip", "heliograph guide kafka-is-down"));
 }
 
@@ -127,13 +129,15 @@ function cards(mirror, cluster, now) {
     button("Redirect clients…", () => openRedirect(mirror.name), { kind: "small" });
   const charts = h("div.columns", { key: "charts" },
     plot("Throughput", "Records per second", rate), plot("Lag", "Lag in records", lag));
-  const hasProblems = mirror.protection?.state === "not-ready";
   return [
     h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster)),
     isFailingBack(mirror) && failbackCard(mirror),
+    mirror.restore !== null && restoreCard(mirror),
     mirror.states.STOPPED > 0 && !mirror.states.STOPPING && failoverCards(mirror, redirect),
     !hasFailedOver(mirror) && [
-      hasProblems ? [checkCard(mirror, cluster), charts] : [charts, checkCard(mirror, cluster)],
+      hasProblems(mirror)
+        ? [checkCard(mirror, cluster), charts]
+        : [charts, checkCard(mirror, cluster)],
       mirror.syncs.length > 0 && card("Last syncs", {},
         h("div.prose.syncs", facts(...mirror.syncs.map((sync) => lastSync(sync, now))))),
     ],
@@ -142,13 +146,13 @@ function cards(mirror, cluster, now) {
 
 /** It has no verdict of its own: that comes from another query, and could differ for a moment. */
 function checkCard(mirror, cluster) {
-  const { name, protection } = mirror;
+  const { name } = mirror;
   const query = watch("mirror/check", { subject: { name } });
   const actions = !cluster.read_only && button("Check now", () => changeMirror(name, "check"),
     { kind: "small", disabled: isChanging(name, "check") });
   return card("Could we fail over now?", { actions, note: query.data && checkAge(query.data) },
     loaded(query, (check) => findings(check.findings)),
-    protection?.state === "not-ready" && !hasLostSource(mirror) && h("div.checks", h("div.prose",
+    hasProblems(mirror) && !hasLostSource(mirror) && h("div.checks", h("div.prose",
       h("p", "To see the commands that fix these problems, run:"),
       standbyCommand(mirror, "status"))));
 }

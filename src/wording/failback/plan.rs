@@ -2,24 +2,24 @@
 
 use client::mirrors::backfill::{Cluster, Report, Warning};
 use client::standby::failback::Plan;
-use client::standby::failback::new_topics::Creation;
+use client::standby::failback::creation::Creation;
+use client::standby::failback::options::Options;
 use client::standby::failback::scope::Scope;
 use client::text::plural;
 use mirror::problem::{FailbackDetail, FailbackNote};
 
-use super::{short_list, state_advice};
+use super::{losses, short_list, state_advice};
+use crate::direct_clients::LEAVE_BEHIND;
 use crate::text::{some_of, some_phrases};
 
-/// The whole plan. `preferred` is the cluster whose offsets win, and `kafka` is Kafka's address.
-pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec<String> {
+/// The whole plan. `kafka` is Kafka's address.
+pub fn lines(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Vec<String> {
     let preview = &plan.preview;
     let mut lines = warnings(plan);
-    lines.push(format!(
-        "The standby has {} to copy to Kafka at {kafka}. Applications on the standby can keep \
-         running until this command tells you to stop them.",
-        plural(preview.records(), "new record")
-    ));
-    if preview.records_only_at_source() > 0 {
+    lines.push(headline(scope, plan, options, kafka));
+    lines.extend(losses::topic_lines(plan, options));
+    lines.extend(plan.access.iter().flat_map(|access| losses::access_lines(access, options)));
+    if preview.records_only_at_source() > 0 && !options.is_restore {
         lines.push(format!(
             "- Kafka has {} that the standby never got. Those records will be saved to a file, \
              and groups will resume after them.",
@@ -37,10 +37,28 @@ pub fn lines(scope: &Scope, plan: &Plan, preferred: Cluster, kafka: &str) -> Vec
     }
     lines.extend(state_advice(preview));
     lines.extend(transaction_lines(preview));
-    lines.extend(conflict_line(preview, preferred));
+    lines.extend(conflict_line(preview, options.preferred_offsets));
     lines.extend(new_topics_line(scope, &plan.creation));
     lines.extend(discard_line(plan));
     lines
+}
+
+fn headline(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> String {
+    let are_new = plan.lost_topics.is_empty() && !options.is_restore;
+    let about = if plan.preview.is_estimate() { "about " } else { "" };
+    let records = plural(plan.preview.records(), if are_new { "new record" } else { "record" });
+    let applications: &str = match options.is_restore {
+        true => &format!(
+            "First stop the producers and consumers of these topics: {}. All other applications \
+             can keep running.",
+            some_of(&scope.mirrored_topics)
+        ),
+        false => {
+            "Applications on the standby can keep running until this command tells you to stop \
+             them."
+        }
+    };
+    format!("The standby has {about}{records} to copy to Kafka at {kafka}. {applications}")
 }
 
 /// The notes of a preview, apart from those that the plan has in other words. The operator gets
@@ -82,12 +100,19 @@ fn warnings(plan: &Plan) -> Vec<String> {
     if plan.is_source_in_use {
         let warning = "Warning: applications have written to Kafka since the failover. Stop them.";
         lines.push(warning.to_owned());
+        let written = plan.preview.partitions.iter().filter(|it| it.totals.is_source_in_use);
+        let mut topics = Vec::from_iter(written.map(|partition| partition.id.topic.as_str()));
+        topics.dedup();
+        if !topics.is_empty() {
+            lines.push(format!("They have written to {}. {LEAVE_BEHIND}", some_of(&topics)));
+        }
     }
     if !plan.groups_at_source.is_empty() {
         lines.push(format!(
             "Warning: these groups still have consumers on Kafka: {}. Stop those consumers. \
-             Otherwise they would reprocess the records that the failback copies from the \
-             standby. Nothing is copied until those consumers have left their groups.",
+             Otherwise they would reprocess the records that this command copies from the \
+             standby. Nothing is copied until those consumers have left their groups. To let a \
+             group stay on Kafka, add it to the mirror's setting mirror.groups.exclude.",
             some_of(&plan.groups_at_source)
         ));
     }
@@ -138,10 +163,9 @@ fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "- These topics exist only on the standby, with up to {}: {}. They will be created on \
-             Kafka with their settings and records, and then be mirrored. If many of their \
-             records were deleted, the remaining records get lower offsets. To keep a topic off \
+             Kafka with their settings and records, and then be mirrored. To keep a topic off \
              Kafka, name it in --leave-behind.",
-            plural(creation.records_max, "more record"),
+            plural(creation.new_records_max, "more record"),
             some_phrases(&names)
         )
     })

@@ -159,7 +159,9 @@ def kafka(request, tmp_path):
                          name="billing")
         for topic in TOPICS:
             harness.create_topic(kafka, topic, PARTITIONS)
-        write_properties(tmp_path / "kafka-admin.properties", login(issuer, user="admin"))
+        write_properties(tmp_path / "kafka-admin.properties",
+                         {"bootstrap.servers": kafka.listener("SASL"),
+                          **login(issuer, user="admin")})
         yield kafka
 
 
@@ -216,11 +218,10 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
         for _ in range(7):
             billing.bill(30)
         kafka.wait_ready()
-        operator.expect(f"{operator.blocks[1].rstrip()} || echo \"exit code $?\"", "exit code 3",
+        operator.expect('heliograph standby failback --yes || echo "exit code $?"', "exit code 3",
                         "User:mirror", "--operation Write", "--group billing",
-                        "--operation ClusterAction")
-        operator.next("ClusterAction|CLUSTER_ACTION")
-        operator.expect("heliograph standby failback --dry-run", "510 new records",
+                        "--operation ClusterAction", "administrator to --from")
+        operator.expect(f"{operator.blocks[0].rstrip()} --dry-run", "510 new records",
                         "80 records that the standby never got")
         for _ in range(2):
             midway = sum(ends(kafka, "invoices", PARTITIONS)) + 150
@@ -242,10 +243,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     with Billing(home, ordered) as billing:
         billing.order(100)
         billing.bill(160)
-    operator.next()
-    operator.next()
-    harness.eventually(lambda: operator.permissions_of_mirror() == permissions_to_copy,
-                       what="fewer permissions")
+    assert operator.permissions_of_mirror() == permissions_to_copy
     operator.next("(?<!NOT )READY")
     operator.expect("heliograph kafka-mirrors --verify --mirror main --mirror-config "
                     f"kafka.properties --bootstrap-server {standby.bootstrap} --command-config "

@@ -211,7 +211,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
         expect(page.get_by_text("Healthy")).to_be_visible()
 
     expect(card(page, "State of the mirrors")).to_contain_text("Kafka is down")
-    expect(link(page, "Mirrors")).to_contain_text("NOT READY")
+    expect(link(page, "Mirrors")).to_contain_text("KAFKA UNAVAILABLE")
     expect(page.get_by_text("Healthy")).to_have_count(0)
     card(page, "State of the mirrors").get_by_role("link").click()
     expect(page.get_by_role("group", name="Kafka")).to_contain_text("Unavailable")
@@ -328,6 +328,28 @@ def test_working_kafka_leads_to_a_switchover_that_waits_and_survives_a_reload(cl
         expect(first_statement(dialog)).to_have_text("FAILED OVER", timeout=3 * WAIT_MS)
         expect(dialog).to_contain_text(f"with the address {standby.bootstrap}")
         assert [record.value for record in read(standby, "moved", 1)] == [b"last"]
+
+
+@pytest.mark.long
+def test_interrupted_restore_is_finished_by_the_command_that_the_page_shows(page, tmp_path,
+                                                                            monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    with harness.Heliograph(1) as kafka, harness.Heliograph(1) as standby, closing(page):
+        assert produce(kafka, harness.create_topic(kafka, "orders", 1), {"value": "kept"}) == []
+        servers.run("standby", "create", "--from", kafka.bootstrap, "--on", standby.bootstrap,
+                    "--yes")
+        servers.run("kafka-topics", "--bootstrap-server", kafka.bootstrap, "--delete", "--topic",
+                    "orders")
+        done = servers.run("standby", "restore", "--yes", "--quiet-period=1h", "--timeout=1s")
+        assert done.returncode == 1, done
+        page.goto(standby.http)
+        card(page, "State of the mirrors").get_by_role("link").click()
+        restore = card(page, "Restore")
+        expect(restore).to_contain_text("1 of 1 offset copied")
+        assert_fits(page)
+        servers.run(*restore.locator("pre").text_content().split()[1:], "--yes")
+        expect(restore).to_have_count(0)
+        assert len(read(kafka, "orders", 1)) == 1
 
 
 @pytest.mark.long
@@ -581,3 +603,14 @@ def test_share_group_shows_its_start_offsets(cluster, page):
         for label, value in ("Protocol", "Share"), ("Members", "1"), ("Lag", "7"):
             expect(figure(page, label)).to_have_text(value)
         expect(card(page, "Offsets").locator("td[data-label='Start offset']")).to_have_text("2")
+
+
+def test_name_at_the_beginning_of_a_message_is_not_capitalised(cluster, page):
+    named = ["orders: it is late.", "orders, payments: late.", "orders-0 has no leader.",
+             "orders 0-2: late.", "orders (2 of 3)."]
+    page.goto(cluster.http)
+    script = """async (texts) => {
+      const base = document.querySelector("script[type=module]").src;
+      return texts.map((await import(new URL("format.js", base))).sentence);
+    }"""
+    assert page.evaluate(script, [*named, "the copy is late"]) == [*named, "The copy is late."]

@@ -14,6 +14,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 from harness.clients import transactions
 from harness.clients.confluent import commit, produce
+from harness.clusters.metrics import Scrape
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import WRITE_TXN_MARKERS, Relay
 from harness.mirroring.backfill import read
@@ -122,12 +123,32 @@ def test_failback_never_advises_deleting_a_topic_that_kafka_has_lost(operator):
     operator.run("failover", "--force", "--yes")
     produce(operator.standby, lost, 1)
     tool(operator.kafka, "kafka-topics", "--delete", "--topic", lost)
-    missing = operator.run("failback", "--yes", code=1)
+    missing = operator.run("failback", "--dry-run")
     harness.create_topic(operator.kafka, lost, 1)
-    created_again = operator.run("failback", "--yes", code=1)
+    created_again = operator.run("failback", "--dry-run")
     assert not re.search(r"(?i)\bdelete\b", missing + created_again)
     operator.run("failback", "--yes", "--leave-behind", lost)
     assert len(operator.keys(operator.standby, lost)) == 11
+
+
+@pytest.mark.long
+def test_deleted_topic_has_a_metric_and_its_successor_is_copied_after_the_drop(operator):
+    old = operator.add_topic("old")
+    operator.create()
+    tool(operator.kafka, "kafka-topics", "--delete", "--topic", old)
+    harness.eventually(lambda: Scrape(operator.standby).values("mirror_topic_deleted") == [1])
+    assert f"standby drop --topics {old}" in operator.run("status")
+    assert "stay read-only" in operator.run("failover", "--force", "--dry-run")
+    harness.create_topic(operator.kafka, old, 1)
+    produce(operator.kafka, old, 2)
+    harness.eventually(lambda: "created again" in operator.run("status", code=2))
+    assert "up to 10 records" in operator.answer("n", "drop", "--topics", old, code=REFUSED)
+    operator.answer("y", "drop", "--topics", old)
+    harness.eventually(lambda: operator.states().get(old) == "MIRRORING")
+    harness.eventually(lambda: len(operator.keys(operator.standby, old)) == 2)
+
+    tool(operator.kafka, "kafka-topics", "--delete", "--topic", f"{operator.stem}-.*")
+    harness.eventually(lambda: "KAFKA LOST DATA" in operator.run("status", code=2))
 
 
 def test_create_changes_nothing_without_consent_or_a_matching_topic(operator):
@@ -155,8 +176,9 @@ def test_repeated_create_applies_differences_and_never_stops_or_starts_a_topic(o
     tool(operator.standby, "kafka-configs", "--alter", "--entity-type", "mirrors", "--entity-name",
          "main", "--add-config", "mirror.transactional.ids=")
     assert "transactional.ids:" not in operator.run("create", "--forward", "--dry-run")
-    refusal = operator.run("create", "--exclude", ".*orders", "--yes", code=REFUSED)
+    refusal = operator.run("create", "--exclude", ".*orders", "--unattended", code=REFUSED)
     assert operator.orders in refusal
+    assert operator.orders in operator.run("create", "--exclude", ".*orders", code=REFUSED)
     operator.standby.mirrors().stop("main", stopped)
     added = f"other-{operator.stem}"
     harness.create_topic(operator.kafka, added, 1)
@@ -276,7 +298,7 @@ def test_failover_is_refused_while_kafka_works_and_an_idle_failback_copies_nothi
     assert set(operator.states().values()) == {"STOPPED"}
 
     operator.restore_link()
-    assert deleted in operator.run("failback", "--yes", code=1)
+    assert f"lacks these topics: {deleted}" in operator.run("failback", "--dry-run")
     output = operator.run("failback", "--leave-behind", deleted, "--yes", "--quiet-period", "1ms")
     assert "Copied 0 records" in output
     later = operator.add_topic("later")
@@ -332,9 +354,9 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     tool(standby, "kafka-configs", "--alter", "--broker-defaults",
          "--add-config", "log.retention.ms=987654321")
 
-    harness.create_topic(kafka, empty, 3)
+    produce(kafka, harness.create_topic(kafka, empty, 3), 1)
     refusal = operator.run("failback", "--yes", code=REFUSED)
-    assert f"same names: {empty}" in refusal and "--take-along" in refusal
+    assert f"they have records: {empty}" in refusal and "--take-along" in refusal
     assert list(operator.states()) == [operator.orders]
     tool(kafka, "kafka-topics", "--delete", "--topic", empty)
     failback = "failback", "--take-along", unmatched

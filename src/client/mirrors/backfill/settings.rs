@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Backfill;
+use super::checkpoint::restoration::SettingChanges;
 use super::error::{Error, Result};
 use super::topics::partition::Partition;
 use crate::admin::configs::{Resource, Setting};
@@ -31,9 +32,6 @@ const RELAXED: [(&str, &str); 8] = [
 ];
 
 type Settings = BTreeMap<String, Setting>;
-
-/// New values for a topic, by key. `None` stands for the brokers' default.
-pub type SettingChanges = BTreeMap<String, Option<String>>;
 
 /// Whether a backfill has relaxed a topic with these settings. The unusual limit of sizes tells it
 /// from a topic whose owner has lifted all limits.

@@ -3,7 +3,7 @@
 use super::error::Error;
 use super::operator::{Event, Operator};
 use super::phase::{Goal, PhaseOutcome};
-use super::{Failback, PhaseResult};
+use super::{Failback, PhaseResult, Plan, access};
 use crate::mirrors::backfill::{self, Backfill, Cluster};
 
 impl<'a, O: Operator> Failback<'a, O> {
@@ -25,7 +25,29 @@ impl<'a, O: Operator> Failback<'a, O> {
             operator.show(Event::Exported { records });
         }
         self.checked(result)?;
+        Box::pin(self.relax_settings()).await?;
+        let open_sink = || operator.open_sink(Cluster::Standby);
+        let saved = Box::pin(self.backfill().export_open_transactions(&open_sink)).await;
+        let records = self.checked(saved)?;
+        if records > 0 {
+            operator.show(Event::DiscardsSaved { records });
+        }
+        let padded = Box::pin(self.backfill().pad()).await;
+        self.checked(padded)?;
         if swaps { Ok(PhaseOutcome::Completed) } else { self.skip_drain_if_finished().await }
+    }
+
+    pub(super) async fn relax_settings(&mut self) -> Result<(), Error<O::Error>> {
+        let result = Box::pin(self.backfill().relax_settings()).await;
+        self.checked(result)
+    }
+
+    /// The quotas come last, because they could slow down the copy.
+    async fn restore_quotas(&self) -> Result<(), Error<O::Error>> {
+        let Plan { source, access: Some(access), .. } = self.confirmed_plan() else {
+            return Ok(());
+        };
+        source.set_quotas(&access.quotas, false).await.map_err(access::explain)
     }
 
     pub(super) async fn copy(&mut self) -> PhaseResult<O> {
@@ -59,6 +81,7 @@ impl<'a, O: Operator> Failback<'a, O> {
     }
 
     pub(super) async fn drain(&mut self) -> PhaseResult<O> {
+        Box::pin(self.restore_quotas()).await?;
         let drain = self.options.drain;
         let result = Box::pin(self.backfill().drain(drain)).await;
         self.checked(result)?;

@@ -1,9 +1,10 @@
 //! Finds the users, ACLs, quotas and settings in which the standby differs from the source. A
-//! failback copies none of them, because its login should not be able to change who has access.
+//! failback copies no such change that was made on the standby.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::access::{Access, missing_users};
 use crate::Result;
 use crate::admin::Admin;
 use crate::admin::acls::{ANY, Acl};
@@ -69,6 +70,18 @@ impl Changes {
     }
 }
 
+impl Change {
+    /// Whether the plan for a source that has lost data deals with this difference.
+    pub fn is_covered_by(&self, access: &Access) -> bool {
+        match self {
+            Change::UserOnlyOnStandby(_) | Change::AclOnlyAtSource(_) => true,
+            Change::AclOnlyOnStandby(acl) => access.acls.missing.contains(acl),
+            Change::Quotas { entity, quotas } => access.quotas.get(entity) == Some(quotas),
+            Change::Setting { .. } => false,
+        }
+    }
+}
+
 struct Clusters {
     standby: Admin,
     source: Admin,
@@ -76,11 +89,7 @@ struct Clusters {
 
 impl Clusters {
     async fn users(&self) -> Result<Vec<Change>> {
-        let on_standby = inventory::users(&self.standby).await?;
-        if on_standby.is_empty() {
-            return Ok(Vec::new());
-        }
-        let added = &on_standby - &inventory::users(&self.source).await?;
+        let added = missing_users(&self.standby, &self.source).await?;
         Ok(added.into_iter().map(Change::UserOnlyOnStandby).collect())
     }
 
@@ -140,7 +149,7 @@ fn acl_changes(
 }
 
 /// Defaults that differ between the clusters are left out, because nobody has changed them.
-fn setting_changes(
+pub(super) fn setting_changes(
     topic: &str,
     on_standby: BTreeMap<String, Setting>,
     at_source: &BTreeMap<String, Setting>,

@@ -3,6 +3,7 @@
 use protocol::ids::TimestampMs;
 
 use super::Plan;
+use super::blocker::Blocker;
 use super::error::Failure;
 use super::phase::Phase;
 use super::scope::Scope;
@@ -20,11 +21,16 @@ pub trait Operator {
     /// The wall time.
     fn now(&self) -> TimestampMs;
 
-    /// Connects to the source. It is called at most once, and only if a topic has failed over.
+    /// Connects to the source. A failback calls this only if a topic has failed over.
     fn connect_to_source(&self) -> impl Future<Output = Result<Admin, Self::Error>>;
 
     /// Succeeds if the operator agrees.
     fn confirm(&self, question: Question<'_>) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Whether a person overrules one of the plan's questions. A general consent does not count.
+    fn overrules(&self, _question: &Blocker) -> impl Future<Output = bool> {
+        async { false }
+    }
 
     /// Decides what to do if applications write faster than their records are copied.
     fn on_growing_backlog(&self, backlog: GrowingBacklog) -> impl Future<Output = BacklogChoice>;
@@ -54,12 +60,14 @@ pub enum Event<'a> {
     /// The run has read the state of the standby. This is the first event.
     Found(&'a Scope),
     Entered(Phase),
-    /// There is nothing to fail back, perhaps because an earlier run has done it.
+    /// There is nothing to fail back or restore, perhaps because an earlier run has done it.
     NothingFailedOver,
     /// Mirroring could not start now. The run goes on, because its goal does not need that.
     CannotResumeYet(Box<Failure>),
     /// The clusters are compared. The run may still be refused.
     Previewed(&'a Report),
+    /// The mirror has this new address of the source.
+    AddressChanged(&'a str),
     BackfillProgress(backfill::Event<'a>),
     /// The records that only the source has are saved, this many of them by this run.
     Exported {

@@ -36,9 +36,10 @@ use super::Ending;
 pub enum Phase {
     /// Compares the clusters, makes the safety checks, and asks the operator. Changes nothing.
     Planning,
-    /// Waits for consumers to leave the source, and creates the topics that the source lacks.
+    /// Waits for consumers to leave the source, and gives it the ACLs and topics that it lacks.
+    /// Binds the mirror to a rebuilt source, and freezes the copies that a restore puts back.
     Binding,
-    /// Fences earlier runs, and saves the records that only the source has.
+    /// Fences earlier runs, and saves the records that only the source has. Pads lost topics.
     Exporting,
     /// Creates the hidden staging topics, into which the standby copies the source.
     Staging,
@@ -113,9 +114,10 @@ pub enum Goal {
 }
 
 /// How applications reach the source after the failback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Route {
     /// They connect to the source.
+    #[default]
     Direct,
     /// The standby's bootstrap port sends them to the source.
     BootstrapPort,

@@ -23,6 +23,10 @@ impl<O: Operator> Failback<'_, O> {
     /// Changes the patterns, the exclusions and the port, and removes no record. The request names
     /// topics that run already, because only a start of some topic turns the port.
     pub(super) async fn resume(&self) -> PhaseResult<O> {
+        if self.options.is_restore {
+            Box::pin(self.wait_for_leaders(&self.swapped)).await?;
+            return Ok(PhaseOutcome::Completed);
+        }
         let scope = self.scope;
         let running = if self.swapped.is_empty() { &scope.running_topics } else { &self.swapped };
         let topics = TopicSelector { literals: running.clone(), ..scope.topics.clone() };
@@ -58,8 +62,9 @@ impl<O: Operator> Failback<'_, O> {
     /// Waits until the topics' leaders have opened the swapped logs. Fails after a new failover.
     async fn wait_for_leaders(&self, topics: &[String]) -> Result<(), Error<O::Error>> {
         let standby = Admin::new(self.admin.client().clone(), TIMEOUT);
-        let is_opening =
-            |row: &PartitionRow| row.has_left_source() || row.is(MirroringState::Unknown);
+        let is_opening = |row: &PartitionRow| {
+            row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
+        };
         let (mut fewest, mut progressed_at) = (usize::MAX, Instant::now());
         loop {
             let mut rows =
@@ -101,7 +106,8 @@ impl<O: Operator> Failback<'_, O> {
     pub(super) async fn catch_up(&mut self) -> PhaseResult<O> {
         let Failback { admin, options, operator, .. } = *self;
         let mirror = &options.mirror;
-        let topics = match &self.swapped[..] {
+        let topics: &[String] = match &self.swapped[..] {
+            [] if options.is_restore => &[],
             [] => &copying_topics(admin, mirror).await?,
             swapped => swapped,
         };

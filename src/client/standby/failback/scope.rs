@@ -11,10 +11,12 @@ use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::blocker::Blocker;
+use super::losses::{LostTopics, has_lost_tail, shortened_topics};
 use super::new_topics::{NewTopics, is_only_attached};
 use super::options::Options;
 use super::phase::{Goal, Route};
 use crate::Result;
+use crate::admin::Admin;
 use crate::mirrors::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use crate::mirrors::backfill;
 use crate::mirrors::export::is_blocked;
@@ -28,17 +30,17 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The topics of a standby that are on their way back to the source.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Scope {
-    /// The stopped topics that exist on both clusters, sorted.
-    pub stopped_topics: Vec<String>,
+    /// The selected topics of the mirror, sorted. They are stopped, unless the run is a restore.
+    pub mirrored_topics: Vec<String>,
     /// The topics that exist only on the standby.
     pub new_topics: NewTopics,
     pub backfill: BackfillState,
     pub route: Route,
     /// The stopped topics that are neither selected nor backfilled, and can fail back later.
     pub postponed_topics: Vec<String>,
-    /// Those of `stopped_topics` whose backfill has not finished.
+    /// Those of `mirrored_topics` whose backfill has not finished.
     pub unfinished_topics: Vec<String>,
     /// The topics that Resuming excludes from the mirror for good.
     pub abandoned_topics: Vec<String>,
@@ -60,6 +62,10 @@ pub struct Scope {
     pub(super) may_be_sealed: bool,
     /// What is wrong with the operator's choice of topics.
     pub(super) selection_error: Option<Blocker>,
+    /// The partitions of `mirrored_topics`.
+    pub(super) rows: Vec<PartitionRow>,
+    /// The read-only copies of topics that the source has deleted, which a failback leaves out.
+    pub deleted_topics: Vec<String>,
     mirror: String,
     /// The stopped topics with partitions that were neither mirrored nor backfilled so far.
     grown_topics: BTreeSet<String>,
@@ -68,8 +74,9 @@ pub struct Scope {
 }
 
 /// How far earlier runs have taken the stopped topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackfillState {
+    #[default]
     NotBegun,
     Begun,
     /// The source has all their records, and the groups' offsets.
@@ -175,7 +182,9 @@ impl Scope {
         let settings = StoredSettings::of(admin, mirror).await?;
         let exclusions = settings.list(EXCLUDE);
         let excluded = PatternSet::new(&exclusions)?;
-        let rows = Box::pin(compared_rows(admin, mirror)).await?;
+        let mut rows = Box::pin(compared_rows(admin, mirror)).await?;
+        let deleted_topics = Vec::from_iter(topics_where(&rows, PartitionRow::is_deleted_copy));
+        rows.retain(|row| !row.is_deleted_copy() && !row.is_frozen());
         let stopped =
             rows.iter().filter(|row| row.has_left_source() && !excluded.matches(&row.topic));
         let stopped = Vec::from_iter(stopped.cloned());
@@ -187,7 +196,51 @@ impl Scope {
             rows,
             exclusions,
         };
-        Scope::of(standby, options)
+        Ok(Scope { deleted_topics, ..Scope::of(standby, options)? })
+    }
+
+    /// The scope of a restore: the selected topics of which the source has lost all records or the
+    /// newest ones, and those that an earlier run has frozen.
+    pub(super) async fn find_losses(
+        admin: &MirrorAdmin,
+        source: &Admin,
+        options: &Options,
+    ) -> Result<Scope> {
+        let settings = StoredSettings::of(admin, &options.mirror).await?;
+        let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
+        let is_selected = selection(options)?;
+        let mut rows = Box::pin(compared_rows(admin, &options.mirror)).await?;
+        let running_topics =
+            Vec::from_iter(topics_where(&rows, |row| row.is(MirroringState::Mirroring)));
+        let has_failed_over = rows.iter().any(|row| {
+            let matters = is_selected(&row.topic) || running_topics.is_empty();
+            row.has_left_source() && !excluded.matches(&row.topic) && matters
+        });
+        let selection_error = unknown_topics(options, &topics_where(&rows, |_| true))?
+            .or(has_failed_over.then_some(Blocker::RestoreAfterFailover));
+        let may_be_sealed = rows.iter().any(PartitionRow::is_frozen);
+        rows.retain(|row| !row.has_left_source() && is_selected(&row.topic));
+        let mut topics = Box::pin(LostTopics::find(admin, source, &rows)).await?.names;
+        topics.extend(topics_where(&rows, |row| row.is_frozen() || has_lost_tail(row)));
+        let others = Vec::from_iter(rows.iter().filter(|row| !topics.contains(&row.topic)));
+        topics.extend(Box::pin(shortened_topics(source, &others)).await?);
+        rows.retain(|row| topics.contains(&row.topic));
+        let topics = Vec::from_iter(topics);
+        let has_begun = rows.iter().any(PartitionRow::is_frozen);
+        Ok(Scope {
+            mirror: options.mirror.clone(),
+            topics: TopicSelector::names(topics.clone()),
+            unfinished_topics: topics.clone(),
+            mirrored_topics: topics,
+            backfill: if has_begun { BackfillState::Begun } else { BackfillState::NotBegun },
+            route: forwarding(&settings).unwrap_or(Route::Direct),
+            has_other_topics_at_source: true,
+            running_topics,
+            may_be_sealed,
+            selection_error,
+            rows,
+            ..Scope::default()
+        })
     }
 
     /// Applies the operator's choice of topics. No I/O.
@@ -213,7 +266,7 @@ impl Scope {
                 && !new_topics.returning.contains_key(&row.topic)
         });
         let returning = Vec::from_iter(returning.cloned());
-        let stopped_topics = topics_where(&returning, |_| true);
+        let mirrored_topics = topics_where(&returning, |_| true);
         let unfinished = topics_where(&rows, |row| {
             row.has_left_source() && row.backfill != Some(BackfillPhase::Finished)
         });
@@ -228,22 +281,18 @@ impl Scope {
         Ok(Scope {
             mirror: mirror.clone(),
             topics: TopicSelector {
-                literals: stopped_topics.iter().cloned().collect(),
+                literals: mirrored_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
             },
             has_other_topics_at_source: rows.iter().any(|row| !unfinished.contains(&row.topic)),
-            unfinished_topics: Vec::from_iter(&stopped_topics & &unfinished),
-            stopped_topics: Vec::from_iter(stopped_topics),
+            unfinished_topics: Vec::from_iter(&mirrored_topics & &unfinished),
+            mirrored_topics: Vec::from_iter(mirrored_topics),
             running_topics: Vec::from_iter(topics_where(&rows, |row| {
                 row.is(MirroringState::Mirroring)
             })),
             new_topics,
             backfill: BackfillState::of(&returning),
-            route: forwarding.unwrap_or(if turns_port {
-                Route::BootstrapPort
-            } else {
-                Route::Direct
-            }),
+            route: forwarding.or(turns_port.then_some(Route::BootstrapPort)).unwrap_or_default(),
             postponed_topics: Vec::from_iter(&postponed & &unfinished),
             left_behind: Vec::from_iter(staying),
             blocked_topics: Vec::from_iter(blocked),
@@ -257,6 +306,8 @@ impl Scope {
             grown_topics: topics_where(&returning, is_only_attached),
             newly_excluded: abandoned_topics.iter().map(|topic| exact_pattern(topic)).collect(),
             abandoned_topics,
+            rows: returning,
+            deleted_topics: Vec::new(),
         })
     }
 
@@ -293,7 +344,10 @@ impl Scope {
         backfill::Options {
             mirror: self.mirror.clone(),
             topics: Some(TopicSelector::names(self.returning_topics())),
+            is_restore: options.is_restore,
+            accepts_new_cluster: false,
             shifts_offsets: options.shifts_offsets,
+            shifted_topics: options.shifted_topics.clone(),
             preferred_offsets: options.preferred_offsets,
             is_forced: options.is_forced,
             left_behind: self.left_behind.clone(),
@@ -313,7 +367,7 @@ impl Scope {
 
     /// The topics that fail back in this run.
     pub(super) fn returning_topics(&self) -> Vec<String> {
-        [self.stopped_topics.clone(), self.new_topics.names()].concat()
+        [self.mirrored_topics.clone(), self.new_topics.names()].concat()
     }
 
     /// The failures that would remain after the backfill, which adds the topics and the partitions
@@ -438,7 +492,11 @@ mod tests {
             topics: (!topics.is_empty()).then(|| TopicSelector::parse(topics)),
             left_behind: split_list(left_behind),
             taken_along: Vec::new(),
+            is_restore: false,
+            cluster_id: None,
+            acls: None,
             shifts_offsets: false,
+            shifted_topics: Vec::new(),
             preferred_offsets: backfill::Cluster::Standby,
             is_forced: false,
             rate_mb: None,

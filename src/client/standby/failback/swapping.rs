@@ -49,6 +49,7 @@ impl<'a, O: Operator> Failback<'a, O> {
         while !Box::pin(self.try_swap()).await? {
             retries.next().ok_or_else(|| self.backfill().swap_error())?;
             self.operator.show(Event::SwapPostponed);
+            Box::pin(self.relax_settings()).await?;
             Box::pin(self.drain()).await?;
             Box::pin(self.move_groups()).await?;
         }
@@ -61,6 +62,9 @@ impl<'a, O: Operator> Failback<'a, O> {
     async fn try_swap(&mut self) -> Result<bool, Error<O::Error>> {
         let positions = Box::pin(self.backfill().complete_staging()).await;
         let Some(positions) = self.checked(positions)? else { return Ok(false) };
+        // Only now, or the source could delete records before the staging logs have them.
+        let finished = Box::pin(self.backfill().finish_settings()).await;
+        self.checked(finished)?;
         Box::pin(self.check_compaction()).await?;
         let discards = Box::pin(self.backfill().find_late_discards()).await;
         if let Some(discards) = self.checked(discards)? {

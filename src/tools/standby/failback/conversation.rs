@@ -1,4 +1,4 @@
-//! Asks the questions of a failback, and prints its events.
+//! Asks the questions of a failback or a restore, and prints its events.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::path::PathBuf;
@@ -11,6 +11,8 @@ use client::mirrors::export::file::ExportFile;
 use client::mirrors::export::sink::{Sink, SinkError};
 use client::mirrors::outcome::Outcome;
 use client::mirrors::wait::{WaitOptions, WaitStatus};
+use client::standby::failback::blocker::Blocker;
+use client::standby::failback::conflicts::Conflict;
 use client::standby::failback::error::Error;
 use client::standby::failback::operator::{Event, Operator, Question};
 use client::standby::failback::options::Options;
@@ -18,21 +20,24 @@ use client::standby::failback::phase::{Goal, Phase, Route};
 use client::standby::failback::scope::{BackfillState, Scope};
 use client::standby::failback::{Ending, Plan};
 use client::text::plural;
-use mirror::problem::Clusters;
+use mirror::problem::{Clusters, FailbackFailure};
 use protocol::ids::TimestampMs;
 use serde_json::json;
-use wording::failback::{export_reminder, start_applications, state_advice};
+use wording::failback::errors::blocker_text;
+use wording::failback::{export_reminder, losses, start_applications, state_advice};
 use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
 use super::backlog::BacklogDialog;
 use super::halt::EndedRun;
-use super::{Arguments, PhaseLine, changes, json, progress, tables};
+use super::{CommonArguments, PhaseLine, changes, json, progress, tables};
 use crate::export;
+use crate::progress::with_spinner;
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, DialogResult, Halt};
 use crate::standby::endpoint::Endpoint;
+use crate::standby::memory::Remembered;
 use crate::standby::status::{CHECK_TIMEOUT, Status};
 use crate::waiting::with_progress;
 
@@ -40,9 +45,15 @@ use crate::waiting::with_progress;
 pub struct Conversation<'a> {
     dialog: &'a Dialog,
     connection: &'a Connection,
-    arguments: &'a Arguments,
+    arguments: &'a CommonArguments,
     options: &'a Options,
+    /// The arguments that repeat the run.
+    repetition: &'a str,
     kafka: OnceCell<Kafka>,
+    /// Kafka's address, if this run has given the mirror another one.
+    new_address: OnceCell<String>,
+    /// Names the users that Kafka lacks.
+    users_reminder: RefCell<Option<String>>,
     /// The file for the records that only Kafka has.
     export_path: PathBuf,
     /// When the run began, as it appears in the names of files.
@@ -84,6 +95,11 @@ impl Operator for Conversation<'_> {
         }
     }
 
+    async fn overrules(&self, question: &Blocker) -> bool {
+        let text = format!("{} {}", question.text(Clusters::STANDBY), losses::question(question));
+        self.dialog.is_interactive() && self.dialog.confirm(&text).await.is_ok()
+    }
+
     async fn on_growing_backlog(&self, backlog: GrowingBacklog) -> BacklogChoice {
         if let Some(rate) = self.options.rate_mb {
             self.dialog.say(&format!("--rate limits the copy to {rate} MB per second."));
@@ -111,9 +127,13 @@ impl Operator for Conversation<'_> {
             Event::Entered(phase) => self.show_phase(phase),
             Event::NothingFailedOver => {
                 self.earlier_runs.set(None);
-                self.dialog.say("No topic has failed over, so there is nothing to fail back.");
+                self.dialog.say(match self.options.is_restore {
+                    true => "The standby has found nothing to restore.",
+                    false => "No topic has failed over, so there is nothing to fail back.",
+                });
             }
             Event::Previewed(preview) => json::set_preview(self.dialog, preview),
+            Event::AddressChanged(address) => self.show_address(address),
             Event::BackfillProgress(event) => self.progress.borrow_mut().show(event),
             Event::Exported { records } => self.show_export(records),
             Event::BackfillEnded(report) => self.show_backfill(report),
@@ -146,8 +166,9 @@ impl<'a> Conversation<'a> {
     pub fn new(
         dialog: &'a Dialog,
         connection: &'a Connection,
-        arguments: &'a Arguments,
+        arguments: &'a CommonArguments,
         options: &'a Options,
+        repetition: &'a str,
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");
         let dated = || connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"));
@@ -156,7 +177,10 @@ impl<'a> Conversation<'a> {
             connection,
             arguments,
             options,
+            repetition,
             kafka: OnceCell::new(),
+            new_address: OnceCell::new(),
+            users_reminder: RefCell::default(),
             export_path: arguments.export.clone().unwrap_or_else(dated),
             time,
             discard_files: RefCell::default(),
@@ -176,13 +200,36 @@ impl<'a> Conversation<'a> {
         self.progress.borrow_mut().hide_spinner();
         let ended = match result {
             Ok(ending) => Box::pin(self.show_ending(ending)).await,
+            Err(Error::Blocked(blockers))
+                if self.arguments.save_conflicts
+                    && blockers.iter().any(|it| Conflict::of(it).is_some()) =>
+            {
+                Box::pin(self.save_conflicts(&blockers)).await
+            }
             Err(error) => Err(self.ended_run().halt(error)),
         };
-        if phase > Phase::Swapping {
+        if phase > Phase::Swapping && !self.options.is_restore {
             self.remind_of_exports();
         }
         dialog.say_all(self.last_lines.take());
         ended
+    }
+
+    async fn save_conflicts(&self, blockers: &[Blocker]) -> DialogResult {
+        let Connection { admin, mirror, .. } = self.connection;
+        for conflict in blockers.iter().filter_map(Conflict::of) {
+            let (key, path) = match conflict {
+                Conflict::NamesTaken(_) => ("exportFile", self.export_path.clone()),
+                Conflict::ValuesOvertaken(_) => ("discardedFile", self.discard_path()),
+            };
+            let (source, file) = (self.kafka().await?.admin.clone(), ExportFile::create(&path)?);
+            let saving = Box::pin(conflict.save(admin, source, mirror, self.now(), file));
+            let records = with_spinner("Saving the records", saving).await?;
+            self.dialog.say(&export::saved_line(records, &path));
+            self.dialog.set(key, path.display().to_string());
+        }
+        self.dialog.say("Their keys and values are in base64. Neither cluster was changed.");
+        Ok(())
     }
 
     fn ended_run(&self) -> EndedRun<'_> {
@@ -192,7 +239,7 @@ impl<'a> Conversation<'a> {
             kafka: self.kafka.get(),
             options: self.options,
             phase: self.phase.get(),
-            repetition: self.arguments.repetition(),
+            repetition: self.repetition.to_owned(),
             stage: self.stage.get(),
             discard_path: self.discard_path(),
             has_handed_back: self.earlier_runs.get() == Some(BackfillState::Finished)
@@ -216,38 +263,51 @@ impl<'a> Conversation<'a> {
             return Ok(kafka);
         }
         let connection = self.connection;
-        let advice = "If Kafka needs TLS or a login, pass a client properties file to --from.";
-        let kafka = match connection.given_or_remembered_kafka(self.arguments.from.clone())? {
-            Some(endpoint) => Kafka::connect(connection, endpoint).await?,
-            None => {
-                let servers = Endpoint::Servers(connection.kafka_servers().to_owned());
-                let connected = Kafka::connect(connection, servers).await;
-                connected.map_err(|error| anyhow!("{error:#}\n{advice}"))?
-            }
-        };
+        let advice = "Run this command again when Kafka is up. If Kafka has a new address, or \
+            needs TLS or another login, pass its address or a client properties file to --from.";
+        let endpoint = connection.given_or_remembered_kafka(self.arguments.from.clone())?;
+        let endpoint =
+            endpoint.unwrap_or_else(|| Endpoint::Servers(connection.kafka_servers().to_owned()));
+        let connected = Kafka::connect(connection, endpoint).await;
+        let kafka = connected.map_err(|error| {
+            let message = format!("{error:#}");
+            let problem = FailbackFailure::CannotReachSource { error: None, message };
+            self.dialog.set("errors", json!([problem]));
+            self.dialog.set("blocked", false);
+            anyhow!("{error:#}\n{advice}")
+        })?;
         Ok(self.kafka.get_or_init(|| kafka))
     }
 
     async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
+        json::set_plan(dialog, plan, self.options);
+        dialog.say_all(plan.rebinding.iter().flat_map(losses::rebinding_lines));
         if plan.preview.partitions.is_empty() && scope.new_topics.returning.is_empty() {
             dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
             dialog.say_all(wording::failback::plan::discard_line(plan));
             return self.confirm_resume().await;
         }
-        if self.arguments.dialog.dry_run {
+        if self.options.is_dry_run {
             dialog.say(&tables::topics(&plan.preview));
             dialog.say_all(plan.preview.notes());
             dialog.say("");
         } else {
             dialog.say_all(wording::failback::plan::early_notes(&plan.preview));
         }
-        let preferred = self.options.preferred_offsets;
-        dialog.say_all(wording::failback::plan::lines(scope, plan, preferred, &kafka.servers));
+        dialog.say_all(wording::failback::plan::lines(scope, plan, self.options, &kafka.servers));
         dialog.set("newTopics", scope.new_topics.names());
-        Box::pin(changes::show(dialog, self.connection, kafka, &scope.stopped_topics)).await;
-        dialog.confirm(&format!("Fail back to Kafka at {}?", kafka.servers)).await
+        self.users_reminder.replace(plan.access.as_ref().and_then(losses::users_reminder));
+        changes::show_planned(dialog, plan);
+        if !self.options.is_restore {
+            Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
+        }
+        if self.options.is_dry_run {
+            dialog.say_all(plan.questions.iter().map(|it| blocker_text(it, self.options)));
+        }
+        let action = if self.options.is_restore { "Restore these topics" } else { "Fail back" };
+        dialog.confirm(&format!("{action} to Kafka at {}?", kafka.servers)).await
     }
 
     async fn confirm_resume(&self) -> DialogResult {
@@ -261,7 +321,7 @@ impl<'a> Conversation<'a> {
     async fn confirm_discard(&self, discards: &Discards) -> DialogResult {
         self.dialog.say_all(wording::failback::discard_lines(discards));
         let question = format!(
-            "These records will first be saved to {}. Discard them? Otherwise the failback ends \
+            "These records will first be saved to {}. Discard them? Otherwise the command ends \
              here, and the standby keeps its logs.",
             self.discard_path().display()
         );
@@ -282,6 +342,13 @@ impl<'a> Conversation<'a> {
                 some_of(&scope.abandoned_topics)
             ));
         }
+        if !scope.deleted_topics.is_empty() {
+            self.dialog.say(&format!(
+                "A failback leaves out these topics, which were deleted on Kafka and have not \
+                 failed over: {}. `heliograph standby restore` can put them back afterwards.",
+                some_of(&scope.deleted_topics)
+            ));
+        }
         if scope.postpones_port && scope.route == Route::Direct {
             self.dialog.say(
                 "The bootstrap port leads to the standby until the last topics fail back. The \
@@ -300,7 +367,9 @@ impl<'a> Conversation<'a> {
     fn show_phase(&self, phase: Phase) {
         self.phase.set(phase);
         self.dialog.set("phase", json!(phase));
-        if phase == Phase::Draining {
+        if phase == Phase::Draining && self.options.is_restore {
+            self.dialog.say("2/4  Kafka has the records. Keep their applications stopped.");
+        } else if phase == Phase::Draining {
             self.dialog.say(
                 "2/4  Kafka has nearly all records. Stop your applications on the standby now.",
             );
@@ -309,6 +378,27 @@ impl<'a> Conversation<'a> {
             self.connection.machine.print(&format!("{}\n", json!(PhaseLine { phase })));
         }
         self.progress.borrow_mut().enter(phase);
+    }
+
+    /// The file of `--from` is never remembered, or `create` would store its login in the mirror.
+    fn show_address(&self, address: &str) {
+        self.new_address.get_or_init(|| address.to_owned());
+        let Connection { memory, mirror, .. } = self.connection;
+        let remembered = memory.recall(mirror, "--from").ok().flatten();
+        let Some(Remembered { from, on }) = remembered.filter(|it| self.connection.is_at(&it.on))
+        else {
+            return;
+        };
+        if from.file().is_none() {
+            let moved = Remembered { from: Endpoint::Servers(address.to_owned()), on };
+            if let Err(error) = memory.remember(mirror, &moved) {
+                self.dialog.say(&format!("Warning: later commands will need --from: {error:#}"));
+            }
+        } else if !from.client_settings().is_ok_and(|(servers, _)| servers == address) {
+            let advice =
+                format!("\nFor later commands, set bootstrap.servers={address} in {from}.");
+            self.last_lines.borrow_mut().push(advice);
+        }
     }
 
     fn continues_earlier_run(&self) -> bool {
@@ -365,13 +455,15 @@ impl<'a> Conversation<'a> {
     }
 
     fn show_release(&self) {
-        let kafka = self.connection.kafka_servers();
+        self.dialog.say_all(self.users_reminder.take());
+        let kafka = self.new_address.get().map_or(self.connection.kafka_servers(), String::as_str);
         let instruction = start_applications(self.route.get(), &self.connection.servers, kafka);
         let mut last_lines = self.last_lines.borrow_mut();
         if self.earlier_runs.get().is_none() {
             // An earlier run may have been killed before it could say so.
+            let run = if self.options.is_restore { "restore" } else { "failback" };
             last_lines.push(format!(
-                "\nIf you have stopped applications for a failback, that failback is complete. \
+                "\nIf you have stopped applications for a {run}, that {run} is complete. \
                  {instruction}"
             ));
         } else {
@@ -392,6 +484,14 @@ impl<'a> Conversation<'a> {
             )),
             Ending::Reached(Goal::Mirroring) => {
                 dialog.say("");
+                // The mirror's source may have changed since the command began.
+                let listed = connection
+                    .admin
+                    .list()
+                    .await?
+                    .into_iter()
+                    .find(|row| row.mirror == connection.mirror);
+                let connection = &Connection { listed, ..connection.clone() };
                 Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
             }
             Ending::ReadOnlyButIncomplete => dialog.say(&format!(
@@ -404,7 +504,7 @@ impl<'a> Conversation<'a> {
                 connection.command("status --watch")
             )),
         }
-        if self.arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(()) }
+        if self.options.is_dry_run { Err(Halt::DryRun) } else { Ok(()) }
     }
 
     /// The saved records are the one thing that is left for the operator to do.

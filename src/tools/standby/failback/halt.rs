@@ -7,9 +7,10 @@ use client::standby::failback::blocker::Blocker;
 use client::standby::failback::error::{Error, Failure};
 use client::standby::failback::options::Options;
 use client::standby::failback::phase::Phase;
+use client::standby::settings::exact_pattern;
 use serde_json::json;
-use wording::failback::errors::{blocker_text, failure_text, grant};
-use wording::remedy::{Command, Side};
+use wording::failback::errors::{blocker_text, failure_text, grant, leave_behind};
+use wording::remedy::{Command, Side, shell_word};
 
 use crate::standby::connection::{Connection, Kafka};
 use crate::standby::dialog::{Dialog, Halt};
@@ -39,6 +40,11 @@ impl EndedRun<'_> {
         self.dialog.set("blocked", is_refusal);
         let mut lines = match error {
             Error::Operator(Halt::Refused(_))
+                if self.phase.is_backfilling() && self.options.is_restore =>
+            {
+                return Halt::Refused(self.unfinished_restore());
+            }
+            Error::Operator(Halt::Refused(_))
                 if self.phase.is_backfilling() && !self.has_handed_back =>
             {
                 let text = "The failback is cancelled, and the standby accepts writes. Run your \
@@ -55,7 +61,9 @@ impl EndedRun<'_> {
                 vec![text]
             }
         };
-        if self.phase.is_backfilling() && self.has_handed_back {
+        if self.options.is_restore && self.phase > Phase::Planning {
+            lines.push(self.unfinished_restore());
+        } else if self.phase.is_backfilling() && self.has_handed_back {
             lines.push(format!(
                 "The standby does not protect Kafka yet. To continue, run this again:\n{}\nTo \
                  cancel the failback, although the standby lacks the newer writes to \
@@ -85,6 +93,14 @@ impl EndedRun<'_> {
         Halt::failed(&lines)
     }
 
+    fn unfinished_restore(&self) -> String {
+        format!(
+            "The restore is not complete, so keep the applications of its topics stopped. The \
+             standby has kept its records. To continue, run this again:\n{}",
+            self.connection.command(&self.repetition)
+        )
+    }
+
     /// The command that makes these topics writable on the standby, or all topics.
     pub fn stop_command(&self, topics: Option<&[String]>) -> String {
         let Some(topics) = topics else { return self.connection.command("failover --force") };
@@ -103,17 +119,88 @@ impl EndedRun<'_> {
             let fields = typed["fields"].as_object().cloned().unwrap_or_default();
             errors.push(json!({"code": typed["code"], "fields": fields, "text": text}));
             lines.push(text);
-            if let Blocker::UncopiedRecords { topics } = blocker {
-                lines.push(self.choices_for_uncopied_records(topics));
-            }
+            lines.extend(self.steps(blocker));
             grants.extend(grant(blocker, principal.as_deref()));
         }
         self.dialog.set("errors", errors);
         if !grants.is_empty() {
-            lines.push("The login on Kafka needs more permissions for a failback.".to_owned());
+            lines.push(
+                "The login on Kafka needs more permissions. Pass the properties file of Kafka's \
+                 administrator to --from, or grant the permissions:"
+                    .to_owned(),
+            );
             lines.extend(self.paste(&grants));
         }
         lines
+    }
+
+    /// The commands that lead past a blocker.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most blockers need only their sentences")]
+    fn steps(&self, blocker: &Blocker) -> Option<String> {
+        Some(match blocker {
+            Blocker::UncopiedRecords { topics } => self.choices_for_uncopied_records(topics),
+            Blocker::TopicNamesTaken { topics } => self.steps_for_taken_names(topics),
+            Blocker::LostValuesOvertaken { topics } if self.options.is_restore => format!(
+                "1. Save the lost records to a file:\n{}\n2. Send those that you still need to \
+                 Kafka.\n3. Let the standby give them up, and follow Kafka again:\n{}",
+                self.save_command(),
+                self.drop_command(topics)
+            ),
+            Blocker::TopicKeepsLess { topic, key, expected, .. } => {
+                let value =
+                    if expected.contains(',') { &format!("[{expected}]") } else { expected };
+                let alter = Command::new(Side::Source, "kafka-configs --alter")
+                    .with("--entity-type", "topics")
+                    .with("--entity-name", topic)
+                    .with("--add-config", &format!("{key}={value}"));
+                self.paste(&[alter]).join("\n")
+            }
+            Blocker::MirrorCannotConnect { .. } => {
+                let alter = Command::new(Side::Standby, "kafka-configs --alter")
+                    .with("--entity-type", "mirrors")
+                    .with("--entity-name", &self.connection.mirror)
+                    .with("--add-config-file", "CHANGED.properties");
+                format!(
+                    "Check that the brokers can reach that address. If Kafka was rebuilt, create \
+                     the mirror's user there with its old password. If the password or the CA \
+                     certificate has changed, write only the changed client settings to a file, \
+                     and store them in the mirror.\n{}",
+                    self.paste(&[alter]).join("\n")
+                )
+            }
+            _ => return None,
+        })
+    }
+
+    fn steps_for_taken_names(&self, topics: &[String]) -> String {
+        let pattern = Vec::from_iter(topics.iter().map(|topic| exact_pattern(topic))).join("|");
+        let delete = Command::new(Side::Source, "kafka-topics --delete").with("--topic", &pattern);
+        let alternative = match self.options.is_restore {
+            true => {
+                format!("and delete the standby's copies, run:\n{}", self.drop_command(topics))
+            }
+            false => format!(
+                "which the standby will then not protect, add {}",
+                leave_behind(self.options, topics)
+            ),
+        };
+        format!(
+            "1. Stop the producers and consumers of these topics on Kafka, or they may create the \
+             topics again.\n2. Save Kafka's records to a file:\n{}\n\
+             3. Delete Kafka's topics.\n{}\n\
+             4. Run this command again. Then resend the saved records that you need.\n\
+             To keep Kafka's topics instead, {alternative}",
+            self.save_command(),
+            self.paste(&[delete]).join("\n")
+        )
+    }
+
+    fn save_command(&self) -> String {
+        self.connection.command(&format!("{} --save-conflicts", self.repetition))
+    }
+
+    fn drop_command(&self, topics: &[String]) -> String {
+        self.connection.command(&format!("drop --topics {}", shell_word(&topics.join(","))))
     }
 
     fn choices_for_uncopied_records(&self, topics: &[String]) -> String {
@@ -134,7 +221,8 @@ impl EndedRun<'_> {
         let security = self.kafka.map(|kafka| &kafka.security);
         let is_kafka_secured =
             security.is_some_and(|security| security.has_login() || security.tls.is_some());
-        Paste { connection: self.connection, is_kafka_secured }.lines(commands)
+        let servers = self.kafka.map_or(self.connection.kafka_servers(), |kafka| &kafka.servers);
+        Paste { connection: self.connection, is_kafka_secured }.lines_at(servers, commands)
     }
 
     /// Explains a failure.

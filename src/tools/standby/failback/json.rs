@@ -3,6 +3,8 @@
 use client::mirrors::backfill::{
     Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
 };
+use client::standby::failback::Plan;
+use client::standby::failback::options::Options;
 use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
 
@@ -15,6 +17,24 @@ pub fn set_preview(dialog: &Dialog, preview: &Report) {
     let conflicts = preview.offset_conflicts.iter().map(conflict_json);
     dialog.set("offsetConflicts", Vec::from_iter(conflicts));
     set_details(dialog, preview);
+}
+
+/// Sets the fields that describe what Kafka has lost.
+pub fn set_plan(dialog: &Dialog, plan: &Plan, options: &Options) {
+    dialog.set("lostTopics", plan.lost_topics.clone());
+    dialog.set("shiftedTopics", plan.preview.shifted_topics());
+    dialog.set("bytesToCopy", plan.preview.bytes());
+    dialog.set("diskBytesNeeded", plan.space_needed);
+    dialog.set("estimatedSeconds", plan.preview.duration_estimate(options.rate_mb).as_secs());
+    if let Some(rebinding) = &plan.rebinding {
+        dialog.set("oldClusterId", rebinding.old_cluster_id.clone());
+        dialog.set("clusterId", rebinding.cluster_id.clone());
+        dialog.set("newAddress", rebinding.address.clone());
+    }
+    if let Some(access) = &plan.access {
+        dialog.set("aclsToRestore", access.acls_to_create(options).len());
+        dialog.set("usersToCreate", access.users.clone());
+    }
 }
 
 /// Sets the fields that describe the result, some of which replace those of the plan.

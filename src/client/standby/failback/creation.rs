@@ -1,0 +1,286 @@
+//! Gives the source a topic for each one that is copied from its first record, whether the source
+//! has lost it or has never had it. An empty topic that exists there keeps its own settings.
+
+use std::collections::BTreeMap;
+
+use config::Properties;
+use mirror::deletion::keeps_less;
+use protocol::error_code::ErrorCode;
+use protocol::messages::create_topics_request::CreatableTopic;
+
+use super::blocker::{Blocker, Permission};
+use super::changes::{Change, setting_changes};
+use crate::admin::configs::Setting;
+use crate::admin::offsets::OffsetSpec;
+use crate::admin::topics::{ALTER_CONFIGS, TopicDescription, find, new_topic};
+use crate::admin::{Admin, TIMEOUT};
+use crate::mirrors::admin::MirrorAdmin;
+use crate::mirrors::backfill::is_relaxed;
+use crate::topic::{Isolation, Topic};
+use crate::{Error, Result};
+
+/// The number of replicas if the source has no mirrored topic left to show what is usual there.
+const REPLICAS: usize = 3;
+
+/// The settings that decide which records a topic accepts and keeps, and with which timestamps.
+const DECISIVE_KEYS: [&str; 10] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+type Settings = BTreeMap<String, Setting>;
+
+/// The topics of one run, by what the source has of them.
+pub(super) struct Topics<'a> {
+    /// Those that were created during the outage, and that no run has begun to copy.
+    pub(super) new: &'a [String],
+    pub(super) lost: &'a [String],
+    /// All topics of the mirror.
+    pub(super) mirrored: &'a [String],
+}
+
+/// The topics that will be created or filled at the source, and what prevents that.
+#[derive(Debug, Default)]
+pub struct Creation {
+    pub missing: Vec<CreatableTopic>,
+    /// The topics that the source has already.
+    pub existing: Vec<String>,
+    /// The settings in which the source's topics will differ from the standby's.
+    pub differences: Vec<Change>,
+    /// The number of offsets in the new topics, which is at least that of their records.
+    pub new_records_max: i64,
+    /// The number of partitions of each new topic.
+    pub(super) new_partitions: BTreeMap<String, usize>,
+    pub(super) blockers: Vec<Blocker>,
+}
+
+impl Creation {
+    /// Checks that the source would accept the topics and keep their records. Changes nothing.
+    pub(super) async fn plan(
+        admin: &MirrorAdmin,
+        source: &Admin,
+        topics: Topics<'_>,
+    ) -> Result<Creation> {
+        let mut creation = Creation::default();
+        let names = [topics.new, topics.lost].concat();
+        if names.is_empty() {
+            return Ok(creation);
+        }
+        let standby = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut our_settings = standby.topic_settings(&names).await?;
+        let at_source = source.all_topics().await?;
+        let intact = topics.mirrored.iter().filter(|name| !names.contains(name));
+        let usual = usual_replicas(intact.filter_map(|name| find(&at_source, name)));
+        let replicas = usual.unwrap_or(REPLICAS).min(source.brokers().await?.len());
+        let replicas = i16::try_from(replicas).unwrap_or(i16::MAX);
+        creation
+            .existing
+            .extend(names.iter().filter(|it| find(&at_source, it).is_some()).cloned());
+        let mut their_settings = source.topic_settings(&creation.existing).await?;
+        let (mut denied, mut taken, mut too_wide) = (Vec::new(), Vec::new(), Vec::new());
+        for topic in standby.topics(&names).await? {
+            let ours = our_settings.remove(&topic.name).unwrap_or_default();
+            let is_new = topics.new.contains(&topic.name);
+            if is_new {
+                creation.new_records_max += Box::pin(count_offsets(&standby, &topic)).await?;
+                creation.new_partitions.insert(topic.name.clone(), topic.partitions.len());
+            }
+            let Some(theirs) = find(&at_source, &topic.name) else {
+                match Box::pin(creation.define(source, &topic, &ours, replicas)).await {
+                    Ok(()) => {}
+                    Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                        denied.push(topic.name);
+                    }
+                    Err(error) if error.code().is_none() => return Err(error),
+                    Err(error) => creation
+                        .blockers
+                        .push(Blocker::TopicRejected { message: error.to_string() }),
+                }
+                continue;
+            };
+            // In a lost topic, only the backfill can tell its own records from those of others.
+            if is_new && Box::pin(count_offsets(source, theirs)).await? > 0 {
+                taken.push(topic.name);
+            } else if theirs.partitions.len() > topic.partitions.len() {
+                too_wide.push(topic.name);
+            } else {
+                let theirs = their_settings.remove(&topic.name).unwrap_or_default();
+                creation.compare(&topic.name, ours, &theirs);
+            }
+        }
+        let missing = |permission| move |names| Blocker::MissingPermission { permission, names };
+        let unchangeable = source.denied_topics(&creation.existing, ALTER_CONFIGS).await?;
+        creation.refuse(taken, |topics| Blocker::TopicNamesTaken { topics });
+        creation.refuse(too_wide, |topics| Blocker::ExtraPartitions { topics });
+        creation.refuse(denied, missing(Permission::CreateTopics));
+        creation.refuse(unchangeable, missing(Permission::ChangeSettings));
+        Ok(creation)
+    }
+
+    /// Whether no topic is copied from its first record.
+    pub fn is_empty(&self) -> bool {
+        self.missing.is_empty() && self.existing.is_empty()
+    }
+
+    /// Creates the missing topics, and waits for their leaders. A client may have been faster, so
+    /// the caller must check the topics again.
+    pub(super) async fn apply(&self, source: &Admin) -> Result<()> {
+        let mut created = Vec::new();
+        for topic in &self.missing {
+            match source.create_topic(topic.clone()).await {
+                Ok(()) => created.push(topic),
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        for topic in created {
+            Topic::find(source.client(), &topic.name, topic.num_partitions).await?;
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, topics: Vec<String>, blocker: impl FnOnce(Vec<String>) -> Blocker) {
+        self.blockers.extend((!topics.is_empty()).then(|| blocker(topics)));
+    }
+
+    async fn define(
+        &mut self,
+        source: &Admin,
+        topic: &TopicDescription,
+        ours: &Settings,
+        replicas: i16,
+    ) -> Result<()> {
+        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let bare = new_topic(&topic.name, partitions, replicas, &[]);
+        let defaults = source.validate_topic(bare).await?;
+        let (settings, left_out): (Vec<_>, Vec<_>) = needed_settings(ours, &defaults)
+            .into_iter()
+            .partition(|(key, value)| is_usable(key, value, &defaults, replicas));
+        let definition = new_topic(&topic.name, partitions, replicas, &settings);
+        if !settings.is_empty() {
+            source.validate_topic(definition.clone()).await?;
+        }
+        self.missing.push(definition);
+        self.differences.extend(left_out.into_iter().map(|(key, value)| Change::Setting {
+            topic: topic.name.clone(),
+            key: key.to_owned(),
+            on_standby: Some(value.to_owned()),
+            at_source: defaults.get(key).cloned(),
+        }));
+        Ok(())
+    }
+
+    /// Refuses settings with which the source would delete restored records, because the standby
+    /// would then follow it.
+    fn compare(&mut self, topic: &str, mut ours: Settings, theirs: &Settings) {
+        // An earlier run has made this comparison before it relaxed the settings.
+        if is_relaxed(theirs) {
+            return;
+        }
+        let policy = value(theirs, "cleanup.policy").unwrap_or_default();
+        for key in DECISIVE_KEYS {
+            let is_in_force = (policy.contains("delete") || !key.starts_with("retention."))
+                && (policy.contains("compact") || !key.contains("compaction"));
+            if let Some((expected, found)) = value(&ours, key).zip(value(theirs, key))
+                && is_in_force
+                && keeps_less(key, expected, found)
+            {
+                let [topic, key, found, expected] =
+                    [topic, key, found, expected].map(str::to_owned);
+                self.blockers.push(Blocker::TopicKeepsLess { topic, key, found, expected });
+            }
+            // Applications depend on these values, even if they come from the brokers' defaults.
+            ours.entry(key.to_owned()).and_modify(|setting| setting.is_explicit = true);
+        }
+        self.differences.extend(setting_changes(topic, ours, theirs));
+    }
+}
+
+fn value<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
+    settings.get(key)?.value.as_deref()
+}
+
+/// The settings that are set on the topic here, and the decisive ones for which the source has
+/// another default. With a shorter retention, for example, it would delete the restored records.
+fn needed_settings<'a>(ours: &'a Settings, defaults: &Properties) -> Vec<(&'a str, &'a str)> {
+    let needed = ours.iter().filter_map(|(key, setting)| {
+        let value = setting.value.as_deref()?;
+        let has_other_default = DECISIVE_KEYS.contains(&key.as_str())
+            && defaults.get(key).is_some_and(|default| default != value);
+        (setting.is_explicit || has_other_default).then_some((key.as_str(), value))
+    });
+    needed.filter(|(key, _)| !config::is_never_mirrored(key)).collect()
+}
+
+/// An older source refuses a key that it does not know, and too high a minimum of replicas would
+/// make it refuse every write. `defaults` is empty if the source does not report them.
+fn is_usable(key: &str, value: &str, defaults: &Properties, replicas: i16) -> bool {
+    let exceeds_replicas = key == "min.insync.replicas" && value.parse().ok() > Some(replicas);
+    !exceeds_replicas && (defaults.is_empty() || defaults.contains_key(key))
+}
+
+async fn count_offsets(cluster: &Admin, topic: &TopicDescription) -> Result<i64> {
+    let ids = Vec::from_iter(topic.topic_partitions());
+    let starts = cluster.offsets(&ids, OffsetSpec::Earliest).await?;
+    let ends = cluster.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
+    if ends.len() < ids.len() {
+        return Err(Error::Failed(format!("topic {} has no leader", topic.name)));
+    }
+    Ok(ends.iter().map(|(id, end)| end - starts.get(id).unwrap_or(&0)).sum())
+}
+
+/// The median number of replicas of these topics. The source's default is often only 1.
+fn usual_replicas<'a>(topics: impl Iterator<Item = &'a TopicDescription>) -> Option<usize> {
+    let partitions = topics.filter_map(|topic| topic.partitions.first());
+    let mut counts = Vec::from_iter(partitions.map(|partition| partition.replicas.len()));
+    counts.sort_unstable();
+    counts.get(counts.len() / 2).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(policy: &str, retention_ms: &str) -> Settings {
+        let entries = [("cleanup.policy", policy), ("retention.ms", retention_ms)];
+        Settings::from(entries.map(|(key, value)| {
+            let value = Some(value.to_owned());
+            (key.to_owned(), Setting { value, is_default: true, is_explicit: false })
+        }))
+    }
+
+    #[test]
+    fn existing_topic_is_refused_only_if_it_would_keep_less() {
+        for (ours, theirs, is_refused) in [
+            (settings("delete", "9"), settings("delete", "1"), true),
+            (settings("delete", "1"), settings("delete", "9"), false),
+            (settings("compact", "1"), settings("delete", "1"), true),
+            (settings("delete", "1"), settings("compact,delete", "1"), true),
+            (settings("compact", "9"), settings("compact", "1"), false),
+        ] {
+            let mut creation = Creation::default();
+            creation.compare("orders", ours, &theirs);
+            assert_eq!(!creation.blockers.is_empty(), is_refused, "{creation:?}");
+            assert_eq!(creation.differences.len(), 1);
+        }
+    }
+
+    #[test]
+    fn created_topic_gets_differing_defaults_but_no_setting_that_the_source_cannot_use() {
+        let defaults =
+            [("cleanup.policy", "delete"), ("retention.ms", "1"), ("min.insync.replicas", "1")];
+        let defaults = Properties::from(defaults.map(|(key, value)| (key.into(), value.into())));
+        assert_eq!(needed_settings(&settings("delete", "9"), &defaults), [("retention.ms", "9")]);
+        assert!(is_usable("min.insync.replicas", "2", &defaults, 2));
+        assert!(!is_usable("min.insync.replicas", "2", &defaults, 1));
+        assert!(!is_usable("newer.setting", "2", &defaults, 1));
+    }
+}

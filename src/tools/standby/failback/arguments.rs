@@ -1,0 +1,152 @@
+//! The options that `standby failback` and `standby restore` share.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use client::mirrors::backfill::{Cluster, Drain};
+use client::standby::failback::options::{AclChoice, Options};
+use client::standby::failback::phase::Goal;
+use config::schema::split_list;
+use wording::remedy::shell_word;
+
+use crate::standby::endpoint::Endpoint;
+use crate::standby::{connection, dialog};
+
+/// The value of `--shift-offsets` without a list.
+const ALL_TOPICS: &str = ".*";
+const QUIET_PERIOD: &str = "5s";
+
+#[derive(clap::Args)]
+pub struct CommonArguments {
+    /// Kafka: HOST:PORT, or the client properties file of its administrator, whose login is never
+    /// stored [default: as given to `create`]
+    #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
+    pub(super) from: Option<Endpoint>,
+    /// Accept a rebuilt Kafka that has this new cluster id; --yes alone does not
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// If a Kafka that has lost data has other ACLs than the standby: merge them, or keep only
+    /// Kafka's [default: ask]
+    #[arg(long, value_name = "CHOICE")]
+    acls: Option<Acls>,
+    /// Allow records to get different offsets on Kafka than on the standby, in all topics or in
+    /// the named ones. This needs fewer permissions, and is much faster with many small
+    /// transactions or very high offsets
+    #[arg(long, value_name = "LIST", num_args = 0..=1, default_missing_value = ALL_TOPICS)]
+    shift_offsets: Option<String>,
+    /// If a group has committed on both clusters, or you have rewound it on Kafka, leave its
+    /// offsets on Kafka as they are
+    #[arg(long)]
+    keep_kafka_offsets: bool,
+    /// Continue even though both clusters have new schemas, records that Kafka has lost would
+    /// follow newer ones, or only the standby checks ACLs
+    #[arg(long)]
+    force: bool,
+    /// MB per second to write to Kafka [default: no limit]
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// The file for the records that only Kafka has [default: only-on-kafka-TIME.jsonl]
+    #[arg(long, value_name = "FILE")]
+    pub(super) export: Option<PathBuf>,
+    /// Change nothing, and save the records that a refusal asks you to give up to a file in this
+    /// directory
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(super) save_conflicts: bool,
+    /// How long the standby must see no new record or commit before the groups are moved
+    #[arg(long, value_name = "DURATION", default_value = QUIET_PERIOD)]
+    #[arg(value_parser = humantime::parse_duration)]
+    quiet_period: Duration,
+    /// Give up if applications take longer than this to stop [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
+    /// Print a line of JSON when a phase begins. In a failback, a script can then stop the
+    /// applications when the phase is `draining`
+    #[arg(long)]
+    pub(super) json_phases: bool,
+    #[command(flatten)]
+    pub(super) connection: connection::Options,
+    #[command(flatten)]
+    dialog: dialog::Options,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy)]
+enum Acls {
+    Merge,
+    Kafka,
+}
+
+impl CommonArguments {
+    /// The subcommand with the options that decide what is copied, and how. `own` has those that
+    /// only this subcommand has.
+    pub fn repetition(&self, subcommand: &str, own: &[(&str, Option<String>)]) -> String {
+        let duration = |duration| humantime::format_duration(duration).to_string();
+        let acls = self.acls.map(|choice| match choice {
+            Acls::Merge => "merge",
+            Acls::Kafka => "kafka",
+        });
+        let values = [
+            ("--from", self.from.as_ref().map(Endpoint::to_string)),
+            ("--cluster-id", self.cluster_id.clone()),
+            ("--acls", acls.map(str::to_owned)),
+            ("--rate", self.rate.map(|rate| rate.to_string())),
+            ("--quiet-period", Some(duration(self.quiet_period)).filter(|it| it != QUIET_PERIOD)),
+            ("--timeout", self.timeout.map(duration)),
+            ("--shift-offsets", self.shifted_topics().map(str::to_owned)),
+        ];
+        let flags = [
+            ("--shift-offsets", self.shifts_all_topics()),
+            ("--keep-kafka-offsets", self.keep_kafka_offsets),
+            ("--force", self.force),
+        ];
+        let mut words = vec![subcommand.to_owned()];
+        for (option, value) in own.iter().chain(&values) {
+            words.extend(value.iter().map(|value| format!("{option} {}", shell_word(value))));
+        }
+        for (flag, is_set) in flags {
+            words.extend(is_set.then(|| flag.to_owned()));
+        }
+        words.join(" ")
+    }
+
+    pub(super) fn dialog(&self) -> dialog::Options {
+        dialog::Options { dry_run: self.dialog.dry_run || self.save_conflicts, ..self.dialog }
+    }
+
+    /// The options of a complete failback of all topics.
+    pub(super) fn options(&self, mirror: &str) -> Options {
+        Options {
+            mirror: mirror.to_owned(),
+            goal: Goal::Mirroring,
+            is_restore: false,
+            cluster_id: self.cluster_id.clone(),
+            acls: self.acls.map(|choice| match choice {
+                Acls::Merge => AclChoice::Merged,
+                Acls::Kafka => AclChoice::Source,
+            }),
+            is_dry_run: self.dialog().dry_run,
+            topics: None,
+            left_behind: Vec::new(),
+            taken_along: Vec::new(),
+            shifts_offsets: self.shifts_all_topics(),
+            shifted_topics: split_list(self.shifted_topics().unwrap_or_default()),
+            preferred_offsets: match self.keep_kafka_offsets {
+                true => Cluster::Source,
+                false => Cluster::Standby,
+            },
+            is_forced: self.force,
+            rate_mb: self.rate,
+            drain: Drain {
+                quiet_period: self.quiet_period,
+                timeout: self.timeout.unwrap_or(Duration::MAX),
+            },
+        }
+    }
+
+    fn shifts_all_topics(&self) -> bool {
+        self.shift_offsets.as_deref() == Some(ALL_TOPICS)
+    }
+
+    fn shifted_topics(&self) -> Option<&str> {
+        self.shift_offsets.as_deref().filter(|_| !self.shifts_all_topics())
+    }
+}

@@ -1,0 +1,58 @@
+//! `standby restore`: a failback of topics that have not failed over. Only its help is its own.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use client::mirrors::request::TopicSelector;
+use client::standby::failback::options::Options;
+
+use super::failback::{CommonArguments, converse};
+use super::machine::Machine;
+
+const HELP: &str = "\
+Examples:
+  heliograph standby restore --topics orders
+  heliograph standby restore --topics orders --from kafka-admin.properties
+  heliograph standby restore --dry-run
+
+The command puts back a topic that was deleted on Kafka, or the end of a log
+that Kafka has lost. It also fills a rebuilt Kafka, if you have not failed over.
+Records keep their offsets and timestamps, and groups keep their positions. The
+plan names any exceptions.
+
+First stop the producers and consumers of those topics. All other applications
+can keep running. The standby's copies stay read-only, and the command deletes
+none of your records on Kafka. If it is interrupted, run it again on any
+machine. For the steps, see `heliograph guide deleted-topic`.
+
+After a failover, use `heliograph standby failback` instead. If the topic was
+deleted on purpose, use `heliograph standby drop`.
+
+Exit codes:
+  0  the topics are restored, or Kafka has lost nothing; also a dry run
+  1  it failed, or was refused after its plan; it is safe to run it again
+  3  its plan was refused or not confirmed";
+
+/// Put back topics or records that Kafka has lost, without a failover
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub struct Arguments {
+    /// Topic names or regular expressions, comma-separated [default: all that Kafka has lost]
+    #[arg(long, value_name = "LIST")]
+    topics: Option<String>,
+    #[command(flatten)]
+    common: CommonArguments,
+}
+
+/// Runs the command.
+pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
+    let Arguments { topics, common } = arguments;
+    let repetition = common.repetition("restore", &[("--topics", topics.clone())]);
+    let topics = topics.as_deref().map(TopicSelector::parse);
+    converse(machine, common, &repetition, |options| Options {
+        is_restore: true,
+        topics,
+        ..options
+    })
+    .await
+}

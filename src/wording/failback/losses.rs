@@ -1,0 +1,136 @@
+//! What the plan says about a Kafka that has lost data.
+
+use std::time::Duration;
+
+use client::standby::failback::Plan;
+use client::standby::failback::access::Access;
+use client::standby::failback::blocker::Blocker;
+use client::standby::failback::options::Options;
+use client::standby::failback::rebinding::Rebinding;
+use client::text::plural;
+use mirror::problem::escape;
+
+use super::short_list;
+use crate::text::{some_of, thousands};
+
+/// Says how the mirror's source changes.
+pub fn rebinding_lines(rebinding: &Rebinding) -> Vec<String> {
+    let Rebinding { old_cluster_id, cluster_id, old_address, address, .. } = rebinding;
+    let mut lines = Vec::new();
+    if rebinding.is_new_cluster() {
+        lines.push(format!(
+            "Kafka is a new cluster with the id {}. The standby has copied the cluster {} so far, \
+             and will follow only the new one.",
+            escape(cluster_id),
+            escape(old_cluster_id)
+        ));
+    }
+    if rebinding.is_old_cluster_alive {
+        lines.push(format!(
+            "Warning: the old cluster still responds at {old_address}. Check that --from names \
+             the right Kafka."
+        ));
+    }
+    lines.extend(address.iter().map(|address| {
+        format!(
+            "The standby will reach Kafka at {address} instead of {old_address}. It keeps its own \
+             login."
+        )
+    }));
+    lines
+}
+
+/// Says what happens to the topics that Kafka has lost, and what that costs.
+pub fn topic_lines(plan: &Plan, options: &Options) -> Vec<String> {
+    let Plan { creation, lost_topics, preview, .. } = plan;
+    let mut lines = Vec::new();
+    let mut missing =
+        creation.missing.iter().filter(|it| lost_topics.contains(&it.name)).peekable();
+    if let Some(replicas) = missing.peek().map(|topic| topic.replication_factor) {
+        lines.push(format!(
+            "- Kafka lacks these topics: {}. They will be created with the standby's partitions \
+             and settings, and with {}. Settings that were not mirrored, by default \
+             min.insync.replicas among them, get Kafka's defaults.",
+            short_list(missing.map(|topic| &topic.name)),
+            plural(replicas, "replica")
+        ));
+    }
+    if !creation.existing.is_empty() {
+        lines.push(format!(
+            "- These topics exist on Kafka, and will be filled from the standby: {}.",
+            some_of(&creation.existing)
+        ));
+    }
+    if lost_topics.is_empty() {
+        return lines;
+    }
+    let space = plan.space_needed.filter(|bytes| *bytes > 0).map(|bytes| {
+        format!(
+            " Meanwhile each broker of the standby needs up to {} more disk space.",
+            size(bytes)
+        )
+    });
+    lines.push(format!(
+        "- The copy has {}, and should take {} on a local network.{}",
+        size(u64::try_from(preview.bytes()).unwrap_or(u64::MAX)),
+        rough_duration(preview.duration_estimate(options.rate_mb)),
+        space.unwrap_or_default()
+    ));
+    if preview.shifted_topics().is_empty() {
+        lines.push("- The records keep their offsets.".to_owned());
+    }
+    lines
+}
+
+/// Says which ACLs and quotas come back, and which users do not.
+pub fn access_lines(access: &Access, options: &Options) -> Vec<String> {
+    let quotas = access.quotas.values().map(std::collections::BTreeMap::len).sum();
+    let counts = [(access.acls_to_create(options).len(), "ACL"), (quotas, "quota")];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let counts = Vec::from_iter(counts.map(|(count, noun)| plural(count, noun))).join(" and ");
+    let mut lines = Vec::new();
+    if !counts.is_empty() {
+        lines.push(format!("- Kafka gets back {counts} that the standby has copied from it."));
+    }
+    lines.extend(users_reminder(access).map(|reminder| format!("- {reminder}")));
+    lines
+}
+
+/// Names all users whom the operator must create.
+pub fn users_reminder(access: &Access) -> Option<String> {
+    let action = match access.users.as_deref() {
+        Some([]) => return None,
+        Some(users) => format!(
+            "create these users on Kafka, unless only the standby needs them: {}",
+            escape(&users.join(", "))
+        ),
+        None => "check that their users exist on Kafka".to_owned(),
+    };
+    Some(format!("Passwords cannot be copied. Before you start your applications, {action}."))
+}
+
+/// The question with which a person can overrule one of the plan's refusals.
+pub fn question(blocker: &Blocker) -> &'static str {
+    if matches!(blocker, Blocker::NewCluster { .. }) {
+        "Is this the Kafka that you have rebuilt?"
+    } else if *blocker == Blocker::AclsDiffer {
+        "Give both clusters all of these ACLs?"
+    } else {
+        "Add the lost records behind the newer ones?"
+    }
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),
+        _ => format!("{} MB", thousands(bytes.div_ceil(1_000_000))),
+    }
+}
+
+fn rough_duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        0..60 => "less than a minute".to_owned(),
+        seconds @ 60..7_200 => format!("about {}", plural(seconds.div_ceil(60), "minute")),
+        seconds => format!("about {}", plural(seconds.div_ceil(3_600), "hour")),
+    }
+}

@@ -1,0 +1,189 @@
+"""What `standby restore` and `standby failback` ask or refuse after a loss of data, and the steps
+that they print. A Heliograph plays Kafka; `mirroring/test_restore.py` has a real one."""
+
+import contextlib
+import json
+import pty
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import harness
+import pytest
+from harness.clients.confluent import produce
+from harness.commands.terminal import paste
+from harness.mirroring.backfill import REFUSED, codes, exported, read
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
+
+PROMPTLY = "--quiet-period 100ms"
+SETTINGS = {"mirror.metadata.refresh.interval.ms": 500, "mirror.topic.num.partitions": 1,
+            "offsets.topic.num.partitions": 1}
+WITH_ACLS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+             "super.users": "User:ANONYMOUS"}
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Starts clusters, and gives the operator a machine of their own."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    with contextlib.ExitStack() as stack:
+        yield lambda settings=None, arguments="": stack.enter_context(
+            harness.Heliograph(1, SETTINGS | (settings or {}), arguments=arguments.split()))
+
+
+def run(line, code=0, answers=""):
+    """Runs a standby command on a terminal. Returns its JSON, with its text under "text"."""
+    keyboard, terminal = pty.openpty()
+    with open(keyboard, "wb", 0) as keys, open(terminal, "rb") as stdin:
+        keys.write("".join(f"{answer}\n" for answer in answers).encode())
+        done = subprocess.run([harness.heliograph_binary(), "standby", *line.split(), "--json"],
+                              stdin=stdin, text=True, capture_output=True, timeout=200)
+    print(f"$ heliograph standby {line}\n{done.stderr}")
+    assert done.returncode == code
+    return {**json.loads(done.stdout), "text": done.stderr}
+
+
+def tool(cluster, line):
+    command = [harness.heliograph_binary(), *line.split(), "--bootstrap-server", cluster.bootstrap]
+    return subprocess.check_output(command, text=True, timeout=60)
+
+
+def protect(kafka, standby, **settings):
+    """Returns the records of the topic `orders`."""
+    produce(kafka, harness.create_topic(kafka, "orders", 1, **settings), 5)
+    harness.create_topic(kafka, "other", 1)
+    run(f"create --from {kafka.bootstrap} --on {standby.bootstrap} --yes")
+    return read(kafka, "orders", 1)
+
+
+def test_printed_steps_save_and_delete_a_topic_that_was_created_again(start):
+    kafka = start()
+    records = protect(kafka, start())
+    tool(kafka, "kafka-topics --delete --topic orders")
+    produce(kafka, harness.create_topic(kafka, "orders", 1), 2)
+    newer = read(kafka, "orders", 1)
+    steps = run("restore --yes", REFUSED)["text"]
+    saved = run(re.search("heliograph standby (restore .*)", steps)[1])
+    assert exported(Path(saved["exportFile"]), "orders") == newer == read(kafka, "orders", 1)
+    paste(steps)
+    run(f"restore --yes {PROMPTLY}")
+    assert read(kafka, "orders", 1) == records
+    assert "nothing to restore" in run("restore --yes")["text"]
+
+
+@pytest.mark.long
+def test_empty_topic_is_filled_once_it_keeps_enough_and_its_settings_survive_a_failed_run(start):
+    kafka = start()
+    records = protect(kafka, start(), **{"cleanup.policy": "compact"})
+    tool(kafka, "kafka-topics --delete --topic orders")
+    harness.create_topic(kafka, "orders", 1, **{"max.message.bytes": 5000})
+    refusal = run("restore --yes", REFUSED)
+    assert codes(refusal) == ["topic-keeps-less"]
+    paste(refusal["text"])
+    describe = "kafka-configs --describe --topic orders"
+    own = tool(kafka, describe)
+    failed = run("restore --yes --quiet-period 1h --timeout 1s", 1)
+    assert "max.message.bytes" in failed["settingDifferences"][0]
+    assert "retention.ms=-1" in tool(kafka, describe)
+    run(f"restore --yes {PROMPTLY}")
+    assert (tool(kafka, describe), read(kafka, "orders", 1)) == (own, records)
+
+
+@pytest.mark.long
+def test_lost_end_is_found_in_a_snapshot_that_runs_at_a_new_address(start, tmp_path):
+    kafka, standby = start(), start()
+    protect(kafka, standby)
+    kafka.kill()
+    shutil.copytree(kafka.directory, tmp_path / "snapshot")
+    produce(kafka.restart(), "orders", 3)
+    records = read(kafka, "orders", 1)
+    harness.eventually(lambda: read(standby, "orders", 1) == records)
+    kafka.kill()
+    with harness.Heliograph(1, SETTINGS, tmp_path / "snapshot") as restored:
+        command = f"restore --from {restored.bootstrap} --yes {PROMPTLY}"
+        harness.eventually(lambda: run(f"{command} --dry-run")["recordsToCopy"] == 3, 60)
+        run(command)
+        assert read(restored, "orders", 1) == records
+
+
+def admit(cluster, user):
+    tool(cluster, f"kafka-acls --add --allow-principal User:{user} --operation Read --topic *")
+    tool(cluster, f"kafka-configs --alter --user {user} --add-config producer_byte_rate=9999")
+
+
+def permitted(cluster):
+    return set(re.findall(r"User:(\w+)", tool(cluster, "kafka-acls --list")))
+
+
+def lose_secured_kafka(start):
+    """The standby has copied the ACL and the quota of `copied`, and has its own for `local`."""
+    kafka, standby = start(WITH_ACLS), start(WITH_ACLS)
+    admit(kafka, "copied")
+    admit(standby, "local")
+    protect(kafka, standby)
+    harness.eventually(lambda: "copied" in permitted(standby) & limited(standby))
+    kafka.kill()
+    return standby
+
+
+def limited(cluster):
+    quotas = tool(cluster, "kafka-configs --describe --entity-type users")
+    return set(re.findall(r"'(\w+)'.*producer_byte_rate", quotas))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("action", "options", "answers", "expected"), [
+    ("restore", "", "yyy", {"copied", "own"}),
+    ("failback", "--acls merge", "yy", {"copied", "own"}),
+    ("failback", "--acls kafka", "yy", {"own"})])
+def test_new_cluster_and_differing_acls_each_need_their_own_consent(
+        start, action, options, answers, expected):
+    standby, rebuilt = lose_secured_kafka(start), start(WITH_ACLS)
+    if action == "failback":
+        run("failover --yes")
+    admit(rebuilt, "own")
+    command = f"{action} --from {rebuilt.bootstrap} {PROMPTLY}"
+    refusal = run(f"{command} --yes --force", REFUSED)
+    assert codes(refusal) == ["new-cluster", "acls-differ"]
+    assert re.findall(r"User:(\w+)", str(refusal["aclDifferences"])) == ["copied", "own"]
+    assert codes(run(command, REFUSED, "yyn")) == ["acls-differ"]
+    assert (permitted(rebuilt), permitted(standby)) == ({"own"}, {"copied", "local"})
+
+    run(f"{command} {options}", answers=answers)
+    assert (permitted(rebuilt), limited(rebuilt)) == (expected, {"copied", "own"})
+    harness.eventually(lambda: permitted(standby) == expected | {"local"})
+    # The machine remembers the new address.
+    assert "nothing to restore" in run("restore --yes")["text"]
+
+
+@pytest.mark.long
+def test_protected_records_go_to_a_kafka_without_an_authorizer_only_with_force(start):
+    standby, rebuilt = lose_secured_kafka(start), start()
+    mistaken = run(f"restore --from {standby.bootstrap} --yes", REFUSED)
+    assert codes(mistaken) == ["source-is-standby"]
+    command = f"restore --from {rebuilt.bootstrap} --cluster-id {rebuilt.cluster_id} --yes"
+    assert codes(run(command, REFUSED)) == ["source-checks-no-acls"]
+    run(f"{command} --force {PROMPTLY}")
+    assert len(read(rebuilt, "orders", 1)) == 5
+
+
+@pytest.mark.long
+def test_printed_command_gives_the_mirror_the_password_of_a_rebuilt_kafka(start):
+    def login(cluster):
+        return Path(cluster.ready["users"]["admin"]["java"])
+
+    kafka, standby = start(arguments="--user admin:old --topic orders:1"), start()
+    run(f"create --from {login(kafka)} --on {standby.bootstrap} --yes --force")
+    kafka.kill()
+    run("failover --yes")
+    produce(standby, "orders", 3)
+    rebuilt = start(arguments="--user admin:new")
+    command = f"failback --from {login(rebuilt)} --cluster-id {rebuilt.cluster_id} --yes"
+    refusal = run(command, REFUSED)
+    assert codes(refusal) == ["mirror-cannot-connect"]
+    Path("CHANGED.properties").write_text(re.search("sasl.jaas.*", login(rebuilt).read_text())[0])
+    paste(refusal["text"])
+    assert run(f"{command} {PROMPTLY}")["recordsCopied"] == 3
